@@ -221,6 +221,19 @@ class ServiceTests(RegistrationTestCase):
         self.agent.registrations.deregister_service("web")
         self.assertEqual({*self.agent.registrations.services()}, {"b", "b-sidecar-proxy"})
 
+    def test_sidecarIsSeparate(self) -> None:
+        """A sidecar does not inherit the weights of its service, and the service gets no proxy destination."""
+        connect = ServiceConnect(sidecar_service=ServiceDefinition())
+        self.register("web", port=80, weights=Weights(passing=7, warning=3), connect=connect)
+        services = self.agent.registrations.services()
+        self.assertEqual(services["web-sidecar-proxy"].weights, Weights(passing=1, warning=1))
+        self.assertEqual(services["web"].proxy, ConnectProxyConfig())
+
+    def test_storedWithSidecarAsDestination(self) -> None:
+        """A service that an earlier release stored with its sidecar as destination is restored without it."""
+        self.register("web", proxy=ConnectProxyConfig(destination_service_id="web-sidecar-proxy", local_service_port=1))
+        self.assertEqual(self.started().registrations.services()["web"].proxy, ConnectProxyConfig())
+
     def test_criticalForTooLong(self) -> None:
         """A service is deregistered when its check was critical for the configured time, at least a minute."""
         self.register("doomed", self.ttl("a", deregister_critical_service_after=SECOND))

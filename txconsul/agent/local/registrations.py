@@ -30,7 +30,7 @@ from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.goquote import quote
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.health import CRITICAL, HealthCheck
-from txconsul.records.service import CheckType, NodeService, ServiceDefinition, Weights
+from txconsul.records.service import CheckType, ConnectProxyConfig, NodeService, ServiceDefinition, Weights
 
 #: The ids of the checks for the maintenance mode of a node, and of a service.
 NODE_MAINTENANCE = "_node_maintenance"
@@ -180,6 +180,9 @@ class Registrations(PeriodicService):
         service = msgspec.structs.replace(
             service, locally_registered_as_sidecar=kept.locally_registered_as_sidecar, create_index=0, modify_index=0
         )
+        if not service.kind and service.proxy.destination_service_id == f"{service.id}{SUFFIX}":
+            # Earlier releases stored the sidecar as the destination of its own service.
+            service = msgspec.structs.replace(service, proxy=ConnectProxyConfig())
         service = self._entries.follow(service, kept.token)
         self._local.add_service(service, kept.token)
         self._exposure.put(service)
@@ -231,14 +234,6 @@ class Registrations(PeriodicService):
             for check in beside:
                 self._running.vet(check, configured)
             self._add_service(sidecar, beside, nested.token or token, replace_checks, configured)
-            proxy = msgspec.structs.replace(
-                service.proxy,
-                local_service_port=sidecar.port,
-                local_service_address=sidecar.address,
-                destination_service_id=sidecar.id,
-                destination_service_name=sidecar.service,
-            )
-            service = msgspec.structs.replace(service, proxy=proxy)
         self._add_service(service, checks, token, replace_checks, configured)
 
     def _sidecar_port(self, id: str) -> int:

@@ -82,9 +82,6 @@ def sidecar_of(service: NodeService, definition: ServiceDefinition) -> NodeServi
         else:
             changed["local_service_address"] = proxy.local_service_address or LOOPBACK
             changed["local_service_port"] = proxy.local_service_port if proxy.local_service_port > 0 else service.port
-    weights = sidecar.weights
-    if (weights is None or (weights.passing, weights.warning) == (1, 1)) and service.weights is not None:
-        weights = service.weights
     return msgspec.structs.replace(
         sidecar,
         id=f"{service.id}{SUFFIX}",
@@ -94,7 +91,6 @@ def sidecar_of(service: NodeService, definition: ServiceDefinition) -> NodeServi
         meta=sidecar.meta or service.meta,
         tags=sidecar.tags or service.tags,
         locality=sidecar.locality or service.locality,
-        weights=weights,
         locally_registered_as_sidecar=True,
         proxy=msgspec.structs.replace(
             proxy,
