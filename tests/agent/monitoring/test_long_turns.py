@@ -1,0 +1,111 @@
+"""Tests for L{txconsul.agent.monitoring.long_turns}."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+from twisted.logger import capturedLogs, formatEvent
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.agent.monitoring.long_turns import LongTurns, TurnTimer
+from txconsul.metrics.metrics import Metrics
+
+
+class TurnTimerTests(SynchronousTestCase):
+    """Turns are measured between two waits. The test case is the reactor's poller."""
+
+    def setUp(self) -> None:
+        self.now = 100.0
+        self.cpu = 5.0
+        self.timeouts: list[float] = []
+        self.metrics = Metrics()
+        self.timer = TurnTimer(self, self.metrics, lambda: self.now, lambda: self.cpu)
+        self.timer.poll(0, 10)
+
+    def poll(self, timeout: float, count: int) -> list[tuple[int, int]]:
+        """Wait until the timeout; the sampling thread runs meanwhile."""
+        self.timeouts.append(timeout)
+        self.now += timeout
+        self.timer.sample()
+        return [(3, 1)]
+
+    def compute(self) -> None:
+        """Use 0.1 s of CPU time, and be sampled."""
+        self.now += 0.1
+        self.cpu += 0.1
+        self.timer.sample()
+
+    def wait_for_disk(self) -> None:
+        """Block for 0.1 s, and be sampled."""
+        self.now += 0.1
+        self.timer.sample()
+
+    def end_turn(self, timeout: float = 0.0) -> list[str]:
+        """The lines that are logged at the end of the turn."""
+        with capturedLogs() as events:
+            self.assertEqual(self.timer.poll(timeout, 10), [(3, 1)])
+        return [formatEvent(event) for event in events]
+
+    def counted(self) -> Any:
+        """The value of the metric."""
+        return sum(row["Count"] for row in self.metrics.roll(0.0)["Counters"] if row["Name"].endswith("long_turns"))
+
+    def test_long(self) -> None:
+        """A long turn is counted, and logged with its times and the stack that most samples had."""
+        self.compute()
+        self.wait_for_disk()
+        self.wait_for_disk()
+        self.compute()
+        self.wait_for_disk()
+        (line,) = self.end_turn()
+        self.assertIn("duration=500ms cpu=200ms", line)
+        self.assertIn(f"TurnTimerTests.wait_for_disk < {__name__}:TurnTimerTests.test_long", line)
+        self.assertNotIn("twisted.", line)
+        self.assertEqual(self.counted(), 1)
+
+    def test_short(self) -> None:
+        """Short turns do not add up, and the wait between them does not count."""
+        for _ in range(3):
+            self.compute()
+            self.compute()
+            self.assertEqual(self.end_turn(60.0), [])
+        self.assertEqual((self.counted(), self.timeouts[-1]), (0, 60.0))
+
+    def test_suspended(self) -> None:
+        """A turn without a sample does not get those of an earlier turn."""
+        self.compute()
+        self.end_turn()
+        self.now += 3.0
+        (line,) = self.end_turn()
+        self.assertIn("duration=3000ms cpu=0ms running=unknown", line)
+
+    def test_noWaitAfterLog(self) -> None:
+        """After a report the reactor does not wait, so that the line is sent to those who follow the log."""
+        self.now += 1.0
+        self.end_turn(60.0)
+        self.assertEqual(self.timeouts[-1], 0)
+
+
+class ServiceTests(SynchronousTestCase):
+    """The service replaces the reactor's poller while it runs."""
+
+    def test_startAndStop(self) -> None:
+        """The reactor can use the timer like its own poller, and gets that back."""
+        poller = SimpleNamespace(register=lambda number: number)
+        reactor = SimpleNamespace(_poller=poller)
+        service = LongTurns(reactor, Metrics())
+        service.startService()
+        timer = reactor._poller
+        service.stopService()
+        self.assertIsInstance(timer, TurnTimer)
+        self.assertEqual(timer.register(7), 7)
+        self.assertIs(reactor._poller, poller)
+
+    def test_otherReactor(self) -> None:
+        """A reactor without such a poller stays as it is."""
+        reactor = SimpleNamespace()
+        service = LongTurns(reactor, Metrics())
+        service.startService()
+        service.stopService()
+        self.assertEqual(vars(reactor), {})

@@ -1,0 +1,135 @@
+"""
+Logs and counts long turns of the reactor.
+
+A turn is the work between two waits for sockets. No request, heartbeat or probe is handled during it. The reactor's
+thread only notes when each turn starts. Another thread samples its stack while a turn lasts, to find out what runs.
+"""
+
+from __future__ import annotations
+
+import sys
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable
+from types import FrameType
+from typing import Any
+
+from twisted.application.service import Service
+from twisted.logger import Logger
+
+from txconsul.metrics.metrics import Metrics
+
+#: A longer turn is reported.
+LONG_SECONDS = 0.25
+#: The time between two samples: each long turn gets at least two.
+SAMPLE_SECONDS = 0.1
+#: The CPU time is read at most this often, because it needs a system call. So it is reported up to this much too high.
+_CPU_READ_SECONDS = 0.005
+#: The functions of a stack that are logged, the innermost first.
+FRAMES_MAX = 12
+
+_log = Logger("txconsul.agent")
+
+
+class TurnTimer:
+    """Replaces the reactor's C{epoll} or C{poll} object, and measures the time between two waits."""
+
+    def __init__(
+        self,
+        poller: Any,
+        metrics: Metrics,
+        seconds: Callable[[], float] = time.monotonic,
+        cpu_seconds: Callable[[], float] = time.thread_time,
+    ) -> None:
+        """Create it in the reactor's thread."""
+        self.poller = poller
+        self._seconds = seconds
+        self._cpu_seconds = cpu_seconds
+        self._thread = threading.get_ident()
+        self._long_turns = metrics.counter("runtime.long_turns")
+        #: The start of the present turn; None during a wait, and before the first one.
+        self._started: float | None = None
+        self._cpu = 0.0
+        self._read_cpu_at = 0.0
+        #: The start of the last sampled turn, and its stacks. The sampling thread replaces both at once.
+        self._samples: tuple[float, Counter[str]] = (-1.0, Counter())
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.poller, name)
+
+    def poll(self, *arguments: Any) -> Any:
+        """End a turn, wait as C{select.epoll} does, and start the next turn."""
+        started, self._started = self._started, None
+        if started is not None and self._seconds() - started > LONG_SECONDS:
+            self._report(started)
+            # The log may have scheduled a call, which the reactor's timeout does not include.
+            arguments = (0, *arguments[1:])
+        events = self.poller.poll(*arguments)
+        now = self._started = self._seconds()
+        if now >= self._read_cpu_at:
+            self._read_cpu_at = now + _CPU_READ_SECONDS
+            self._cpu = self._cpu_seconds()
+        return events
+
+    def sample(self) -> None:
+        """Note what the reactor's thread is running, unless it waits or its turn has only just started."""
+        started = self._started
+        if started is None or self._seconds() - started < SAMPLE_SECONDS / 2:
+            return
+        sampled, stacks = self._samples
+        stack = _stack(sys._current_frames().get(self._thread))
+        self._samples = started, Counter([stack]) + (stacks if sampled == started else Counter())
+
+    def _report(self, started: float) -> None:
+        sampled, stacks = self._samples
+        self._long_turns.add()
+        _log.warn(
+            "A turn of the reactor took long, and all other work waited: duration={duration}ms cpu={cpu}ms"
+            " running={running}",
+            duration=round((self._seconds() - started) * 1000),
+            cpu=round((self._cpu_seconds() - self._cpu) * 1000),
+            # There is no sample if the whole process was suspended.
+            running=stacks.most_common(1)[0][0] if sampled == started else "unknown",
+        )
+
+
+def _stack(frame: FrameType | None) -> str:
+    """The innermost function, and its callers outside of Twisted."""
+    names: list[str] = []
+    while frame is not None and len(names) < FRAMES_MAX:
+        module = frame.f_globals.get("__name__", "")
+        if not names or not module.startswith("twisted."):
+            names.append(f"{module.removeprefix('txconsul.')}:{frame.f_code.co_qualname}".lstrip(":"))
+        frame = frame.f_back
+    return " < ".join(names)
+
+
+class LongTurns(Service):
+    """Reports the long turns of Twisted's C{epoll} and C{poll} reactors. Other reactors are not measured."""
+
+    def __init__(self, reactor: Any, metrics: Metrics) -> None:
+        self._reactor = reactor
+        self._metrics = metrics
+        self._timer: TurnTimer | None = None
+        self._stopped = threading.Event()
+
+    def startService(self) -> None:
+        """Measure from the next turn on."""
+        super().startService()
+        poller = getattr(self._reactor, "_poller", None)  # Twisted has no public hook around its wait
+        if poller is not None:
+            self._timer = self._reactor._poller = TurnTimer(poller, self._metrics)
+            threading.Thread(target=self._sample, args=(self._timer,), name="long turns", daemon=True).start()
+
+    def stopService(self) -> None:
+        """Stop measuring."""
+        super().stopService()
+        self._stopped.set()
+        if self._timer is not None:
+            self._reactor._poller = self._timer.poller
+            self._timer = None
+
+    def _sample(self, timer: TurnTimer) -> None:
+        while not self._stopped.wait(SAMPLE_SECONDS):
+            timer.sample()
