@@ -73,6 +73,16 @@ class VettingTests(SynchronousTestCase):
             found = configured(agent_flags([f"-config-file={path}"]), Clock(), here=False)
             self.assertIn(words, "\n".join(found.warnings), text)
 
+    def test_filesInNewDataDirectory(self) -> None:
+        """Files may be in the data directory or beside it. The start creates it; C{validate} does not."""
+        data = self.folder / "new" / "data"
+        hcl = f'pid_file = "{data}/pid"\nlog_file = "{data.parent}/"\nserver = true\nbind_addr = "127.0.0.1"'
+        flags = [f"-data-dir={data}", f"-hcl={hcl}"]
+        self.assertEqual(configured(agent_flags(flags), Clock(), here=False).warnings, ())
+        self.assertFalse(data.parent.exists())
+        configured(agent_flags([*flags, f'-hcl=snapshot_agent {{ local_storage {{ path = "{data}" }} }}']), Clock())
+        self.assertEqual(data.stat().st_mode & 0o777, 0o700)
+
     def test_snapshotAgent(self) -> None:
         """A file for Consul Enterprise's snapshot agent works. What has no effect is named."""
         path = self.folder / "agent.hcl"

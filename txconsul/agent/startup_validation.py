@@ -10,6 +10,8 @@ import grp
 import os
 import pwd
 from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -51,10 +53,13 @@ def configured(flags: AgentFlags, reactor: Any, *, here: bool = True) -> Configu
 
 
 def approved(configuration: Configuration, reactor: Any, *, here: bool = True) -> Configuration:
-    """Check a loaded configuration; see L{configured}."""
+    """Check a loaded configuration; see L{configured}. With C{here}, create the data directory."""
     configuration, network = check(configuration), ReactorNetwork(reactor)
     warnings = [*configuration.warnings]
     vet(configuration, network, _RULES, warnings.append)
+    if here and configuration.data_dir:  # other settings may name files in it
+        with suppress(OSError):  # reported when the agent opens the directory
+            Path(configuration.data_dir).mkdir(mode=0o700, parents=True, exist_ok=True)
     try:
         vet(configuration, network, _MACHINE_RULES, warnings.append)
     except ConfigurationError as error:
@@ -118,13 +123,25 @@ def _socket_owner(configuration: Configuration, *_: object) -> None:
             raise ConfigurationError(f"unix_sockets.{key}: {key} {name!r} does not exist on this machine") from None
 
 
-def _check_file_path(key: str, path: str) -> None:
-    """@param path: empty if the key is not set."""
+def _check_file_path(key: str, path: str, data_dir: str) -> None:
+    """
+    @param path: empty if the key is not set.
+    @param data_dir: the agent creates it and its parents, but C{txconsul validate} does not.
+    """
     directory = os.path.dirname(path) or os.curdir
-    if path and not os.path.isdir(directory):
+    is_created = bool(data_dir) and Path(os.path.abspath(data_dir)).is_relative_to(os.path.abspath(directory))
+    if path and not os.path.isdir(directory) and not is_created:
         raise ConfigurationError(f"{key} {path}: directory {directory} does not exist")
     if os.path.isdir(path):
         raise ConfigurationError(f"{key} {path}: is a directory")
+
+
+def _log_file(configuration: Configuration, *_: object) -> None:
+    _check_file_path("log_file", log_path(configuration.log.file), configuration.data_dir)
+
+
+def _pid_file(configuration: Configuration, *_: object) -> None:
+    _check_file_path("pid_file", configuration.pid_file, configuration.data_dir)
 
 
 def _scheduled_snapshots(configuration: Configuration, _: INetwork, warn: Callable[[str], object]) -> None:
@@ -145,8 +162,8 @@ _RULES: Rules = (
 #: Rules that depend on files and users of the machine.
 _MACHINE_RULES: Rules = (
     ((), lambda configuration, *_: validate_tls(configuration)),
-    (("log_file",), lambda configuration, *_: _check_file_path("log_file", log_path(configuration.log.file))),
-    (("pid_file",), lambda configuration, *_: _check_file_path("pid_file", configuration.pid_file)),
+    (("log_file",), _log_file),
+    (("pid_file",), _pid_file),
     (("unix_sockets.user", "unix_sockets.group"), _socket_owner),
     (("snapshot_agent.aws_storage.s3_bucket", "snapshot_agent.local_storage.path"), _scheduled_snapshots),
 )
