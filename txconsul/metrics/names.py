@@ -240,6 +240,7 @@ _TABLE = """
     runtime.alloc_bytes | gauge | | Resident memory of the process, in bytes
     runtime.gc_pause_ns | sample | | Pauses of the cycle collector, in nanoseconds
     runtime.heap_objects | gauge | | Memory blocks allocated by Python
+    runtime.long_turns | counter | | Turns of the reactor that took more than 250 ms; the log says what ran
     runtime.num_goroutines | gauge | | Threads
     runtime.sys_bytes | gauge | | Virtual memory of the process, in bytes
     runtime.total_gc_pause_ns | gauge | | All pauses of the cycle collector, in nanoseconds
