@@ -17,6 +17,7 @@ from txconsul.endpoints import acl_filters
 from txconsul.endpoints.authorizer import Authorizer
 from txconsul.endpoints.method_registry import Rows, Rule, read, server
 from txconsul.endpoints.server_context import ServerContext
+from txconsul.endpoints.write_permissions import WritePermissions
 from txconsul.errors import TxconsulError
 from txconsul.records.catalog_requests import DCSpecificRequest, NodeSpecificRequest
 from txconsul.records.coordinate import Coordinate, CoordinateUpdateRequest, DatacenterMap
@@ -39,7 +40,7 @@ def update(server: ServerContext, request: CoordinateUpdateRequest, authorizer: 
         raise TxconsulError("Coordinates are disabled")
     if not compatible(server.position, request.coord):
         raise TxconsulError("incompatible coordinate")
-    authorizer.require("write", "node", request.node)
+    WritePermissions(server.store, server.leader.pending, authorizer).require_node(request.node)
     server.leader.positions.take(Coordinate(coord=request.coord, node=request.node, segment=request.segment))
 
 

@@ -387,6 +387,8 @@ class Door:
             return prepared.value
         server, endpoint = self.server, asked[0]
         done = server.consensus.propose(encode_command(endpoint.command, prepared), prepared)
+        if server.token_resolver is not None:
+            done = self._record_pending(prepared, done)
         if endpoint.after is not None:
             after = endpoint.after
             done.addCallback(lambda result: after(prepared, result, server.leader))
@@ -399,6 +401,21 @@ class Door:
             callbackArgs=(self._timers.get(endpoint.name), began),
             errbackArgs=asked,
         )
+        return done
+
+    def _record_pending(self, command: object, proposal: Deferred[Any]) -> Deferred[Any]:
+        """Keep a command among the pending writes until it has a result, also if the caller cancels the request."""
+        pending = self.server.leader.pending
+        entries = [] if proposal.called else pending.add(self.server.store, command)
+        if not entries:
+            return proposal
+
+        def remove(result: Any) -> Any:
+            pending.remove(entries)
+            return result
+
+        done: Deferred[Any] = Deferred()
+        proposal.addBoth(remove).chainDeferred(done)
         return done
 
     def _measured(self, result: Any, timer: Sample | None, began: float) -> Any:

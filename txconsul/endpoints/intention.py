@@ -20,12 +20,13 @@ from txconsul.endpoints.authorizer import Authorizer
 from txconsul.endpoints.leader_context import LeaderContext
 from txconsul.endpoints.method_registry import Answer, NoCommit, Rule, read, server, write
 from txconsul.endpoints.server_context import ServerContext
+from txconsul.endpoints.write_permissions import WritePermissions
 from txconsul.errors import BadRequest, InvalidRequest, NotFound, PermissionDenied, several
 from txconsul.language.goquote import quote
 from txconsul.language.gotime import pack_time
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import check_meta
-from txconsul.records.config_entry.intentions import SourceIntention
+from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
 from txconsul.records.filter import filter_for
 from txconsul.records.intention import (
     ANY,
@@ -88,16 +89,17 @@ def apply(
         raise InvalidRequest("Intentions are read only while being upgraded to config entries")
     if request.mutation is not None:
         raise InvalidRequest("Mutation field is internal only and must not be set via RPC")
+    permissions = WritePermissions(store, leader.pending, authorizer)
     change: IntentionMutation | None
     match request.op:
         case "create":
-            change = _created(wanted, authorizer, leader)
+            change = _created(wanted, permissions, leader)
         case "update":
-            change = _updated(store, wanted, authorizer, leader)
+            change = _updated(store, wanted, permissions, leader)
         case "upsert":
-            change = _upserted(store, wanted, authorizer)
+            change = _upserted(store, wanted, permissions)
         case "delete":
-            change = _deleted(store, wanted, authorizer)
+            change = _deleted(store, wanted, permissions)
         case unknown:
             raise InvalidRequest(f"Invalid Intention operation: {unknown}")
     if change is None:
@@ -105,33 +107,40 @@ def apply(
     return IntentionRequest(datacenter=request.datacenter, op=request.op, mutation=change)
 
 
-def _require_write(wanted: Intention, authorizer: Authorizer) -> None:
-    if not wanted.destination_name or not authorizer.may("write", "intention", wanted.destination_name):
+def _require_write(wanted: Intention, permissions: WritePermissions) -> None:
+    """@raise PermissionDenied: without details, as in Consul."""
+    if not wanted.destination_name:
         raise PermissionDenied()
+    try:
+        permissions.require_config_entry(ServiceIntentionsConfigEntry, wanted.destination_name)
+    except PermissionDenied:
+        raise PermissionDenied() from None
 
 
-def _created(wanted: Intention, authorizer: Authorizer, leader: LeaderContext) -> IntentionMutation:
-    _require_write(wanted, authorizer)
+def _created(wanted: Intention, permissions: WritePermissions, leader: LeaderContext) -> IntentionMutation:
+    _require_write(wanted, permissions)
     if wanted.id:
         raise InvalidRequest("ID must be empty when creating a new intention")
     wanted = replace(wanted, id=leader.new_id())
     return IntentionMutation(destination=ServiceName(name=wanted.destination_name), value=_with_id(wanted, leader))
 
 
-def _updated(store: Store, wanted: Intention, authorizer: Authorizer, leader: LeaderContext) -> IntentionMutation:
+def _updated(
+    store: Store, wanted: Intention, permissions: WritePermissions, leader: LeaderContext
+) -> IntentionMutation:
     present = store.intentions.with_id(wanted.id)
     if present is None:
         raise InvalidRequest(f"Cannot modify non-existent intention: '{wanted.id}'")
-    _require_write(present, authorizer)
+    _require_write(present, permissions)
     if present.destination_name != wanted.destination_name:
         raise InvalidRequest("Cannot modify Destination partition/namespace/name for an intention once it exists.")
     return IntentionMutation(id=wanted.id, value=_with_id(wanted, leader))
 
 
-def _upserted(store: Store, wanted: Intention, authorizer: Authorizer) -> IntentionMutation:
+def _upserted(store: Store, wanted: Intention, permissions: WritePermissions) -> IntentionMutation:
     if wanted.id:
         raise InvalidRequest("ID must not be specified")
-    _require_write(wanted, authorizer)
+    _require_write(wanted, permissions)
     if wanted.meta:
         present = store.intentions.entry(wanted.destination_name)
         if present is None:
@@ -144,15 +153,15 @@ def _upserted(store: Store, wanted: Intention, authorizer: Authorizer) -> Intent
     )
 
 
-def _deleted(store: Store, wanted: Intention, authorizer: Authorizer) -> IntentionMutation | None:
+def _deleted(store: Store, wanted: Intention, permissions: WritePermissions) -> IntentionMutation | None:
     """@return: None if there is nothing to delete."""
     if wanted.id:
         present = store.intentions.with_id(wanted.id)
         if present is None:
             raise InvalidRequest(f"Cannot delete non-existent intention: '{wanted.id}'")
-        _require_write(present, authorizer)
+        _require_write(present, permissions)
         return IntentionMutation(id=wanted.id)
-    _require_write(wanted, authorizer)
+    _require_write(wanted, permissions)
     if store.intentions.of(wanted.source_name, wanted.destination_name) is None:
         return None
     return IntentionMutation(

@@ -33,9 +33,9 @@ from txconsul.state.watches import Key, kv_key, kv_prefix
 #: Verbs that change a key, here and in transactions.
 WRITE_VERBS = frozenset({"set", "delete", "delete-cas", "delete-tree", "cas", "lock", "unlock"})
 #: Those that write the key.
-_STORING_VERBS = frozenset({"set", "cas", "lock"})
+STORING_VERBS = frozenset({"set", "cas", "lock"})
 #: Those that set or remove its time of expiry.
-_WITH_EXPIRY = _STORING_VERBS | {"unlock"}
+_WITH_EXPIRY = STORING_VERBS | {"unlock"}
 #: Verbs that only transactions have.
 _READ_VERBS = frozenset({"get", "get-tree", "get-or-empty"})
 _CHECK_VERBS = frozenset({"check-index", "check-session", "check-not-exists"})
@@ -120,7 +120,7 @@ def check_verb(op: str, entry: DirEntry, authorizer: Authorizer, leader: LeaderC
         authorizer.require("write-prefix", "key", entry.key)
     elif op in WRITE_VERBS or op == "check-not-exists":
         authorizer.require("write", "key", entry.key)
-        if op in _STORING_VERBS and b"." in entry.key and leader is not None and not leader.any_key:
+        if op in STORING_VERBS and b"." in entry.key and leader is not None and not leader.any_key:
             _check_segments(entry.key)
     elif op in _CHECK_VERBS:
         authorizer.require("read", "key", entry.key)

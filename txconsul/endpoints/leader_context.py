@@ -1,5 +1,5 @@
 """
-What only the leader knows and the log does not have: lock delays, session timers, time, and new IDs.
+What only the leader knows and the log does not have: lock delays, session timers, pending writes, time, and new IDs.
 
 Write methods get this beside the store. Lock delays depend on the leader's clock only, so that replicas never disagree;
 a new leader starts without any, as Consul's does.
@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
+from txconsul.endpoints.pending_writes import PendingWrites
 from txconsul.records.coordinate import Coordinate
 from txconsul.records.session import Session
 
@@ -75,10 +76,11 @@ class LeaderContext:
     @ivar timers: session timers. They use the door, which needs this, so they are set when the server is complete.
     @ivar positions: likewise.
     @ivar expiry: likewise.
+    @ivar pending: the writes that are not applied yet. They are only recorded while ACLs are enabled.
     @ivar new_id: makes a random UUID.
     @ivar wall: the time of day, in ns since 1970.
     @ivar session_ttl_min: nanoseconds.
-    @ivar any_key: keys with dot segments may be written.
+    @ivar any_key: keys with dot segments or a leading slash may be written.
     """
 
     timers: SessionTimers
@@ -99,6 +101,7 @@ class LeaderContext:
         self.wall = wall
         self.new_id = new_id
         self.lock_delays = LockDelays()
+        self.pending = PendingWrites()
         self.session_ttl_min = session_ttl_min
         self.datacenter = datacenter
         self.any_key = any_key

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from txconsul.endpoints.authorizer import Authorizer
 from txconsul.endpoints.leader_context import LeaderContext
 from txconsul.endpoints.method_registry import Rows, read, write
+from txconsul.endpoints.write_permissions import WritePermissions
 from txconsul.errors import InvalidRequest, NotFound, PermissionDenied
 from txconsul.language.duration import BadDuration, parse_duration
 from txconsul.records.catalog_requests import DCSpecificRequest
@@ -65,9 +66,10 @@ def apply(
         if query.id:
             raise InvalidRequest("ID must be empty when creating a new prepared query")
         query = replace(query, id=leader.fresh_id(lambda id: store.prepared_queries.get(id)[1] is not None))
-    _authorize(query, authorizer)
+    permissions = WritePermissions(store, leader.pending, authorizer)
+    permissions.require_query(query)
     if request.op != "create":
-        _authorize(_existing(store, query.id), authorizer)
+        permissions.require_stored_query(_existing(store, query.id))
     if request.op in ("create", "update"):
         try:
             _check(query)
@@ -76,12 +78,6 @@ def apply(
     elif request.op != "delete":
         raise InvalidRequest(f"Unknown prepared query operation: {request.op}")
     return PreparedQueryRequest(datacenter=request.datacenter, op=request.op, query=query)
-
-
-def _authorize(query: PreparedQuery, authorizer: Authorizer) -> None:
-    """Rules are for names: any token that knows the ID of a query without a name may change it."""
-    if query.name or query.template.type:
-        authorizer.require("write", "query", query.name)
 
 
 def _existing(store: Store, id: str) -> PreparedQuery:

@@ -15,18 +15,24 @@ import msgspec
 from txconsul.endpoints.authorizer import Authorizer
 from txconsul.endpoints.leader_context import LeaderContext
 from txconsul.endpoints.method_registry import NoCommit, write
-from txconsul.endpoints.service_validation import check_service, check_service_name
-from txconsul.errors import InvalidRequest, PermissionDenied
-from txconsul.records.catalog import DeregisterRequest, Node, RegisterRequest
+from txconsul.endpoints.pending_writes import node_of
+from txconsul.endpoints.service_validation import check_service
+from txconsul.endpoints.write_permissions import WritePermissions, require_service_write
+from txconsul.errors import InvalidRequest
+from txconsul.records.catalog import DeregisterRequest, RegisterRequest
 from txconsul.records.command import Command
 from txconsul.records.health import HealthCheck, HealthCheckDefinition
-from txconsul.records.service import NodeService
+from txconsul.records.service import NodeService, with_default_port
 from txconsul.state.store import Store
 
-#: The service of the servers themselves, which every agent may register.
-CONSUL_SERVICE = "consul"
 _ANY_ADDRESSES = frozenset({"0.0.0.0", "::", "[::]"})
 _UUID_TEXT = 36
+
+
+def refuse_peer(action: str, *peer_names: str) -> None:
+    """@raise InvalidRequest: a write names a cluster peer. Only the leader writes what peers export."""
+    if any(peer_names):
+        raise InvalidRequest(f"cannot {action} requests with PeerName in them")
 
 
 def prepare_node(name: str, node_id: str) -> None:
@@ -42,25 +48,21 @@ def prepare_node(name: str, node_id: str) -> None:
             raise InvalidRequest("Bad node ID: uuid is improperly formatted") from None
 
 
-def prepare_service(service: NodeService, authorizer: Authorizer) -> NodeService:
+def prepare_service(service: NodeService) -> NodeService:
     """
-    A service with its defaults: the ID is the name if there is none.
+    A service with its defaults: the ID is the name if there is none. The default of named ports is also the port,
+    since Consul's servers and older releases apply the command without the named ones.
 
-    @raise InvalidRequest: the name is missing or not valid in DNS, no client could reach the address, or a rule of the
-        mesh is broken.
+    @raise InvalidRequest: the name is missing, no client could reach the address, or a rule of the mesh is broken.
     """
     check_service(service)
     if not service.service:
         if not service.id:
             raise InvalidRequest("Must provide service name (Service.Service)")
         raise InvalidRequest("Must provide service name (Service.Service) when service ID is provided")
-    check_service_name(service.service)
     if service.address in _ANY_ADDRESSES:
         raise InvalidRequest("Invalid service address")
-    if service.service != CONSUL_SERVICE:
-        authorizer.require("write", "service", service.service)
-    if service.kind == "connect-proxy":
-        authorizer.require("write", "service", service.proxy.destination_service_name)
+    service = with_default_port(service)
     return service if service.id else msgspec.structs.replace(service, id=service.service)
 
 
@@ -94,43 +96,28 @@ def prepare_check(check: HealthCheck, node: str) -> HealthCheck:
 def register(store: Store, request: RegisterRequest, authorizer: Authorizer, leader: LeaderContext) -> RegisterRequest:
     """Register a node, a service on it, or checks."""
     parts = (request, request.service, request.check, *(request.checks or ()))
-    if any(part is not None and part.peer_name for part in parts):
-        raise InvalidRequest("cannot register requests with PeerName in them")
+    refuse_peer("register", *[part.peer_name for part in parts if part is not None])
     prepare_node(request.node, request.id)
     if not request.address and not request.skip_node_update:
         raise InvalidRequest("Must provide address if SkipNodeUpdate is not set")
-    service = None if request.service is None else prepare_service(request.service, authorizer)
+    service = None if request.service is None else prepare_service(request.service)
+    if service is not None:  # as in Consul, the error names the service rather than the node
+        require_service_write(authorizer, service)
     given = request.checks or ()
     if request.check is not None:
         given = (*given, request.check)
     checks = tuple([_typed(prepare_check(check, request.node)) for check in given if check is not None])
-    _, known = store.catalog.node(request.node)
-    if known is None or _changes_node(request, known):
-        authorizer.require("write", "node", request.node)
+    permissions = WritePermissions(store, leader.pending, authorizer)
+    node = node_of(request)
+    # a token that may write a service need not be able to write its node
+    if leader.pending.changes_node(store, node, request.skip_node_update):
+        permissions.require_node_update(node)
     if service is not None:
-        _vet_service(store, request.node, service, authorizer)
-    _vet_checks(store, request.node, service, checks, authorizer)
+        permissions.require_service(request.node, service)
+    for check in checks:
+        _validate_check(store, request.node, service, check)
+        permissions.require_check(check)
     return msgspec.structs.replace(request, service=service, check=None, checks=checks or None, token="")
-
-
-def _changes_node(request: RegisterRequest, known: Node) -> bool:
-    """Whether a registration changes the node. A token that may write a service need not be able to write its node."""
-    if request.skip_node_update:
-        return False
-    return (request.id, request.node.lower(), request.address) != (known.id, known.node.lower(), known.address) or (
-        request.datacenter,
-        request.tagged_addresses,
-        request.node_meta,
-        request.locality,
-    ) != (known.datacenter, known.tagged_addresses, known.meta, known.locality)
-
-
-def _vet_service(store: Store, node: str, service: NodeService, authorizer: Authorizer) -> None:
-    """@raise PermissionDenied: the token may not write the service, or the one that it replaces."""
-    authorizer.require("write", "service", service.service)
-    replaced = store.catalog.service(node, service.id)
-    if replaced is not None and not authorizer.may("write", "service", replaced.service):
-        raise PermissionDenied()
 
 
 def _typed(check: HealthCheck) -> HealthCheck:
@@ -139,27 +126,17 @@ def _typed(check: HealthCheck) -> HealthCheck:
     return msgspec.structs.replace(check, type=kind) if kind else check
 
 
-def _vet_checks(
-    store: Store, node: str, service: NodeService | None, checks: tuple[HealthCheck, ...], authorizer: Authorizer
-) -> None:
-    """
-    @raise InvalidRequest: a check is of another node, or of a service that the node does not have.
-    @raise PermissionDenied: the token may not write the node or the service of a check.
-    """
-    for check in checks:
-        if check.node.lower() != node.lower():
-            raise InvalidRequest(
-                f"Node '{check.node}' for check '{check.check_id}' doesn't match register request node '{node}'"
-            )
-        if not check.service_id:
-            authorizer.require("write", "node", node)
-            continue
-        if service is not None and service.id == check.service_id:
-            continue
-        other = store.catalog.service(node, check.service_id)
-        if other is None or other.id != check.service_id:  # as in Consul, letter case counts here
-            raise InvalidRequest(f"Unknown service ID '{check.service_id}' for check ID '{check.check_id}'")
-        authorizer.require("write", "service", other.service)
+def _validate_check(store: Store, node: str, service: NodeService | None, check: HealthCheck) -> None:
+    """@raise InvalidRequest: the check is of another node, or of a service that the node does not have."""
+    if check.node.lower() != node.lower():
+        raise InvalidRequest(
+            f"Node '{check.node}' for check '{check.check_id}' doesn't match register request node '{node}'"
+        )
+    if not check.service_id or (service is not None and service.id == check.service_id):
+        return
+    other = store.catalog.service(node, check.service_id)
+    if other is None or other.id != check.service_id:  # as in Consul, letter case counts here
+        raise InvalidRequest(f"Unknown service ID '{check.service_id}' for check ID '{check.check_id}'")
 
 
 @write("Catalog.Deregister", DeregisterRequest, Command.DEREGISTER, timer="catalog.deregister", reply=NoneType)
@@ -169,24 +146,23 @@ def deregister(
     """Deregister a check, a service with its checks, or a node with everything on it."""
     if not request.node:
         raise InvalidRequest("Must provide node")
-    if not authorizer.may("write", "node", request.node):
-        _vet_deregistration(store, request, authorizer)
+    refuse_peer("deregister", request.peer_name)
+    permissions = WritePermissions(store, leader.pending, authorizer)
+    # agents remove their services and checks with the token for their node
+    if not permissions.may_write_node(request.node):
+        _authorize_deregistration(store, request, permissions)
     return msgspec.structs.replace(request, token="")
 
 
-def _vet_deregistration(store: Store, request: DeregisterRequest, authorizer: Authorizer) -> None:
+def _authorize_deregistration(store: Store, request: DeregisterRequest, permissions: WritePermissions) -> None:
     """A token that may write the service may deregister it, even if it may not write the node."""
     if request.service_id:
-        service = store.catalog.service(request.node, request.service_id)
-        if service is None:
+        if store.catalog.service(request.node, request.service_id) is None:
             raise InvalidRequest(f"Unknown service ID '{request.service_id}'")
-        authorizer.require("write", "service", service.service)
-        return
-    if request.check_id:
-        check = store.catalog.check(request.node, request.check_id)
-        if check is None:
+        permissions.require_stored_service(request.node, request.service_id)
+    elif request.check_id:
+        if store.catalog.check(request.node, request.check_id) is None:
             raise InvalidRequest(f"Unknown check ID '{request.check_id}'")
-        if check.service_id:
-            authorizer.require("write", "service", check.service_name)
-            return
-    authorizer.require("write", "node", request.node)
+        permissions.require_stored_check(request.node, request.check_id)
+    else:
+        permissions.require_node(request.node)

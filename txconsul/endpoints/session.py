@@ -15,6 +15,7 @@ from txconsul.endpoints.authorizer import Authorizer
 from txconsul.endpoints.leader_context import LeaderContext
 from txconsul.endpoints.method_registry import Answer, NoCommit, Rows, Rule, read, server, write
 from txconsul.endpoints.server_context import ServerContext
+from txconsul.endpoints.write_permissions import WritePermissions
 from txconsul.errors import InvalidRequest
 from txconsul.language.duration import HOUR, BadDuration, format_duration, parse_duration
 from txconsul.records.catalog_requests import NodeSpecificRequest
@@ -87,7 +88,7 @@ def apply(
     elif request.op == "create":
         if not session.node:
             raise InvalidRequest("Must provide Node")
-        authorizer.require("write", "session", session.node)
+        WritePermissions(store, leader.pending, authorizer).require_new_session(session.node)
     else:
         raise InvalidRequest(f'Invalid session operation "{request.op}"')
     behavior = session.behavior or "release"

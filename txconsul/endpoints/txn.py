@@ -7,24 +7,37 @@ Source: Consul's documentation of the transaction HTTP API.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
 from txconsul.endpoints import acl_filters, long_reads
 from txconsul.endpoints.authorizer import Authorizer
-from txconsul.endpoints.kv import WRITE_VERBS, check_verb
+from txconsul.endpoints.kv import STORING_VERBS, WRITE_VERBS, check_verb
 from txconsul.endpoints.leader_context import LeaderContext
 from txconsul.endpoints.method_registry import NoCommit, read, write
-from txconsul.endpoints.registration import prepare_check, prepare_node, prepare_service
+from txconsul.endpoints.registration import prepare_check, prepare_node, prepare_service, refuse_peer
+from txconsul.endpoints.write_permissions import WritePermissions, require_service_write
 from txconsul.errors import RequestRefused
 from txconsul.language.goquote import quote
 from txconsul.records.command import Command
-from txconsul.records.health import HealthCheck
-from txconsul.records.txn import TxnError, TxnOp, TxnReadRequest, TxnRequest, TxnResponse, TxnResult
+from txconsul.records.txn import (
+    TxnCheckOp,
+    TxnError,
+    TxnKVOp,
+    TxnNodeOp,
+    TxnOp,
+    TxnReadRequest,
+    TxnRequest,
+    TxnResponse,
+    TxnResult,
+    TxnServiceOp,
+)
 from txconsul.state.store import Store
 
-_CHANGES = ("set", "cas", "delete", "delete-cas")
+_DELETIONS = ("delete", "delete-cas")
+_CHANGES = ("set", "cas", *_DELETIONS)
+_READ_ONLY = "cannot write in a read-only transaction"
 
 
 def writes(op: TxnOp) -> bool:
@@ -41,50 +54,91 @@ class _Refused(RequestRefused):
     """One operation is not valid."""
 
 
-def _prepare(store: Store, op: TxnOp, authorizer: Authorizer, leader: LeaderContext | None) -> TxnOp:
-    """
-    One operation, completed.
+class _WriteContext(NamedTuple):
+    """What a transaction needs to change anything."""
 
+    leader: LeaderContext
+    permissions: WritePermissions
+
+
+def _prepare(store: Store, op: TxnOp, authorizer: Authorizer, writing: _WriteContext | None) -> TxnOp:
+    """
+    One operation, completed. Only its first field that is set is kept.
+
+    @param writing: None in a transaction that only reads.
     @raise RequestRefused: it is not valid; the text says why.
     """
     if op.kv is not None:
-        if not check_verb(op.kv.verb, op.kv.dir_ent, authorizer, leader):
-            raise _Refused(f"failed to lock key {quote(op.kv.dir_ent.key)} due to lock delay")
-    elif op.node is not None:
+        _validate_key_operation(store, op.kv, authorizer, None if writing is None else writing.leader)
+        return TxnOp(kv=op.kv)
+    if op.node is not None:
         if _changes("node", op.node.verb):
-            prepare_node(op.node.node.node, op.node.node.id)
-            authorizer.require("write", "node", op.node.node.node)
-    elif op.service is not None:
-        if _changes("service", op.service.verb):
-            service = prepare_service(op.service.service, authorizer)
-            return TxnOp(service=msgspec.structs.replace(op.service, service=service))
-    elif op.check is not None:
-        if _changes("check", op.check.verb):
-            check = prepare_check(op.check.check, op.check.check.node)
-            _vet_check(store, check, authorizer)
-            return TxnOp(check=msgspec.structs.replace(op.check, check=check))
-    elif op.session is not None:
-        if op.session.verb != "delete":
-            raise _Refused(f"unknown session operation: {op.session.verb}")
-        _, session = store.sessions.get(op.session.session.id)
-        if session is not None:  # Consul checks nothing here: any client that knows the ID could destroy the session
-            authorizer.require("write", "session", session.node)
-    else:
+            _authorize_node(op.node, _permissions(writing))
+        return TxnOp(node=op.node)
+    if op.service is not None:
+        changes = _changes("service", op.service.verb)
+        return TxnOp(service=_prepare_service(op.service, authorizer, _permissions(writing)) if changes else op.service)
+    if op.check is not None:
+        changes = _changes("check", op.check.verb)
+        return TxnOp(check=_prepare_check(op.check, _permissions(writing)) if changes else op.check)
+    if op.session is None:
         raise _Refused("unknown operation type")
-    return op
+    if op.session.verb != "delete":
+        raise _Refused(f"unknown session operation: {op.session.verb}")
+    if writing is None:
+        raise _Refused(_READ_ONLY)
+    _, session = store.sessions.get(op.session.session.id)
+    if session is not None:  # Consul checks nothing here: any client that knows the ID could destroy the session
+        authorizer.require("write", "session", session.node)
+    return TxnOp(session=op.session)
 
 
-def _vet_check(store: Store, check: HealthCheck, authorizer: Authorizer) -> None:
-    """
-    @raise PermissionDenied: the token may not write the node or service of the check, before or after the operation.
-        Consul trusts the operation's own fields here.
-    """
-    for known in (check, store.catalog.check(check.node, check.check_id)):
-        if known is not None and known.service_id:
-            service = store.catalog.service(known.node, known.service_id)
-            authorizer.require("write", "service", known.service_name if service is None else service.service)
-        elif known is not None:
-            authorizer.require("write", "node", known.node)
+def _permissions(writing: _WriteContext | None) -> WritePermissions:
+    if writing is None:
+        raise _Refused(_READ_ONLY)
+    return writing.permissions
+
+
+def _validate_key_operation(store: Store, op: TxnKVOp, authorizer: Authorizer, leader: LeaderContext | None) -> None:
+    key = op.dir_ent.key
+    if leader is None and op.verb in WRITE_VERBS:
+        raise _Refused(_READ_ONLY)
+    if not check_verb(op.verb, op.dir_ent, authorizer, leader):
+        raise _Refused(f"failed to lock key {quote(key)} due to lock delay")
+    # clients drop a leading slash from the names that they read and delete
+    is_unreachable = op.verb in STORING_VERBS and key.startswith(b"/") and store.kv.get(key)[1] is None
+    if is_unreachable and leader is not None and not leader.any_key:
+        raise _Refused(
+            f"Invalid key name {quote(key)}: it may not begin with '/'."
+            " See disable_kv_key_validation in the agent configuration."
+        )
+
+
+def _authorize_node(op: TxnNodeOp, permissions: WritePermissions) -> None:
+    refuse_peer("apply", op.node.peer_name)
+    prepare_node(op.node.node, op.node.id)
+    if op.verb in _DELETIONS:
+        permissions.require_node(op.node.node)
+    else:
+        permissions.require_node_update(op.node)
+
+
+def _prepare_service(op: TxnServiceOp, authorizer: Authorizer, permissions: WritePermissions) -> TxnServiceOp:
+    refuse_peer("apply", op.service.peer_name)
+    service = prepare_service(op.service)
+    if op.verb in _DELETIONS:
+        require_service_write(authorizer, service)
+        permissions.require_stored_service(op.node, service.id)
+    else:
+        permissions.require_service(op.node, service)
+    return msgspec.structs.replace(op, service=service)
+
+
+def _prepare_check(op: TxnCheckOp, permissions: WritePermissions) -> TxnCheckOp:
+    refuse_peer("apply", op.check.peer_name)
+    check = prepare_check(op.check, op.check.node)
+    permissions.require_check(check)
+    return msgspec.structs.replace(op, check=check)
 
 
 def _changes(kind: str, verb: str) -> bool:
@@ -100,9 +154,10 @@ def _prepare_all(
 ) -> tuple[tuple[TxnOp, ...], tuple[TxnError, ...]]:
     """The completed operations, and the errors of those that are not valid."""
     prepared, errors = [], []
+    writing = None if leader is None else _WriteContext(leader, WritePermissions(store, leader.pending, authorizer))
     for place, op in enumerate(ops):
         try:
-            prepared.append(_prepare(store, op, authorizer, leader))
+            prepared.append(_prepare(store, op, authorizer, writing))
         except RequestRefused as error:
             errors.append(TxnError(op_index=place, what=str(error)))
     return tuple(prepared), tuple(errors)

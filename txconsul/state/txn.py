@@ -186,8 +186,13 @@ _DELETIONS = {"delete": "check lookup failed", "delete-cas": "check lookup faile
 _VERBS = frozenset({"get", "set", "cas", *_DELETIONS})
 
 
+def _store_of(store: Store, peer: str, verb: str) -> Store:
+    """The store of an operation's rows. Anybody can read with any name, so that must not create a store."""
+    return store.seen_of_peer(peer) if verb == "get" else store.of_peer(peer)
+
+
 def _node(store: Store, index: int, operation: TxnNodeOp) -> Found:
-    store = store.of_peer(operation.node.peer_name)
+    store = _store_of(store, operation.node.peer_name, operation.verb)
     node, verb, tables = operation.node, operation.verb, store.tables
     what = f"node {quote(node.node)}"
     _compare(verb, "Node", what, node, tables.nodes.rows.get(node.node.lower()))
@@ -201,7 +206,7 @@ def _node(store: Store, index: int, operation: TxnNodeOp) -> Found:
 
 
 def _service(store: Store, index: int, operation: TxnServiceOp) -> Found:
-    store = store.of_peer(operation.service.peer_name)
+    store = _store_of(store, operation.service.peer_name, operation.verb)
     node, service, verb = operation.node, operation.service, operation.verb
     what = f"service {quote(service.id)} on node {quote(node)}"
     _compare(verb, "Service", what, service, store.catalog.service(node, service.id))
@@ -215,7 +220,7 @@ def _service(store: Store, index: int, operation: TxnServiceOp) -> Found:
 
 
 def _check(store: Store, index: int, operation: TxnCheckOp) -> Found:
-    store = store.of_peer(operation.check.peer_name)
+    store = _store_of(store, operation.check.peer_name, operation.verb)
     check, verb = operation.check, operation.verb
     what = f"check {quote(check.check_id)} on node {quote(check.node)}"
     if verb in _DELETIONS:
