@@ -7,7 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.endpoints.service_validation import GATEWAYS, check_service, check_service_name, check_tagged_addresses
+from txconsul.endpoints.service_validation import GATEWAYS, check_service, check_tagged_addresses, dns_name_warning
 from txconsul.errors import InvalidRequest
 from txconsul.records.service import (
     ConnectProxyConfig,
@@ -219,16 +219,12 @@ class NameTests(SynchronousTestCase):
     """Names that DNS supports."""
 
     def test_names(self) -> None:
-        """A name is letters, digits and dashes; how long it is, and a backslash, is not minded."""
-        for name in ("web", "Web-2", "-", "x" * 70, "a\\b"):
-            check_service_name(name)
+        """Other characters than letters, digits and dashes, and more than 63 of them, get a warning."""
+        for name in ("web", "Web-2", "-", "x" * 63):
+            self.assertEqual(dns_name_warning(name), "")
         for name in ("a_b", "a.b", "a b", "caf\xe9", "a/b", "a\n"):
-            error = self.assertRaises(InvalidRequest, check_service_name, name)
-            self.assertEqual(
-                str(error),
-                f"Service name {name} contains invalid characters. Valid characters include all alpha-numerics and"
-                " dashes.",
-            )
+            self.assertIn("will not be discoverable via DNS due to invalid characters", dns_name_warning(name))
+        self.assertIn("too long", dns_name_warning("x" * 64))
 
     def test_taggedAddresses(self) -> None:
         """A tag that names a version of IP needs an address of that version; other tags take any text."""

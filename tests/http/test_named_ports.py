@@ -61,6 +61,17 @@ class NamedPortsTests(AgentTestCase):
         found = self.asking.get("/v1/catalog/node/a")["Services"]["web2"]
         self.assertEqual((found["Port"], found["Ports"]), (8080, PORTS))
 
+    def test_portInLog(self) -> None:
+        """Commands have the default port in C{Port}, for servers that do not know named ports."""
+        service = {"ID": "web2", "Service": "web", "Ports": PORTS}
+        proposed = self.asking.served.consensus.proposed
+        registration = {"Node": "b", "Address": "10.0.0.2", "Service": service}
+        self.asking.ask("PUT", "/v1/catalog/register", json.dumps(registration).encode())
+        self.assertEqual(proposed[-1][1].service.port, 8080)
+        body = json.dumps([{"Service": {"Verb": "set", "Node": "a", "Service": service}}]).encode()
+        self.asking.ask("PUT", "/v1/txn", body)
+        self.assertEqual(proposed[-1][1].ops[0].service.service.port, 8080)
+
     def test_writtenBack(self) -> None:
         """What the catalog answers can be registered again."""
         service = self.asking.get("/v1/catalog/node/a")["Services"]["web"]

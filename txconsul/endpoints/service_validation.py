@@ -28,6 +28,7 @@ _SOCKET_DIRECTORY_CHARACTERS_MAX = 70
 
 #: Characters that are not valid in a DNS label. A backslash is allowed, as in Consul.
 _NOT_OF_NAMES = re.compile(r"[^A-Za-z0-9\\-]")
+_LABEL_LENGTH_MAX = 63
 #: Tags whose addresses must have one IP version. Consul does not check C{wan_ipv6}.
 _VERSION_OF_TAG = {"lan_ipv4": 4, "wan_ipv4": 4, "lan_ipv6": 6}
 
@@ -45,6 +46,16 @@ def check_service_name(name: str) -> None:
         raise InvalidRequest(
             f"Service name {name} contains invalid characters. Valid characters include all alpha-numerics and dashes."
         )
+
+
+def dns_name_warning(name: str) -> str:
+    """Why DNS cannot find a service with this name, which is valid otherwise; empty if it can."""
+    start = "Service name will not be discoverable via DNS due to"
+    if _NOT_OF_NAMES.search(name):
+        return f"{start} invalid characters. Valid characters include all alpha-numerics and dashes."
+    if len(name) > _LABEL_LENGTH_MAX:
+        return f"{start} it being too long. Valid lengths are between 1 and {_LABEL_LENGTH_MAX} bytes."
+    return ""
 
 
 def check_tagged_addresses(service: NodeService) -> None:

@@ -12,6 +12,7 @@ import msgspec
 from twisted.internet.defer import Deferred
 
 from txconsul.codec import json
+from txconsul.endpoints.kv import STORING_VERBS
 from txconsul.endpoints.method_registry import Answer
 from txconsul.endpoints.txn import writes
 from txconsul.errors import BadRequest, TooLarge
@@ -29,7 +30,7 @@ from txconsul.http.route_definition import (
     done,
     options_of,
 )
-from txconsul.http.txn_input import OpInput
+from txconsul.http.txn_input import OpInput, read_operation
 from txconsul.language.goquote import quote
 from txconsul.records.txn import TxnOp, TxnReadRequest, TxnRequest, TxnResponse
 
@@ -46,7 +47,7 @@ def _read_ops(api: API, body: bytes) -> tuple[TxnOp, ...]:
             raise json.BadJSON("json: cannot unmarshal a value that is no array into a list of operations")
         if len(given) > OPS_MAX:
             raise TooLarge(f"Transaction contains too many operations ({len(given)} > {OPS_MAX})")
-        inputs = [json.from_json(OpInput, item, strict=True) for item in given]
+        inputs = [read_operation(item) for item in given]
         ops = [_convert(api, item) for item in inputs]
     except json.BadJSON as error:
         raise BadRequest(f"Failed to parse body: {error}") from None
@@ -59,6 +60,13 @@ def _convert(api: API, op: OpInput) -> TxnOp | None:
         size, limit = len(op.kv.value or b""), api.settings.kv_max_value_size
         if size > limit:
             raise TooLarge(f"Value for key {quote(op.kv.key)} is too large ({size} > {limit} bytes)")
+        # the key could not be named in the path of any other request
+        is_checked = op.kv.verb in STORING_VERBS and not api.settings.keep_unprintable
+        if is_checked and not op.kv.key.decode("utf-8", "replace").isprintable():
+            raise BadRequest(
+                f"Invalid key name {quote(op.kv.key)}: it has a character that cannot be printed."
+                " See disable_http_unprintable_char_filter in the agent configuration."
+            )
         return TxnOp(kv=op.kv.logged())
     if op.node is not None:
         return TxnOp(node=op.node.logged(api.settings.datacenter))

@@ -1,50 +1,54 @@
 """
 The operations of a transaction in the form that clients send, and their conversion to the form in the Raft log.
 
-In requests, keys are flat, and durations of checks are texts. As in Consul, many fields of a service are accepted but
-not stored.
+In requests, keys are flat. Nodes, services and checks have the fields that a catalog registration has, and those that
+Consul's client library adds. The result of an operation is valid input.
 
 Source: Consul's documentation of the transaction HTTP API.
 """
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Callable
+from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
 from txconsul.codec import json
-from txconsul.language.duration import BadDuration, check_nanoseconds, parse_duration
+from txconsul.http.field_aliases import registration
 from txconsul.records.base import Record, Text, Uint
 from txconsul.records.catalog import Node
-from txconsul.records.health import HealthCheck, HealthCheckDefinition
+from txconsul.records.health import HealthCheck
 from txconsul.records.kv import DirEntry
-from txconsul.records.service import (
-    ConnectProxyConfig,
-    NodeService,
-    TransparentProxyConfig,
-    Weights,
-)
+from txconsul.records.service import NodeService, Weights
 from txconsul.records.txn import TxnCheckOp, TxnKVOp, TxnNodeOp, TxnServiceOp
+
+R = TypeVar("R", NodeService, HealthCheck)
 
 
 class KVInput(Record, frozen=True):
-    """An operation on a key. Namespace and partition are accepted and have no effect."""
+    """
+    An operation on a key. The fields from C{create_index} on are accepted and have no effect.
+
+    @ivar modify_index: the name of C{index} in results.
+    """
 
     verb: str = ""
     key: Text = b""
     value: bytes | None = None
     flags: Uint = 0
     index: Uint = 0
+    modify_index: Uint = 0
     session: str = ""
+    create_index: Uint = 0
+    lock_index: Uint = 0
     namespace: str = ""
     partition: str = ""
 
     def logged(self) -> TxnKVOp:
         """The operation for the log."""
-        entry = DirEntry(
-            key=self.key, value=self.value, flags=self.flags, session=self.session, modify_index=self.index
-        )
+        index = self.index or self.modify_index
+        entry = DirEntry(key=self.key, value=self.value, flags=self.flags, session=self.session, modify_index=index)
         return TxnKVOp(verb=self.verb, dir_ent=entry)
 
 
@@ -60,12 +64,12 @@ class NodeInput(Record, frozen=True):
 
         @param datacenter: for a node without a datacenter.
         """
-        node = replace(self.node, datacenter=self.node.datacenter or datacenter, locality=None, create_index=0)
+        node = replace(self.node, datacenter=self.node.datacenter or datacenter, create_index=0)
         return TxnNodeOp(verb=self.verb, node=node)
 
 
 class ServiceValue(NodeService, frozen=True):
-    """A service. Fields that L{ServiceInput.logged} does not use are accepted and have no effect."""
+    """A service. The fields after C{weights} are accepted and have no effect."""
 
     weights: Weights = Weights()
     content_hash: str = ""
@@ -83,60 +87,16 @@ class ServiceInput(Record, frozen=True):
 
     def logged(self) -> TxnServiceOp:
         """The operation for the log."""
-        given = self.service
-        service = NodeService(
-            id=given.id,
-            service=given.service,
-            kind=given.kind,
-            tags=given.tags,
-            address=given.address,
-            meta=given.meta,
-            port=given.port,
-            ports=given.ports,
-            weights=given.weights,
-            enable_tag_override=given.enable_tag_override,
-            modify_index=given.modify_index,
-            tagged_addresses=given.tagged_addresses or None,
-            proxy=_proxy(given.proxy),
-        )
+        service = _as(NodeService, self.service)
+        service = replace(service, tagged_addresses=service.tagged_addresses or None)
         return TxnServiceOp(verb=self.verb, node=self.node, service=service)
 
 
-def _proxy(given: ConnectProxyConfig) -> ConnectProxyConfig:
-    transparent = given.transparent_proxy
-    return ConnectProxyConfig(
-        destination_service_name=given.destination_service_name,
-        destination_service_id=given.destination_service_id,
-        local_service_address=given.local_service_address,
-        local_service_port=given.local_service_port,
-        local_service_socket_path=given.local_service_socket_path,
-        mesh_gateway=given.mesh_gateway,
-        transparent_proxy=TransparentProxyConfig(
-            dialed_directly=transparent.dialed_directly, outbound_listener_port=transparent.outbound_listener_port
-        ),
-    )
+class CheckValue(HealthCheck, frozen=True):
+    """A check. Namespace and partition are accepted and have no effect."""
 
-
-class CheckValue(Record, frozen=True):
-    """A check. C{definition} is decoded separately, since unknown names in it are ignored."""
-
-    node: str = ""
-    check_id: str = ""
-    name: str = ""
-    status: str = ""
-    notes: str = ""
-    output: str = ""
-    service_id: str = ""
-    service_name: str = ""
-    service_tags: tuple[str, ...] | None = None
-    type: str = ""
     namespace: str = ""
     partition: str = ""
-    exposed_port: int = 0
-    peer_name: str = ""
-    definition: Any = None
-    create_index: Uint = 0
-    modify_index: Uint = 0
 
 
 class CheckInput(Record, frozen=True):
@@ -146,93 +106,14 @@ class CheckInput(Record, frozen=True):
     check: CheckValue = CheckValue()
 
     def logged(self) -> TxnCheckOp:
-        """
-        The operation for the log.
-
-        @raise BadJSON: the definition is not valid.
-        """
-        given = self.check
-        check = HealthCheck(
-            node=given.node,
-            check_id=given.check_id,
-            name=given.name,
-            status=given.status,
-            notes=given.notes,
-            output=given.output,
-            type=given.type,
-            service_id=given.service_id,
-            service_name=given.service_name,
-            service_tags=given.service_tags,
-            peer_name=given.peer_name,
-            exposed_port=given.exposed_port,
-            definition=_definition(given.definition),
-            modify_index=given.modify_index,
-        )
-        return TxnCheckOp(verb=self.verb, check=check)
+        """The operation for the log."""
+        return TxnCheckOp(verb=self.verb, check=_as(HealthCheck, self.check))
 
 
-#: Each duration has two names; the first has priority.
-_DURATIONS = {
-    "interval": ("intervalduration", "interval"),
-    "timeout": ("timeoutduration", "timeout"),
-    "deregister_critical_service_after": (
-        "deregistercriticalserviceafterduration",
-        "deregistercriticalserviceafter",
-    ),
-}
-
-
-def _definition(value: Any) -> HealthCheckDefinition:
-    if value is None:
-        return HealthCheckDefinition()
-    if not isinstance(value, dict):
-        raise json.BadJSON("json: cannot unmarshal a value that is no object into a check's definition")
-    given = {name.lower(): item for name, item in value.items()}
-    durations: dict[str, Any] = {}
-    for attribute, (first, second) in _DURATIONS.items():
-        first_value, second_value = given.pop(first, None), _duration(given.pop(second, None))
-        durations[attribute] = second_value if first_value is None else _lenient_duration(first_value)
-    read = json.from_json(HealthCheckDefinition, given, "Check.Definition")
-    return HealthCheckDefinition(
-        http=read.http,
-        tls_server_name=read.tls_server_name,
-        tls_skip_verify=read.tls_skip_verify,
-        header=read.header,
-        method=read.method,
-        body=read.body,
-        tcp=read.tcp,
-        tcp_use_tls=read.tcp_use_tls,
-        grpc=read.grpc,
-        grpc_use_tls=read.grpc_use_tls,
-        os_service=read.os_service,
-        **durations,
-    )
-
-
-def _lenient_duration(value: Any) -> int:
-    """See L{_duration}. As in Consul, values that are neither text nor number are ignored here."""
-    return _duration(value) if isinstance(value, str | int | float) and not isinstance(value, bool) else 0
-
-
-def _duration(value: Any) -> int:
-    """
-    The nanoseconds of a text or a number.
-
-    @raise BadJSON: it is not a duration.
-    """
-    if value is None:
-        return 0
-    try:
-        if isinstance(value, str):
-            return parse_duration(value)
-        if isinstance(value, int | float) and not isinstance(value, bool):
-            check_nanoseconds(value)
-            found = int(value)
-            if -(2**63) <= found < 2**63:
-                return found
-    except (BadDuration, OverflowError, ValueError) as error:
-        raise json.BadJSON(str(error)) from None
-    raise json.BadJSON("json: cannot unmarshal this value into a duration")
+def _as(record: type[R], value: R) -> R:
+    """The fields of a base class, without the index of creation, which the state sets."""
+    fields = {name: getattr(value, name) for name in record.__struct_fields__}
+    return record(**{**fields, "create_index": 0})
 
 
 class OpInput(Record, frozen=True):
@@ -242,3 +123,44 @@ class OpInput(Record, frozen=True):
     node: NodeInput | None = None
     service: ServiceInput | None = None
     check: CheckInput | None = None
+
+
+def read_operation(given: Any) -> OpInput:
+    """
+    Decode an operation from parsed JSON.
+
+    @raise BadJSON: it is not valid.
+    """
+    if isinstance(given, dict):
+        given = {name: _with_catalog_names(name.lower(), body) for name, body in given.items()}
+    return json.from_json(OpInput, given, strict=True)
+
+
+def _with_catalog_names(kind: str, body: Any) -> Any:
+    """Replace alternative names. Like a catalog registration, an operation has its value in C{Service} or C{Check}."""
+    if kind == "check":
+        body = _replace_field(body, "check", lambda check: _replace_field(check, "definition", _with_durations))
+    return registration(body) if kind in ("service", "check") else body
+
+
+def _replace_field(given: Any, field: str, change: Callable[[Any], Any]) -> Any:
+    if not isinstance(given, dict):
+        return given
+    return {name: change(value) if name.lower() == field else value for name, value in given.items()}
+
+
+def _with_durations(definition: Any) -> Any:
+    """
+    A check's definition in which C{IntervalDuration} and the like replace the fields without that suffix.
+
+    @raise BadJSON: a field without the suffix is neither text nor number.
+    """
+    if not isinstance(definition, dict):
+        return definition
+    fields = {name.lower(): value for name, value in definition.items()}
+    for name in ("interval", "timeout", "deregistercriticalserviceafter"):
+        if isinstance(fields.get(name), bool | list | dict):
+            raise json.BadJSON("json: cannot unmarshal this value into a duration")
+        if (value := fields.get(f"{name}duration")) is not None:
+            fields[name] = value
+    return fields
