@@ -20,6 +20,7 @@ from txconsul.agent.configuration.deprecated import move_deprecated
 from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.configuration.flags import AgentFlags
 from txconsul.agent.configuration.merge import fold_single, leaves, merge, split_lists
+from txconsul.agent.configuration.own_files import DATA_FILES, is_own_file
 from txconsul.agent.configuration.schema import DEFAULTS, DEV, FIXED, FIXED_DEV
 from txconsul.errors import several
 from txconsul.language.hcl import parse as parse_hcl
@@ -87,28 +88,62 @@ def collect(flags: AgentFlags, own_defaults: Mapping[str, Any]) -> Collected:
     if flags.config_format not in ("", "hcl", "json"):
         raise ConfigurationError("config: -config-format must be either 'hcl' or 'json'", file="-config-format")
     collected = Collected(warnings=list(flags.warnings))
-    texts: list[_Text] = []
-    for path in flags.config_files:
-        texts.extend(_read_path(path, flags.config_format, collected.warnings))
-    directories = [path for path in flags.config_files if os.path.isdir(path)]
-    collected.files = directories + [text.name for text in texts]
     collected.add(DEFAULTS)
     if flags.dev:
         collected.add(DEV)
     lists, values = split_lists(flags.values)
     collected.add(lists)
     collected.add(fold_single(_checked(own_defaults)))
-    for text in texts:
-        _add_text(collected, text)
+    collected.files = [path for path in flags.config_files if os.path.isdir(path)]
+    # Which files of a directory are the agent's own is known only when all sources are merged.
+    listed: dict[str, ConfigurationError | dict[str, Any] | None] = {}
+    for path in flags.config_files:
+        if not os.path.isdir(path):
+            _check_file(path, flags.config_format)
+            _add_file(collected, path, flags.config_format)
+            continue
+        for file in _files_in(path):
+            try:
+                has_format = _format_of(file, flags.config_format)
+                listed[file] = _add_file(collected, file, flags.config_format) if has_format else None
+            except ConfigurationError as error:
+                listed[file] = error
     _warn_enterprise(flags.values, collected.warnings)
     collected.add(values)
     collected.origins.update(flags.origins)
     for index, hcl in enumerate(flags.hcl):
         _add_text(collected, _Text(f"flags-{index}.hcl", "hcl", hcl))
+    _check_listed_files(collected, listed)
     collected.add(FIXED)
     if flags.dev:
         collected.add(FIXED_DEV)
     return collected
+
+
+def _check_listed_files(collected: Collected, listed: Mapping[str, ConfigurationError | dict[str, Any] | None]) -> None:
+    """
+    Report the problems with the files of configuration directories, except with those that the agent has written.
+
+    @param listed: the error or the values of each file; None if it has no known extension.
+    @raise ConfigurationError: a file is invalid, or has settings although the agent would overwrite it.
+    """
+    # An invalid file may be the one that sets data_dir, so files with the names of own files come last.
+    for file in sorted(listed, key=lambda file: os.path.basename(file) in DATA_FILES):
+        outcome = listed[file]
+        if not is_own_file(file, collected.values):
+            if isinstance(outcome, ConfigurationError):
+                raise outcome
+            if outcome is None:
+                collected.warnings.append(
+                    f"skipping file {file}, extension must be .hcl or .json, or config format must be set"
+                )
+        elif isinstance(outcome, ConfigurationError):
+            collected.warnings.append(f"skipping file {file}, the agent keeps its own data in it")
+        elif outcome:
+            raise ConfigurationError(
+                f"file {file} has settings, but the agent keeps its own data in a file of this name: rename it",
+                file=file,
+            )
 
 
 def _checked(own_defaults: Mapping[str, Any]) -> dict[str, Any]:
@@ -119,9 +154,10 @@ def _checked(own_defaults: Mapping[str, Any]) -> dict[str, Any]:
     return decoded.values
 
 
-def _add_text(collected: Collected, text: _Text) -> None:
+def _add_text(collected: Collected, text: _Text) -> dict[str, Any]:
+    """@return: the values of the text."""
     if not text.text:
-        return
+        return {}
 
     places = KeyLines(text.text)
 
@@ -159,6 +195,7 @@ def _add_text(collected: Collected, text: _Text) -> None:
     _warn_enterprise(values, collected.warnings)
     collected.warnings.extend(moved)
     collected.add(fold_single(values), text.name)
+    return values
 
 
 def _warn_enterprise(values: dict[str, Any], warnings: list[str]) -> None:
@@ -179,20 +216,28 @@ def _format_of(path: str, forced: str) -> str:
     return next((name for name in ("json", "hcl") if path.lower().endswith("." + name)), "")
 
 
-def _read_path(path: str, forced: str, warnings: list[str]) -> Iterator[_Text]:
-    """The file of this name, or the files of this directory, but not of its directories."""
-    if not os.path.isdir(path):
-        try:
-            with open(path, "rb"):
-                pass
-        except OSError as error:
-            raise ConfigurationError(f"config: Open failed on {path}. open {path}: {_why(error)}", file=path) from None
-        if not _format_of(path, forced):
-            raise ConfigurationError(
-                f"file {path} has unknown extension; must be .hcl or .json, or config format must be set", file=path
-            )
-        yield _read_file(path, forced, warnings)
-        return
+def _add_file(collected: Collected, path: str, forced: str) -> dict[str, Any]:
+    """@return: the values of the file."""
+    values = _add_text(collected, _read_file(path, forced, collected.warnings))
+    collected.files.append(path)
+    return values
+
+
+def _check_file(path: str, forced: str) -> None:
+    """@raise ConfigurationError: a file of the command line cannot be opened, or has no known format."""
+    try:
+        with open(path, "rb"):
+            pass
+    except OSError as error:
+        raise ConfigurationError(f"config: Open failed on {path}. open {path}: {_why(error)}", file=path) from None
+    if not _format_of(path, forced):
+        raise ConfigurationError(
+            f"file {path} has unknown extension; must be .hcl or .json, or config format must be set", file=path
+        )
+
+
+def _files_in(path: str) -> Iterator[str]:
+    """The files of a directory, but not of its directories."""
     try:
         names = sorted(os.listdir(path), key=os.fsencode)
     except OSError as error:
@@ -204,12 +249,8 @@ def _read_path(path: str, forced: str, warnings: list[str]) -> Iterator[_Text]:
             file = os.path.realpath(file)
             if not os.path.exists(file):
                 raise ConfigurationError(f"lstat {file}: no such file or directory", file=file)
-        if os.path.isdir(file):
-            continue
-        if not _format_of(file, forced):
-            warnings.append(f"skipping file {file}, extension must be .hcl or .json, or config format must be set")
-            continue
-        yield _read_file(file, forced, warnings)
+        if not os.path.isdir(file):
+            yield file
 
 
 def _read_file(path: str, forced: str, warnings: list[str]) -> _Text:

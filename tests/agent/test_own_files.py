@@ -1,0 +1,54 @@
+"""A configuration directory that also has the agent's own files."""
+
+from __future__ import annotations
+
+from tests.agent.configuring import ConfigurationTestCase
+
+OWN_FILES = {
+    "server_metadata.json": '{"last_seen_unix":1000}',
+    "acl-tokens.json": '{"agent":"secret"}',
+    "watches.json": "\0\0\0",
+    "watches.json.tmp": "{",
+    "node-id": "adf4238a-882b-9ddc-4a9d-5b6758e4159e",
+    "format": "1\n",
+    "lock": "123\n",
+    "agent.pid": "123\n",
+    "log.json": '{"@level":"info"}\n{"@level":"warn"}\n',
+    "log-1700000000000000000.json": '{"@level":"info"}\n',
+}
+
+
+class OwnFilesTests(ConfigurationTestCase):
+    """The data directory is the configuration directory. C{-hcl} is the last source that can say so."""
+
+    def setUp(self) -> None:
+        self.data = self.directory()
+        self.flags = [f"-config-dir={self.data}", f"-pid-file={self.data}/agent.pid", f"-log-file={self.data}/log.json"]
+        self.hcl = f'data_dir = "{self.data}/."'
+        self.settings = self.write("zone.json", '{"datacenter": "west"}', self.data)
+        for name, text in OWN_FILES.items():
+            self.write(name, text, self.data)
+
+    def test_skipped(self) -> None:
+        """Only the other files are read, also with a format for all files."""
+        for format_flags in ([], ["-config-format=json"]):
+            configuration = self.load(*self.flags, *format_flags, hcl=self.hcl)
+            self.assertEqual(configuration.datacenter, "west")
+            self.assertEqual(list(configuration.files), [self.data, self.settings])
+            self.assertIn(
+                f"skipping file {self.data}/acl-tokens.json, the agent keeps its own data in it", configuration.warnings
+            )
+
+    def test_otherDirectory(self) -> None:
+        """Outside of the data directory, these names are those of ordinary files."""
+        self.assertIn("invalid config key agent", self.refused(*self.flags))
+
+    def test_invalidFile(self) -> None:
+        """An invalid file is reported, not the own files: it may be the one that names the data directory."""
+        self.write("zone.json", "{", self.data)
+        self.assertIn("zone.json", self.refused(*self.flags))
+
+    def test_settingsInOwnFile(self) -> None:
+        """Settings in a file that the agent would overwrite are refused."""
+        self.write("acl-tokens.json", '{"acl": {"enabled": true}}', self.data)
+        self.assertIn("acl-tokens.json has settings", self.refused(*self.flags, hcl=self.hcl))

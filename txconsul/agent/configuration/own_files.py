@@ -1,0 +1,47 @@
+"""The files that an agent writes. They are not configuration, also if they are in a configuration directory."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from txconsul.agent.monitoring.log_file import log_path
+
+#: The files at the top of the data directory.
+DATA_FILES = frozenset(
+    name + suffix
+    for name in (
+        "acl-bootstrap-reset",
+        "acl-tokens.json",
+        "format",
+        "lock",
+        "node-id",
+        "server_metadata.json",
+        "watches.json",
+    )
+    for suffix in ("", ".new", ".tmp")  # while the file is replaced
+)
+
+
+def is_own_file(path: str, values: Mapping[str, Any]) -> bool:
+    """
+    Whether this is a file of the data directory, the PID file, or a log file.
+
+    @param values: the merged configuration.
+    """
+    path = os.path.realpath(path)
+    directory, name = os.path.split(path)
+    data_dir, pid_file, log_file = (values.get(key) or "" for key in ("data_dir", "pid_file", "log_file"))
+    if "\0" in data_dir + pid_file + log_file:  # refused later
+        return False
+    if data_dir and name in DATA_FILES and directory == os.path.realpath(data_dir):
+        return True
+    if pid_file and path == os.path.realpath(pid_file):
+        return True
+    if not log_file:
+        return False
+    stem, extension = os.path.splitext(os.path.realpath(log_path(log_file)))
+    rotated = re.escape(stem) + r"-\d{19}" + re.escape(extension or ".log")
+    return path == stem + extension or re.fullmatch(rotated, path) is not None
