@@ -2,12 +2,22 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import Any
 
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.task import deferLater
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.pools.pools import Pools
+from txconsul.consensus.startup import Startup
+from txconsul.endpoints.methods import METHODS
+from txconsul.errors import TxconsulError
+from txconsul.http.route_table import ROUTES
+from txconsul.records.catalog_requests import DCSpecificRequest
+from txconsul.records.query import ITSELF
+from txconsul.records.raft_status import RaftStats
 from txconsul.testing import MemoryCluster
 
 #: A service that stays in use for as long as any test lasts.
@@ -50,6 +60,49 @@ class RestartTests(SynchronousTestCase):
         self.server.ask("PUT", "/v1/agent/service/register", {"Name": "later"})
         self.cluster.advance(1.0)
         self.assertEqual(len(self.ask("/v1/catalog/service/later")), 1)
+
+
+class LoadingTests(SynchronousTestCase):
+    """A server that still reads its snapshot."""
+
+    def setUp(self) -> None:
+        self.patch(Startup, "run", lambda *_: Deferred())
+        self.cluster = MemoryCluster(configuration={"kv_events": {"enabled": True}})
+        self.server = self.cluster["server1"]
+        self.server.start()
+        self.cluster.advance(1)
+        assert self.server.agent is not None
+        self.door = self.server.agent.door
+
+    def test_raftStats(self) -> None:
+        """It tells the leader that it has no contact and no entries."""
+        stats = self.cluster.result(maybeDeferred(self.door.call, "Status.RaftStats", DCSpecificRequest(), ITSELF))
+        self.assertEqual(stats, RaftStats(last_contact="never", last_index=0, last_term=0))
+
+    def test_everyMethod(self) -> None:
+        """Every method has a result or one of our errors, also for a stale read."""
+        for name, method in METHODS.items():
+            if name == "Agent.Leave":
+                continue
+            requests = [method.request()]
+            if "allow_stale" in method.request.__struct_fields__:
+                requests.append(replace(requests[0], allow_stale=True))
+            for request in requests:
+                with contextlib.suppress(TxconsulError):
+                    self.cluster.result(maybeDeferred(self.door.call, name, request, ITSELF))
+        self.assertEqual((self.flushLoggedErrors(), self.server.is_up), ([], True))
+
+    def test_everyRoute(self) -> None:
+        """No route logs a traceback."""
+        for route in ROUTES:
+            for verb in route.methods:
+                if route.path != b"/v1/agent/leave":
+                    self.server.request(verb.replace("*", "GET"), f"{route.path.decode()}?stale").addErrback(
+                        lambda _: None
+                    )
+            self.cluster.advance(1)
+        self.cluster.advance(30)
+        self.assertEqual((self.flushLoggedErrors(), self.server.failure), ([], None))
 
 
 class PreVoteTests(SynchronousTestCase):

@@ -32,8 +32,10 @@ def ping(server: ServerContext, request: DCSpecificRequest, authorizer: Authoriz
 
 @server("Status.RaftStats", DCSpecificRequest, checks_token=False)
 def raft_stats(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> RaftStats:
-    """The last log index and term of this server, for autopilot."""
+    """The last log index and term of this server, for autopilot. During its start, it has no contact and no log."""
     known = server.consensus.stats()
+    if not known:
+        return RaftStats(last_contact="never", last_index=0, last_term=0)
     return RaftStats(
         last_contact=known["last_contact"],
         last_index=int(known["last_log_index"]),
