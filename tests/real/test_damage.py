@@ -88,29 +88,23 @@ class DamageTests(ProcessTestCase):
         self.flip(self.segment, 20)
         self.refused(str(self.segment), "segment header")
 
-    def test_flippedBitInTheVote(self) -> None:
-        """The same for either copy of term and vote."""
-        vote = self.data / "raft" / "vote"
-        for offset in (24, 4096 + 24):
-            self.flip(vote, offset)
-            self.refused(str(vote), "bit has flipped")
-            self.flip(vote, offset)
-        self.stopped(self.again())
-
-    def test_flippedBitInASnapshot(self) -> None:
-        """The same for a snapshot's state and its meta.json."""
+    def test_rebuiltFiles(self) -> None:
+        """Damaged files that can be rebuilt without loss are named in the log, and the server starts with its data."""
         process = self.again()
         self.assertEqual(self.ask("GET", "/v1/snapshot").status, 200)
         self.stopped(process)
         (snapshot,) = (self.data / "raft" / "snapshots").iterdir()
-        for name in ("state.bin", "meta.json"):
-            path = snapshot / name
-            middle = path.stat().st_size // 2
-            self.flip(path, middle)
-            self.refused(str(path))
-            self.flip(path, middle)
+        flipped = [snapshot / "state.bin", self.data / "raft" / "vote"]
+        for path in flipped:
+            self.flip(path, 24)
+        emptied = [self.data / name for name in ("server_metadata.json", "format", "raft/newest", "watches.json")]
+        for path in [*emptied, *(self.data / name for name in ("lock", "raft/peers.info", "serf/local.snapshot"))]:
+            path.write_bytes(b"")
         process = self.again()
         self.assertEqual(self.value("key/0"), b"value 0")
+        for path in (*flipped, *emptied):
+            self.assertIn(str(path), process.output)
+        self.assertNotIn("Traceback", process.output)
 
     def test_tornTail(self) -> None:
         """An incomplete last write is removed with a warning. All earlier writes are there."""
@@ -139,7 +133,7 @@ class DamageTests(ProcessTestCase):
         """A segment that is shorter than it was made stops the start: no crash leaves that."""
         start, _ = self.batches()[-1]
         os.truncate(self.segment, start + 10)
-        self.refused(f"{self.segment}: the file was cut short", "Put back a copy")
+        self.refused(f"{self.segment}: the file was cut short", "Do not delete the data directory")
 
     def test_missingFiles(self) -> None:
         """The same for a missing file of the log, of term and vote, or of the server's ID."""

@@ -71,9 +71,9 @@ class DataDirectoryTests(SynchronousTestCase):
         """A format file without a valid number is an error that names the file."""
         self.directory.open()
         self.directory.close()
-        for text in (b"", b"one", b"-1\n", b"0", b"\xff\xfe", "²".encode(), b"1" * 5000):
+        for text in (b"one", b"-1\n", b"0", b"\xff\xfe", "²".encode(), b"1" * 5000):
             (self.path / "format").write_bytes(text)
-            error = self.assertRaises((Corrupt, DirectoryRefused), self.directory.open)
+            error = self.assertRaises(DirectoryRefused, self.directory.open)
             self.assertIn("format", str(error))
 
     def test_consulsDirectory(self) -> None:
@@ -110,7 +110,7 @@ class NodeIDTests(SynchronousTestCase):
     def test_damaged(self) -> None:
         """Anything else is an error; the message names the file."""
         path = Path(self.mktemp())
-        for text in (b"", b"x" * 36, NODE_ID.encode()[:-1], b"\xff" * 9000):
+        for text in (b"x" * 36, NODE_ID.encode()[:-1], b"\xff" * 9000):
             path.write_bytes(text)
             self.assertIn(str(path), str(self.assertRaises(Corrupt, load_node_id, path)))
         self.assertRaises(ValueError, store_node_id, path, "me")

@@ -330,18 +330,16 @@ class TornTailTests(SynchronousTestCase):
             self.assertIn(f"{newest}: the newest segment of the log is missing", str(error))
 
     def test_noteOfFormerRelease(self) -> None:
-        """A log without a note, or with an older one, is opened, and then has the right one."""
+        """A log without a note, or with an older or damaged one, is opened, and then has the right one."""
         disk, _ = written(*[entries(i, 1, size=2000) for i in range(1, 6)], segment_bytes=7000)
         right = bytes(disk.names[NOTE].shown)
-        for former in (None, right.replace(b"5.log", b"4.log")):
+        for former in (None, right.replace(b"5.log", b"4.log"), b"", b"rubbish"):
             if former is None:
                 del disk.names[NOTE]
             else:
                 disk.names[NOTE].shown[:] = former
             self.assertEqual(open_log(disk).last, 5)
             self.assertEqual(bytes(disk.names[NOTE].shown), right)
-        disk.names[NOTE].shown[:] = b"rubbish"
-        self.assertIn(NOTE, str(self.assertRaises(Corrupt, open_log, disk)))
 
     def test_fullDisk(self) -> None:
         """Without space for the note, the log continues to work."""

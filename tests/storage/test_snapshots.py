@@ -13,9 +13,11 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.storage.disk import Crashed, Direct, FakeDisk
 from tests.storage.refusal import refusal
 from txconsul.errors import Corrupt, DiskFailed, DiskFull
+from txconsul.records.raft import Entry
 from txconsul.records.snapshot import SnapshotMeta
 from txconsul.storage.crc64 import CRC64, XZCRC64, crc64
 from txconsul.storage.disk_thread import Inline
+from txconsul.storage.memory import MemoryDisk, MemoryLogStore
 from txconsul.storage.snapshots import SnapshotStore, decode_meta, encode_meta
 from txconsul.testing.contracts.stores import SERVERS
 
@@ -95,6 +97,43 @@ def save(store: SnapshotStore, index: int, state: bytes = b"state") -> SnapshotM
     found: list[SnapshotMeta] = []
     sink.finish().addCallback(found.append)
     return found[0]
+
+
+class SetAsideTests(SynchronousTestCase):
+    """Snapshots at the indexes 5 and 8 of term 2, of which some are damaged."""
+
+    def start(self, damaged: set[int], log_indexes: range, name: str = "meta.json", term: int = 2) -> list[int]:
+        """Return the indexes of the snapshots that remain."""
+        disk = FakeDisk("/snapshots")
+        for index in (5, 8):
+            meta = save(new_store(disk), index)
+            if index in damaged:
+                disk.names[f"/snapshots/{meta.id}/{name}"].shown[:] = b""
+        log = MemoryLogStore(MemoryDisk())
+        if log_indexes:
+            log.append([Entry(index=index, term=term) for index in log_indexes])
+        store = new_store(disk)
+        store.set_aside_damaged(log)
+        return [meta.index for meta in store.list()]
+
+    def test_older(self) -> None:
+        """An older snapshot is not needed."""
+        self.assertEqual(self.start(set(), range(0)), [8, 5])
+        self.assertEqual(self.start({5}, range(0)), [8])
+        self.assertEqual(self.start({5}, range(9, 12)), [8])
+
+    def test_inLog(self) -> None:
+        """The newest is not needed if the log has its entries."""
+        for name in ("meta.json", "state.bin"):
+            self.assertEqual(self.start({8}, range(6, 9), name), [5])
+            self.assertEqual(self.start({5, 8}, range(1, 9), name), [])
+
+    def test_needed(self) -> None:
+        """It is needed if an entry is missing, or is of another term."""
+        for damaged, log_indexes in (({8}, range(7, 12)), ({8}, range(1, 8)), ({8}, range(0)), ({5, 8}, range(2, 12))):
+            for name in ("meta.json", "state.bin"):
+                self.assertRaises(Corrupt, self.start, damaged, log_indexes, name)
+        self.assertRaises(Corrupt, self.start, {8}, range(1, 12), term=1)
 
 
 class SnapshotFaultTests(SynchronousTestCase):

@@ -92,12 +92,13 @@ class StableFaultTests(SynchronousTestCase):
                     self.assertEqual(disk.names[PATH].durable[:COPY_BYTES], disk.names[PATH].durable[COPY_BYTES:])
 
     def test_flippedBit(self) -> None:
-        """A flipped bit anywhere stops the server, and the message names the file."""
+        """A flipped bit anywhere is repaired from the other copy."""
         for at in range(2 * COPY_BYTES):
             disk = stored((1, "a" * 36), (2, "b" * 36))
+            intact = bytes(disk.names[PATH].shown)
             disk.names[PATH].shown[at] ^= 1 << at % 8
-            error = self.assertRaises(Corrupt, StableStore(PATH, files=disk).load)
-            self.assertIn(PATH, str(error))
+            self.assertEqual(StableStore(PATH, files=disk).load(), (2, "b" * 36))
+            self.assertEqual(disk.names[PATH].durable, intact)
 
     def test_bothDamaged(self) -> None:
         """If both copies are damaged, this is an error."""

@@ -132,8 +132,9 @@ def explained(error: BaseException) -> str:
     if not isinstance(error, Corrupt):
         return str(error)
     return (
-        f"{error}. Put back a copy of the whole data directory; or start with an empty one, and this server gets all"
-        " data from the other servers, or by 'txconsul snapshot restore' if there are none"
+        f"{error}. Do not delete the data directory: it may have the only copy of some data. Move it to a safe place."
+        " Then put back a copy of the whole directory; or, if the other servers have a leader, start this one again,"
+        " and it gets their data; or, if there are no other servers, start it and use 'txconsul snapshot restore'"
     )
 
 

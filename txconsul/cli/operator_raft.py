@@ -120,8 +120,8 @@ When its agent is started, this server leads a group of its own, with all data
 that it has. Then, for each other server, whether it was left or is new:
 
   1. Make sure that its agent does not run.
-  2. Move its data directory away. Servers that still have their old data could
-     elect a leader among themselves.
+  2. Move its data directory to a safe place. Servers that still have their old
+     data could elect a leader among themselves.
   3. Start its agent, which must join this one (retry_join). It is given the
      data, and a vote when it was well for a while.
 
@@ -147,8 +147,8 @@ def recover(call: Call) -> None:
 
           $ txconsul operator raft recover -data-dir=/var/lib/txconsul -alone
 
-      Then start all other servers, old and new, with empty data directories. They
-      join the first one.
+      Then move the data directories of all other servers to a safe place, and start
+      their agents. They join the first one.
     """
     path = call.required("data-dir", "Must specify -data-dir")
     if call.flags["address"] and not call.flags["alone"]:

@@ -18,6 +18,8 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from twisted.logger import Logger
+
 from txconsul.errors import Corrupt, TxconsulError
 from txconsul.storage.file_system import DiskErrors, Files, replace_file
 
@@ -30,6 +32,8 @@ _LOOK_SECONDS = 0.05
 _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 #: The files that Consul itself has in C{raft/}.
 _CONSULS = ("raft.db", "wal")
+
+_log = Logger("txconsul.storage")
 
 
 class DirectoryRefused(TxconsulError):
@@ -67,8 +71,7 @@ class DataDirectory:
         Create the directory if necessary, lock it, check its format, and create what is missing in it.
 
         @param patience: seconds to wait for another process that uses the directory, and may be about to end.
-        @raise DirectoryRefused: it is in use, belongs to a newer program or to Consul, or cannot be written.
-        @raise Corrupt: its format file is damaged.
+        @raise DirectoryRefused: it is in use, may belong to a newer program or to Consul, or cannot be written.
         """
         try:
             fresh = self._make()
@@ -135,7 +138,10 @@ class DataDirectory:
             replace_text(path, f"{FORMAT}\n")
             return
         if not text.strip().isascii() or not text.strip().isdigit() or int(text) < 1:
-            raise Corrupt(f"{path}: not a format number: {text[:20]!r}")
+            raise DirectoryRefused(
+                f"{path}: not a format number: {text[:20]!r}. If no newer txconsul has used this directory, delete only"
+                " this file"
+            )
         if int(text) > FORMAT:
             raise DirectoryRefused(
                 f"data directory {self.path} has format {int(text)}, written by a newer txconsul; "
@@ -183,11 +189,16 @@ def store_node_id(path: Path, node_id: str) -> None:
 
 
 def _read(path: Path) -> str | None:
+    """The text of a small file; None if it is missing, or has lost its content, as after a power failure."""
     try:
         with path.open("rb") as file:
-            return file.read(_TEXT_BYTES_MAX).decode("utf-8", "replace")
+            text = file.read(_TEXT_BYTES_MAX).decode("utf-8", "replace")
     except FileNotFoundError:
         return None
+    if not text.strip("\0 \r\n"):
+        _log.warn("{path} is empty, and is treated as missing", path=str(path))
+        return None
+    return text
 
 
 def replace_text(path: Path, text: str) -> None:

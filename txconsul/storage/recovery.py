@@ -15,6 +15,8 @@ import re
 from contextlib import suppress
 from typing import NamedTuple
 
+from twisted.logger import Logger
+
 from txconsul.errors import Corrupt
 from txconsul.storage.file_system import Files, disk_error, opened, replace_file, write_all
 from txconsul.storage.log_index import LogIndex, Segment, TermRuns
@@ -38,6 +40,8 @@ _NOTE_BYTES_MAX = 64
 _NOTE = re.compile(rb"(\d{12})\.log (\d+)\n")
 _NAME = re.compile(r"(\d{12})\.log")
 
+_log = Logger("txconsul.storage")
+
 
 class Newest(NamedTuple):
     """
@@ -59,9 +63,8 @@ class Newest(NamedTuple):
 
 def read_newest(files: Files, directory: str) -> Newest | None:
     """
-    Read the note; None if there is none.
+    Read the note; None if there is none, or if it is damaged. It is then written again from the segments.
 
-    @raise Corrupt: it is damaged.
     @raise OSError: it cannot be read.
     """
     path = os.path.join(directory, NOTE_NAME)
@@ -72,7 +75,8 @@ def read_newest(files: Files, directory: str) -> Newest | None:
         return None
     found = _NOTE.fullmatch(text)
     if found is None:
-        raise Corrupt(f"{path}: invalid content: {text!r}")
+        _log.warn("{path} is damaged, and is written again: {text!r}", path=path, text=text)
+        return None
     return Newest(int(found[1]), int(found[2]))
 
 

@@ -27,7 +27,7 @@ from zope.interface import implementer
 
 from txconsul.codec import gomsgpack, json
 from txconsul.errors import BadRequest, Corrupt, DiskFailed
-from txconsul.interfaces import ISnapshotSink, ISnapshotStore
+from txconsul.interfaces import ILogStore, ISnapshotSink, ISnapshotStore
 from txconsul.records.raft import Configuration, Suffrage
 from txconsul.records.snapshot import SnapshotMeta
 from txconsul.storage.crc64 import CheckedReader, crc64
@@ -45,6 +45,7 @@ META_NAME = "meta.json"
 STATE_NAME = "state.bin"
 SUMS_NAME = "SHA256SUMS"
 _TEMPORARY = ".tmp"
+_DAMAGED = ".damaged"
 _ID = re.compile(r"(\d{1,20})-(\d{1,20})-(\d{1,20})")
 #: Bytes read at once to verify a checksum.
 _PIECE_BYTES = 1024 * 1024
@@ -194,6 +195,41 @@ class SnapshotStore:
                 if name.endswith(_TEMPORARY) and _ID.fullmatch(name.removesuffix(_TEMPORARY)):
                     self.remove_tree(os.path.join(directory, name))
 
+    def set_aside_damaged(self, log: ILogStore) -> None:
+        """
+        Rename the damaged snapshots that a start does not need to C{ID.damaged}: those before the newest intact one,
+        and those whose entries are all in the log, or in the log and an intact snapshot.
+
+        @raise Corrupt: a damaged snapshot is needed. Nothing was renamed.
+        @raise DiskFailed: a snapshot cannot be read or renamed.
+        """
+        damaged: dict[str, Corrupt] = {}
+        intact: SnapshotMeta | None = None
+        for id in self._ids():
+            try:
+                if intact is None:
+                    intact, state = self.open(id)
+                    state.close()
+                else:
+                    self._meta(id)  # the state of an older snapshot is never read
+            except Corrupt as error:
+                term, index, _ = map(int, id.split("-"))
+                if intact is None and not (0 < log.first <= index <= log.last and log.term(index) == term):
+                    raise
+                damaged[id] = error
+        if damaged and log.first > (0 if intact is None else intact.index) + 1:
+            raise next(iter(damaged.values()))
+        for id, reason in damaged.items():
+            path = os.path.join(self.directory, id)
+            with DiskErrors(path):
+                self.files.rename(path, path + _DAMAGED)
+                self.files.sync_directory(self.directory)
+            self.log.warn(
+                "{reason}. No data is lost: this snapshot is not needed, and is now {path}",
+                reason=reason,
+                path=path + _DAMAGED,
+            )
+
     def create(self, index: int, term: int, configuration: Configuration, configuration_index: int) -> SnapshotSink:
         """See L{ISnapshotStore.create}. @raise DiskFull: the disk is full."""
         self._newest_millis = max(self._newest_millis + 1, int(self._wall() * 1000))
@@ -211,7 +247,7 @@ class SnapshotStore:
         """
         See L{ISnapshotStore.list}.
 
-        @raise Corrupt: a snapshot's metadata is damaged. It is not skipped, because the log before it is gone.
+        @raise Corrupt: a snapshot's metadata is damaged. It is not skipped, because the log before it may be gone.
         """
         return [self._meta(id) for id in self._ids()]
 

@@ -7,9 +7,7 @@ an interrupted write can damage only one:
   - both copies are valid: the one with the higher generation is used (they differ only after a crash between the two
     writes);
   - one is damaged: the other is used, and the damaged one is rewritten. The write was interrupted, and its vote was
-    never confirmed;
-  - one is damaged and differs from the other in a single bit: L{Corrupt}. The disk has flipped a bit. An interrupted
-    write cannot cause this, because the first and last bytes of successive generations differ in all eight bits;
+    never confirmed; or the disk has damaged one of two equal copies;
   - both are damaged, or the file has another length: L{Corrupt}.
 
 Source: Raft 5.1 and figure 2 (currentTerm and votedFor are on stable storage before answering).
@@ -24,6 +22,7 @@ from struct import Struct
 from typing import NamedTuple
 from zlib import crc32
 
+from twisted.logger import Logger
 from zope.interface import implementer
 
 from txconsul.errors import Corrupt, DiskFailed
@@ -92,6 +91,8 @@ def decode_copy(data: bytes) -> Vote | None:
 class StableStore:
     """Term and vote in one file. The first L{store} creates it."""
 
+    _log = Logger("txconsul.storage")
+
     def __init__(self, path: str, *, files: Files | None = None, counts: LogCounts | None = None) -> None:
         """@param path: of the file; its directory must exist."""
         self._path = path
@@ -148,10 +149,12 @@ class StableStore:
         whole = first or second
         if whole is None:
             raise Corrupt(f"{self._path}: both copies of term and vote are damaged")
-        differing = (int.from_bytes(copies[0], "big") ^ int.from_bytes(copies[1], "big")).bit_count()
-        if differing == 1:
-            place = 0 if first is None else COPY_BYTES
-            raise Corrupt(f"{self._path}: a bit has flipped in the copy of term and vote at offset {place}")
+        offset = 0 if first is None else COPY_BYTES
+        self._log.warn(
+            "{path}: the copy of term and vote at offset {offset} is damaged, and is written again from the other one",
+            path=self._path,
+            offset=offset,
+        )
         return whole
 
     def _read(self) -> bytes | None:

@@ -11,7 +11,6 @@ from twisted.internet.task import Clock
 from tests.agent.configuring import ConfigurationTestCase
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.server.last_seen import NOTE_SECONDS, AwayTooLong, LastSeen, check_last_seen, last_seen_file
-from txconsul.errors import Corrupt, DiskFailed
 from txconsul.storage.disk_thread import Inline
 
 WEEK = 7 * 24 * 3600.0
@@ -48,19 +47,19 @@ class LastSeenTests(ConfigurationTestCase):
         path.write_text('{"last_seen_unix": 1000}')
         check_last_seen(self.configuration(), 1000 + WEEK)
         error = self.assertRaises(AwayTooLong, check_last_seen, self.configuration(), 1001 + WEEK)
-        self.assertIn("server_rejoin_age_max (168h0m0s) - consider wiping your data dir", str(error))
+        self.assertIn("server_rejoin_age_max (168h0m0s). To start with this server's data, raise", str(error))
         configured = self.configuration(hcl='server_rejoin_age_max = "6h"')
         self.assertRaises(AwayTooLong, check_last_seen, configured, 1001 + 6 * 3600)
         check_last_seen(self.configuration(hcl='server_rejoin_age_max = "200h"'), 1001 + WEEK)
 
-    def test_unreadable(self) -> None:
-        """A damaged or unreadable file is an error."""
+    def test_damaged(self) -> None:
+        """For a damaged file, the time of its last change counts."""
         path = Path(self.data, "server_metadata.json")
-        path.write_text("{")
-        self.assertRaises(Corrupt, check_last_seen, self.configuration(), 0.0)
-        path.unlink()
-        path.mkdir()
-        self.assertRaises(DiskFailed, check_last_seen, self.configuration(), 0.0)
+        for content in (b"", b"{", b"{}", b"null", bytes(30), b'{"\xff": 1}', b'{"last_seen_unix": "1"}'):
+            path.write_bytes(content)
+            os.utime(path, (1000, 1000))
+            check_last_seen(self.configuration(), 1000 + WEEK)
+            self.assertRaises(AwayTooLong, check_last_seen, self.configuration(), 1001 + WEEK)
 
     def test_nowhere(self) -> None:
         """Clients, and servers for development, note nothing."""

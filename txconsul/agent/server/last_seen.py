@@ -1,8 +1,8 @@
 """
 C{server_rejoin_age_max}: a server that was away for too long must not rejoin by mistake.
 
-It may still have nodes, services and gossip keys that the others deleted long ago. The operator decides whether its
-data can be deleted.
+It may still have nodes, services and gossip keys that the others deleted long ago. But its data may also be the only
+copy, so the operator decides.
 
 Source: Consul's documentation of C{server_rejoin_age_max}; the file has Consul's name and format.
 """
@@ -15,16 +15,19 @@ from pathlib import Path
 import msgspec
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
 
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.timers import PeriodicService
-from txconsul.errors import Corrupt, DiskFailed, TxconsulError
+from txconsul.errors import DiskFailed, TxconsulError
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.storage.directory import replace_text
 from txconsul.storage.disk_thread import Worker
 
 #: Seconds between two writes.
 NOTE_SECONDS = 3600.0
+
+_log = Logger("txconsul.server")
 
 
 class AwayTooLong(TxconsulError):
@@ -34,7 +37,7 @@ class AwayTooLong(TxconsulError):
 class _Note(msgspec.Struct):
     """@ivar last_seen_unix: in seconds since 1970."""
 
-    last_seen_unix: int = 0
+    last_seen_unix: int
 
 
 def last_seen_file(configuration: Configuration) -> Path | None:
@@ -50,26 +53,39 @@ def check_last_seen(configuration: Configuration, now: float) -> None:
 
     @param now: seconds since 1970.
     @raise AwayTooLong: it may not.
-    @raise Corrupt: the file is damaged.
-    @raise DiskFailed: the file cannot be read.
+    @raise DiskFailed: neither the file nor the time of its last change can be read.
     """
     path = last_seen_file(configuration)
     if path is None:
         return
     try:
-        note = msgspec.json.decode(path.read_bytes(), type=_Note)
+        last_seen = _read_last_seen(path)
     except FileNotFoundError:  # the first start
         return
     except OSError as error:
         raise DiskFailed(f"{DiskFailed.text}: {path}: {error.strerror}") from None
-    except msgspec.MsgspecError as error:
-        raise Corrupt(f"error reading server metadata: {path}: {error}") from None
     age_max = configuration.server_rejoin_age_max
-    if note.last_seen_unix < now - age_max:
+    if last_seen < now - age_max:
         raise AwayTooLong(
             "refusing to rejoin cluster because server has been offline for more than the configured "
-            f"server_rejoin_age_max ({format_duration(int(age_max * SECOND))}) - consider wiping your data dir"
+            f"server_rejoin_age_max ({format_duration(int(age_max * SECOND))}). To start with this server's data, raise"
+            f" that setting or delete only the file {path}. If the other servers have a leader and all data, move the"
+            " data directory to a safe place instead: the server then gets their data"
         )
+
+
+def _read_last_seen(path: Path) -> float:
+    """
+    The time in the file. For a damaged file it is the time of its last change, so that the limit still applies.
+
+    @raise OSError: that cannot be read either.
+    """
+    modified = path.stat().st_mtime
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=_Note).last_seen_unix
+    except (OSError, ValueError, msgspec.MsgspecError) as error:
+        _log.warn("{path} is damaged, and is written again: {error}", path=str(path), error=error)
+        return modified
 
 
 class LastSeen(PeriodicService):

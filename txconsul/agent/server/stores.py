@@ -116,7 +116,7 @@ def on_disk(
     directory = DataDirectory(path)
     directory.open(LOCK_SECONDS)
     try:
-        known = load_node_id(directory.node_id)
+        known = _stored_node_id(directory, is_configured=bool(node_id))
         log_thread = DiskThread(reactor, "raft log")
         snapshot_thread = DiskThread(reactor, "snapshots")
         gossip_thread = DiskThread(reactor, "gossip")
@@ -130,6 +130,7 @@ def on_disk(
             _log.warn("{note}", note=log.note)
         stable = StableStore(str(directory.vote), counts=counts)
         snapshots = SnapshotStore(str(directory.snapshots), snapshot_thread)
+        snapshots.set_aside_damaged(log)
         recovery = wanted(directory.raft)
         identity = node_id.lower() or known
         if not identity:
@@ -173,6 +174,19 @@ def on_disk(
     )
 
 
+def _stored_node_id(directory: DataDirectory, *, is_configured: bool) -> str | None:
+    """@raise DirectoryRefused: the file is damaged, and no C{node_id} is configured that would replace it."""
+    try:
+        return load_node_id(directory.node_id)
+    except Corrupt as error:
+        if not is_configured:
+            raise DirectoryRefused(
+                f"{error}. Write the node's ID into it; /v1/catalog/nodes of another agent shows it"
+            ) from None
+        _log.warn("{error}. It is replaced by the configured node_id", error=error)
+        return None
+
+
 def _ended(archives: DiskThread, reactor: Any) -> Deferred[Any]:
     """
     Close this thread, which deletes its unfinished file. A remote storage may not answer, so the time is limited.
@@ -210,6 +224,6 @@ def _check_unnamed(directory: DataDirectory, log: SegmentLog, snapshots: Snapsho
     _, group = last_known(log, metas[0] if metas else SnapshotMeta())
     members = ", ".join(f"{server.id} at {server.address}" for server in group.servers)
     raise DirectoryRefused(
-        f"{directory.node_id}: this file is missing, by which a server is known to its group. Write its ID into it; the"
-        f" group is {members}"
+        f"{directory.node_id}: this file, by which a server is known to its group, is missing or empty. Write its ID"
+        f" into it; the group is {members}"
     )
