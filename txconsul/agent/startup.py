@@ -18,6 +18,7 @@ from txconsul.agent.agent import Agent
 from txconsul.agent.configuration import Configuration
 from txconsul.agent.environment import this_process
 from txconsul.agent.monitoring.log_file import LogFile
+from txconsul.agent.monitoring.long_turns import LongTurns
 from txconsul.agent.server.last_seen import check_last_seen
 from txconsul.agent.server.stores import Stores, on_disk, volatile
 from txconsul.errors import Corrupt, TxconsulError
@@ -122,9 +123,11 @@ def assemble(
     def ended() -> None:
         stop_once(reactor)
 
-    return Agent(
+    agent = Agent(
         configuration, stores, DirectNetwork(reactor, early=early), outside, failed, reread, change_log_level, ended
     )
+    LongTurns(reactor, agent.context.metrics).setServiceParent(agent)
+    return agent
 
 
 def explained(error: BaseException) -> str:
