@@ -113,7 +113,10 @@ class KeyringFile:
         try:
             ring = self._ring = read_keyring(b"".join(pieces))
         except BadKey as error:
-            raise BadKey(f"keyring {path}: {error}") from None
+            raise BadKey(
+                f"keyring {path}: {error}. Copy this file from another agent; or move it away, and set encrypt to the"
+                " key that is in use now"
+            ) from None
         if given is not None and not set(given.keys) <= set(ring.keys):
             _log.warn("keyring {path} lacks a key that was given: the keyring counts", path=path)
         return ring
