@@ -5,7 +5,7 @@ How soon copied keys are equal after an interruption, and how long copying keeps
 
 Two servers, one in each datacenter. The second one copies all keys of the first. Then its process is paused for that
 many seconds, while some keys are written and as many are deleted. The table has the seconds until the keys are equal,
-and the longest turn of each server's reactor meanwhile, in CPU time (see L{benchmarks.long_requests}).
+and the longest turn of each server's reactor meanwhile, in CPU time (see L{benchmarks.timed_agent}).
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class Server:
         settings |= {"datacenter": f"dc{number}", "bind_addr": self.host, "client_addr": self.host, "log_level": "warn"}
         file.write_text(json.dumps({**settings, "server": True, "bootstrap_expect": 1}))
         flags = [f"-data-dir={path}/data{number}", f"-config-file={file}"]
-        command = [sys.executable, "-m", "benchmarks.long_requests", "serve", str(self._longest), *flags]
+        command = [sys.executable, "-m", "benchmarks.timed_agent", str(self._longest), *flags]
         self.process = subprocess.Popen(command, cwd=ROOT)
 
     def ask(self, method: str, path: str, body: Any = None) -> bytes:

@@ -1,12 +1,13 @@
 """
-How long one large request keeps the other requests of a server waiting.
+How long one large request keeps the other requests of a server, and of a client agent, waiting.
 
-    python -m benchmarks.long_requests [--keys 1000000] [--services 20000]
+    python -m benchmarks.long_requests [--only TEXT]... [--scale 1.0] [--keys 1000000] [--stacks]
 
-A server starts with that many small keys. Half of the services, all of one node, have the same name. Then each long
-list is read, and the state is saved, restored, deleted and restored again. The table has the longest turn of the
-reactor during each request: no other request is answered within a turn. It is CPU time of the reactor's thread, which
-other work on the machine changes little.
+A server with ACLs starts with a large state (see L{benchmarks.large_state}), and a client agent joins it. Each read is
+sent to the server, and then to the client agent. What can be done only once is sent to the client agent.
+
+The table has the longest turn of each agent's reactor: no other request is answered within a turn. It is CPU time of the
+reactor's thread, which other work on the machine changes little. The exit status is 1 if a turn took more than 25 ms.
 """
 
 from __future__ import annotations
@@ -16,168 +17,362 @@ import http.client
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from itertools import chain
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
-from benchmarks.agents import address
+from twisted.names import dns
+
+from benchmarks import large_state
+from benchmarks.agents import ROOT, address
 from benchmarks.startup import build
+from txconsul.serf.tags import write_tags
+from txconsul.swim.messages import NodeState
+from txconsul.swim.packet import Wrapping
+from txconsul.swim.stream import PushPull, write_stream
 
+#: The goal for the longest turn.
+GOAL_SECONDS = 0.025
 #: Seconds after a restore in which the old state is freed.
 FREED_AFTER = 35.0
 
-#: What is measured: name, method, path, and seconds to wait for work that goes on after the response.
-REQUESTS = (
-    ("`?recurse`", "GET", "/v1/kv/service?recurse", 0.0),
-    ("`?recurse&pretty`", "GET", "/v1/kv/service?recurse&pretty", 0.0),
-    ("`?keys`", "GET", "/v1/kv/service?keys", 0.0),
-    ("`?keys&separator=/`", "GET", "/v1/kv/service/?keys&separator=/", 0.0),
-    ("health of the large service", "GET", "/v1/health/service/large", 0.0),
-    ("its catalog entry", "GET", "/v1/catalog/service/large", 0.0),
-    ("all services", "GET", "/v1/catalog/services", 0.0),
-    ("`ui/nodes`", "GET", "/v1/internal/ui/nodes", 0.0),
-    ("`ui/services`", "GET", "/v1/internal/ui/services", 0.0),
-    ("all services of the node", "GET", "/v1/catalog/node/one", 0.0),
-    ("save a snapshot", "GET", "/v1/snapshot", 1.0),
-    ("restore it", "PUT", "/v1/snapshot", FREED_AFTER),
-    ("delete all keys", "DELETE", "/v1/kv/?recurse", 10.0),
-    ("restore it again", "PUT", "/v1/snapshot", FREED_AFTER),
+MANAGEMENT = large_state.uuid(8, 1)
+#: A token that may read nearly everything, so that each row is checked.
+LIMITED = large_state.uuid(8, 2)
+LIMITED_RULES = "".join(
+    f'{kind}_prefix "" {{ policy = "read" }}\n{kind} "hidden" {{ policy = "deny" }}\n'
+    for kind in ("node", "service", "session", "key")
 )
 
-
-class _TimedPoller:
-    """The reactor's epoll. @ivar longest: the most CPU time between two waits, in seconds."""
-
-    def __init__(self, poller: Any) -> None:
-        self._poller = poller
-        self._since = time.thread_time()
-        self.longest = 0.0
-
-    def poll(self, *arguments: Any) -> Any:
-        """See C{select.epoll}."""
-        self.longest = max(self.longest, time.thread_time() - self._since)
-        found = self._poller.poll(*arguments)
-        self._since = time.thread_time()
-        return found
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._poller, name)
+#: The parts of the state, and their sizes.
+SIZES = {
+    large_state.catalog: 20_000,
+    large_state.tokens: 20_000,
+    large_state.intentions: 4_000,
+    large_state.sessions: 10_000,
+    large_state.locks: 10_000,
+    large_state.checks: 10_000,
+}
 
 
-def serve(path: str, *arguments: str) -> None:
-    """Run an agent that writes its longest turn to a file when it gets C{SIGUSR1}, and starts to measure again."""
-    from twisted.internet import epollreactor
+class Agent:
+    """A process of L{benchmarks.timed_agent}."""
 
-    epollreactor.install()  # type: ignore[no-untyped-call]
-    from twisted.internet import reactor
+    def __init__(self, path: Path, name: str, host: str, **settings: Any) -> None:
+        self.host = host
+        self._longest = path / f"{name}.longest"
+        tokens = {"initial_management": MANAGEMENT, "agent": MANAGEMENT, "dns": MANAGEMENT}
+        settings |= {
+            "node_name": name,
+            "data_dir": str(path / name),
+            "bind_addr": host,
+            "client_addr": host,
+            "acl": {"enabled": True, "default_policy": "deny", "tokens": tokens},
+            "limits": {"http_max_conns_per_client": 2000},
+        }
+        file = path / f"{name}.json"
+        file.write_text(json.dumps(settings))
+        command = [sys.executable, "-m", "benchmarks.timed_agent", str(self._longest), f"-config-file={file}"]
+        self.log = path / f"{name}.log"
+        with self.log.open("wb") as log:
+            self.process = subprocess.Popen(command, stdout=log, stderr=log, cwd=ROOT)
 
-    from txconsul.cli.main import run
-
-    timed = _TimedPoller(reactor._poller)  # type: ignore[attr-defined]
-    reactor._poller = timed  # type: ignore[attr-defined]
-
-    def write(number: int, frame: object) -> None:
-        part = Path(f"{path}.part")
-        part.write_text(str(timed.longest))
-        part.rename(path)
-        timed.longest = 0.0
-
-    signal.signal(signal.SIGUSR1, write)
-    sys.argv = ["txconsul", "agent", *arguments]
-    sys.exit(run())
-
-
-class Server:
-    """One server with many keys."""
-
-    def __init__(self, path: Path, keys: int) -> None:
-        self.host = address(1)
-        self._longest = path / "longest"
-        build(path / "data", keys)
-        flags = f"-server -bootstrap-expect=1 -node=one -data-dir={path}/data -bind={self.host} -client={self.host}"
-        command = [sys.executable, "-m", "benchmarks.long_requests", "serve", str(self._longest), *flags.split()]
-        with (path / "log").open("wb") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log)
-        while not self._is_ready():
+    def wait_until_registered(self, name: str) -> None:
+        """Return when this agent finds a node in the catalog."""
+        while self.process.poll() is None:
+            try:
+                if self.ask("GET", f"/v1/catalog/node/{name}") != b"null":
+                    return
+            except OSError:
+                pass
             time.sleep(0.3)
+        raise SystemExit(self.log.read_text())
 
-    def _is_ready(self) -> bool:
-        try:
-            return b'"one"' in self.ask("GET", "/v1/catalog/nodes")
-        except (OSError, SystemExit):
-            return False
+    def stop(self) -> None:
+        """End it at once."""
+        self.process.kill()
+        self.process.wait()
 
-    def ask(self, method: str, path: str, body: bytes | None = None) -> bytes:
-        """The body of the response."""
+    def ask(self, method: str, path: str, body: Any = None, token: str = MANAGEMENT) -> bytes:
+        """The body of the response. @param body: bytes, or a value for JSON. @raise OSError: the status is not 200."""
         connection = http.client.HTTPConnection(self.host, 8500, timeout=600)
         try:
-            connection.request(method, path, body)
+            data = body if body is None or isinstance(body, bytes) else json.dumps(body)
+            connection.request(method, path, data, {"X-Consul-Token": token})
             response = connection.getresponse()
-            found = response.read()
+            content = response.read()
         finally:
             connection.close()
         if response.status != 200:
-            raise SystemExit(f"{method} {path}: {response.status} {found[:200]!r}")
-        return found
+            raise OSError(f"{method} {path}: {response.status} {content[:200]!r}")
+        return content
 
-    def longest(self) -> float:
-        """The longest turn since the last call, in seconds."""
+    def longest(self) -> tuple[float, str]:
+        """The longest turn since the last call: its seconds, and its stacks."""
         self._longest.unlink(missing_ok=True)
         os.kill(self.process.pid, signal.SIGUSR1)
         while not self._longest.exists():
-            time.sleep(0.05)
-        return float(self._longest.read_text())
+            if self.process.poll() is not None:
+                raise SystemExit(self.log.read_text())
+            time.sleep(0.02)
+        return float(self._longest.read_text()), Path(f"{self._longest}.stacks").read_text()
 
-    def memory(self, field: str) -> int:
-        """A field of the process's status, in MiB."""
+    def peak_mib(self) -> int:
+        """The most memory that it had."""
         lines = Path(f"/proc/{self.process.pid}/status").read_text().splitlines()
-        return next(int(line.split()[1]) >> 10 for line in lines if line.startswith(field))
+        return next(int(line.split()[1]) >> 10 for line in lines if line.startswith("VmHWM"))
 
 
-def register(ask: Callable[[str, str, bytes], bytes], count: int) -> None:
-    """Register the services."""
-    for start in range(0, count, 64):
-        names = [(n, "large" if n % 2 else f"s{n}") for n in range(start, min(start + 64, count))]
-        services = [{"ID": f"s{n}", "Service": name, "Port": 80} for n, name in names]
-        changes = [{"Service": {"Verb": "set", "Node": "one", "Service": one}} for one in services]
-        ask("PUT", "/v1/txn", json.dumps(changes).encode())
+class Setup(NamedTuple):
+    """The agents, and the factor for all sizes."""
+
+    server: Agent
+    client: Agent
+    scale: float
+
+    def count(self, full: int) -> int:
+        """A number at this scale."""
+        return max(1, round(full * self.scale))
+
+
+class Row(NamedTuple):
+    """
+    One row of the table.
+
+    @ivar needs: a key of L{SIZES}, C{"keys"}, or None.
+    @ivar run: does the work, and returns a remark.
+    @ivar pause: seconds to wait for work that goes on after the response.
+    """
+
+    name: str
+    needs: object
+    run: Callable[[Setup], str]
+    pause: float = 0.2
+
+
+def read(path: str, tokens: Iterable[str] = (MANAGEMENT, LIMITED)) -> Callable[[Setup], str]:
+    """A read at both agents, with each token."""
+
+    def run(setup: Setup) -> str:
+        sizes = [len(agent.ask("GET", path, token=token)) for agent in (setup.server, setup.client) for token in tokens]
+        return f"{max(sizes) / 1e6:.1f} MB"
+
+    return run
+
+
+def write(method: str, path: str, body: Any = None) -> Callable[[Setup], str]:
+    """A write at the client agent."""
+    return lambda setup: setup.client.ask(method, path, body).decode().strip()
+
+
+def remove(node: str) -> Callable[[Setup], str]:
+    """The deregistration of a node."""
+    return write("PUT", "/v1/catalog/deregister", {"Node": node})
+
+
+def at_once(work: Callable[[int], object], count: int) -> None:
+    """Call a function with each number below C{count}, in a thread each."""
+    with ThreadPoolExecutor(count) as threads:
+        list(threads.map(work, range(count)))
+
+
+def reverse_lookups(setup: Setup) -> str:
+    """Ten PTR queries at once, at each agent."""
+
+    def look_up(host: str, number: int) -> None:
+        query = dns.Message(id=number)  # type: ignore[no-untyped-call]
+        query.addQuery(f"{number}.0.1.10.in-addr.arpa".encode(), dns.PTR)  # type: ignore[no-untyped-call]
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as link:
+            link.settimeout(60)
+            link.sendto(query.toStr(), (host, 8600))  # type: ignore[no-untyped-call]
+            if b"node-%d" % number not in link.recv(4096):
+                raise OSError(f"no name for 10.1.0.{number}")
+
+    at_once(lambda number: look_up(setup.server.host, number), 10)
+    at_once(lambda number: look_up(setup.client.host, number), 10)
+    return ""
+
+
+def write_service_defaults(setup: Setup) -> str:
+    """64 concurrent writes, half of them at each agent."""
+
+    def put(number: int) -> None:
+        entry = {"Kind": "service-defaults", "Name": f"api-{number}", "Protocol": "http"}
+        (setup.server, setup.client)[number % 2].ask("PUT", "/v1/config", entry)
+
+    at_once(put, 64)
+    return ""
+
+
+def sign_leaves(setup: Setup) -> str:
+    """300 concurrent requests for leaf certificates, at each agent."""
+    config = json.loads(setup.server.ask("GET", "/v1/connect/ca/configuration"))
+    config["Config"]["CSRMaxPerSecond"] = 0
+    setup.server.ask("PUT", "/v1/connect/ca/configuration", config)
+    at_once(lambda number: setup.server.ask("GET", f"/v1/agent/connect/ca/leaf/a{number}"), setup.count(300))
+    at_once(lambda number: setup.client.ask("GET", f"/v1/agent/connect/ca/leaf/b{number}"), setup.count(300))
+    return ""
+
+
+def write_behind_readers(at: str) -> Callable[[Setup], str]:
+    """Writes at the client agent, while 1,000 connections read a list at the agent of this role, again and again."""
+
+    def run(setup: Setup) -> str:
+        keys = [{"KV": {"Verb": "set", "Key": f"list/{number}", "Value": "eA=="}} for number in range(256)]
+        for start in range(0, len(keys), 64):
+            setup.server.ask("PUT", "/v1/txn", keys[start : start + 64])
+        url = f"http://{getattr(setup, at).host}:8500/v1/kv/list/?recurse"
+        flags = ["-t1", f"-c{setup.count(1000)}", "-d6s", "--timeout=60s", f"-HX-Consul-Token: {LIMITED}"]
+        longest = 0.0
+        with subprocess.Popen(["wrk", *flags, url], stdout=subprocess.DEVNULL) as readers:
+            while readers.poll() is None:
+                started = time.monotonic()
+                setup.client.ask("PUT", "/v1/kv/probe", b"x")
+                longest = max(longest, time.monotonic() - started)
+                time.sleep(0.1)
+        return f"slowest write {longest * 1000:.0f} ms"
+
+    return run
+
+
+def save(setup: Setup) -> str:
+    """Save a snapshot at each agent."""
+    return read("/v1/snapshot", [MANAGEMENT])(setup)
+
+
+def restore(setup: Setup) -> str:
+    """Restore a snapshot at the client agent."""
+    setup.client.ask("PUT", "/v1/snapshot", setup.server.ask("GET", "/v1/snapshot"))
+    return ""
+
+
+def push_pull(setup: Setup) -> str:
+    """Send each agent the state of 5,000 members: first they are new, then known. All have one port of this process."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as members:
+        members.bind((address(3), 0))
+        host, port = members.getsockname()
+        tags = {"role": "node", "dc": "dc1", "vsn": "2", "vsn_min": "2", "vsn_max": "3", "build": "1.21.4:0"}
+        nodes = [
+            NodeState(
+                name=f"member-{number}",
+                addr=socket.inet_aton(host),
+                port=port,
+                incarnation=1,
+                meta=write_tags({**tags, "id": large_state.uuid(9, number)}),
+                vsn=bytes([1, 5, 2, 2, 5, 4]),
+            )
+            for number in range(setup.count(5000))
+        ]
+        request = write_stream(PushPull(True, nodes, b""), Wrapping(entropy=os.urandom), compress=False)
+        for agent in (setup.client, setup.server) * 2:
+            with socket.create_connection((agent.host, 8301), timeout=60) as link:
+                link.sendall(request)
+                size = len(link.makefile("rb").read())
+            while len(json.loads(agent.ask("GET", "/v1/agent/members"))) < len(nodes):
+                time.sleep(0.5)
+    return f"{size / 1e6:.1f} MB"
+
+
+_CATALOG, _TOKENS, _INTENTIONS, _SESSIONS, _LOCKS, _CHECKS = SIZES
+_FAILURE = {"Node": "failing", "SkipNodeUpdate": True, "Check": {"CheckID": "alive", "Status": "critical"}}
+
+ROWS = (
+    Row("keys: `?recurse`", "keys", read("/v1/kv/service?recurse", [MANAGEMENT])),
+    Row("keys: `?recurse&pretty` of 1/64", "keys", read("/v1/kv/service/01/?recurse&pretty")),
+    Row("keys: `?keys`", "keys", read("/v1/kv/service?keys", [LIMITED])),
+    Row("keys: `?keys&separator=/`", "keys", read("/v1/kv/service/?keys&separator=/")),
+    Row("catalog: health of the large service", _CATALOG, read("/v1/health/service/large")),
+    Row("catalog: its instances", _CATALOG, read("/v1/catalog/service/large")),
+    Row("catalog: all services", _CATALOG, read("/v1/catalog/services")),
+    Row("catalog: all nodes", _CATALOG, read("/v1/catalog/nodes")),
+    Row("catalog: all checks", _CATALOG, read("/v1/health/state/any")),
+    Row("catalog: the services of a node", _CATALOG, read("/v1/catalog/node/crowded")),
+    Row("catalog: the same as a list", _CATALOG, read("/v1/catalog/node-services/crowded")),
+    Row("catalog: the checks of a node", _CATALOG, read("/v1/health/node/crowded")),
+    Row("catalog: `ui/nodes`", _CATALOG, read("/v1/internal/ui/nodes")),
+    Row("catalog: `ui/node`", _CATALOG, read("/v1/internal/ui/node/crowded")),
+    Row("catalog: `ui/services`", _CATALOG, read("/v1/internal/ui/services")),
+    Row("catalog: `ui/catalog-overview`", _CATALOG, read("/v1/internal/ui/catalog-overview", [MANAGEMENT])),
+    Row("catalog: ten PTR queries", _CATALOG, reverse_lookups),
+    Row("list tokens", _TOKENS, read("/v1/acl/tokens", [MANAGEMENT])),
+    Row("list policies", _TOKENS, read("/v1/acl/policies", [MANAGEMENT])),
+    Row("list roles", _TOKENS, read("/v1/acl/roles", [MANAGEMENT])),
+    Row("list sessions", _SESSIONS, read("/v1/session/list")),
+    Row("list the sessions of a node", _SESSIONS, read("/v1/session/node/sessions")),
+    Row("list intentions", _INTENTIONS, read("/v1/connect/intentions")),
+    Row("list config entries", _INTENTIONS, read("/v1/config/service-intentions")),
+    Row("64 writes of `service-defaults`", _INTENTIONS, write_service_defaults),
+    Row("leaf certificates", None, sign_leaves),
+    Row("readers at the server", None, write_behind_readers("server")),
+    Row("readers at the client agent", None, write_behind_readers("client")),
+    Row("remove a node with sessions", _SESSIONS, remove("sessions")),
+    Row("fail a check with sessions", _SESSIONS, write("PUT", "/v1/catalog/register", _FAILURE)),
+    Row("remove a node with locked keys", _LOCKS, remove("locks")),
+    Row("remove a node with checks", _CHECKS, remove("checks")),
+    Row("remove a node with services", _CATALOG, remove("crowded")),
+    Row("snapshot: save", "keys", save, 1.0),
+    Row("snapshot: restore", "keys", restore, FREED_AFTER),
+    Row("keys: delete all", "keys", write("DELETE", "/v1/kv/?recurse"), 10.0),
+    Row("push/pull", None, push_pull, 3.0),
+)
+
+
+def measure(row: Row, setup: Setup) -> float:
+    """Run a row, and print it. @return: the longest turn of both agents, in seconds."""
+    agents = (setup.server, setup.client)
+    for agent in agents:
+        agent.longest()
+    started = time.monotonic()
+    remark = row.run(setup)
+    took = time.monotonic() - started
+    time.sleep(row.pause)
+    turns = [agent.longest() for agent in agents]
+    cells = [row.name, remark, f"{took:.1f} s", *[f"{seconds * 1000:.0f} ms" for seconds, _ in turns]]
+    print(f"| {' | '.join(cells)} |", flush=True)
+    for role, (seconds, stacks) in zip(("server", "client"), turns, strict=True):
+        if seconds > GOAL_SECONDS and stacks:
+            print(f"  {role}:\n{stacks}", end="", flush=True)
+    return max(seconds for seconds, _ in turns)
 
 
 def main() -> None:
     """Run it."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").split("\n\n")[0])
+    parser.add_argument("--only", action="append", metavar="TEXT", help="only the rows whose names contain this")
+    parser.add_argument("--scale", type=float, default=1.0, help="factor for all sizes")
     parser.add_argument("--keys", type=int, default=1_000_000)
-    parser.add_argument("--services", type=int, default=20_000)
+    parser.add_argument("--stacks", action="store_true", help="show what ran in the turns that miss the goal")
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="txc-long-") as path:
-        server = Server(Path(path), arguments.keys)
-        try:
-            register(server.ask, arguments.services)
-            server.longest()
-            print(f"{server.memory('VmRSS')} MiB resident before")
-            print("| request | response | took | longest turn | resident | VmHWM |\n|---|---|---|---|---|---|")
-            archive = b""
-            for name, method, target, pause in REQUESTS:
-                began = time.monotonic()
-                response = server.ask(method, target, archive if method == "PUT" else None)
-                took = time.monotonic() - began
-                resident = server.memory("VmRSS")
-                if name == "save a snapshot":
-                    archive = response
-                time.sleep(pause)
-                print(
-                    f"| {name} | {len(response) / 1e6:.1f} MB | {took:.1f} s | {server.longest() * 1000:.0f} ms"
-                    f" | {resident} MiB | {server.memory('VmHWM')} MiB |",
-                    flush=True,
-                )
-        finally:
-            server.process.kill()
-            server.process.wait()
+    if arguments.stacks:
+        os.environ["TXCONSUL_BENCH_STACKS"] = "1"
+    rows = [row for row in ROWS if any(text in row.name for text in arguments.only or [""])]
+    needed = {row.needs for row in rows}
+    commands = [part(round(size * arguments.scale)) for part, size in SIZES.items() if part in needed]
+    with ExitStack() as stack:
+        path = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="txc-long-")))
+        keys = round(arguments.keys * arguments.scale) if "keys" in needed else 1
+        build(path / "server", keys, commands=chain(*commands))
+        server = Agent(path, "server", address(1), server=True, bootstrap_expect=1)
+        stack.callback(server.stop)
+        server.wait_until_registered("server")
+        client = Agent(path, "client", address(2), retry_join=[server.host])
+        stack.callback(client.stop)
+        client.wait_until_registered("client")
+        server.ask("PUT", "/v1/acl/policy", {"Name": "limited", "Rules": LIMITED_RULES})
+        server.ask("PUT", "/v1/acl/token", {"SecretID": LIMITED, "Policies": [{"Name": "limited"}]})
+        print("| request | result | took | longest turn: server | client agent |\n|---|---|---|---|---|")
+        longest = max(measure(row, Setup(server, client, arguments.scale)) for row in rows)
+        print(f"\nPeak memory: server {server.peak_mib()} MiB, client agent {client.peak_mib()} MiB.")
+    sys.exit(longest > GOAL_SECONDS)
 
 
 if __name__ == "__main__":
-    serve(*sys.argv[2:]) if sys.argv[1:2] == ["serve"] else main()
+    main()

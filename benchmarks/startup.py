@@ -17,7 +17,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -39,9 +39,11 @@ NODE_ID = "0b5a7b2e-7c53-4a4b-9b3c-3f7ed0cf0f0e"
 BEFORE = 10
 
 
-def build(path: Path, keys: int, log: int = 0) -> None:
+def build(path: Path, keys: int, log: int = 0, commands: Iterable[tuple[Command, Any]] = ()) -> None:
     """
     Make the data directory of a lone server with C{keys} keys in a snapshot and C{log} writes after it.
+
+    @param commands: applied before the snapshot is taken, each with its record.
     """
     directory = DataDirectory(path)
     directory.open()
@@ -60,6 +62,12 @@ def build(path: Path, keys: int, log: int = 0) -> None:
         machine.store.tables.kv.put(entry.key, entry)
         machine.store.tables.journal.clear()
     machine.store.tables.indexes.put("kvs", last)
+    for command, record in commands:
+        last += 1
+        result = machine.carry_out(last, command, record)
+        if isinstance(result, Exception):
+            raise result
+        machine.applied(last)
     sink = SnapshotStore(str(directory.snapshots), Inline()).create(last, 2, configuration, 1)
     for piece in machine.freeze():
         sink.write(piece)
