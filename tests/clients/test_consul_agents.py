@@ -318,7 +318,5 @@ class ServerTests(TestCase):
         self.assertIn("web", (await self.ask("Catalog.ListServices", everything)).value)
         rows = (await self.ask("UI.Services", everything)).value
         self.assertEqual([row.record.name for row in rows], ["consul", "web"])
-        names = (await self.ask("Catalog.NamesOfAddresses", everything)).value
-        self.assertEqual((names[0]["10.0.0.1"], names[1]["10.9.9.9"]), ("n", "web"))
         node, services = (await self.ask("Catalog.NodeServices", NodeSpecificRequest(datacenter="dc1", node="n"))).value
         self.assertEqual((node.node, [*services]), ("n", ["web1"]))

@@ -64,7 +64,7 @@ class NodeTests(SynchronousTestCase):
     def test_absent(self) -> None:
         """Missing nodes, datacenters and peers are NXDOMAIN, with the zone's SOA record."""
         asking = Asking(soa_minimum=60)
-        for name in ("n1.node.consul", "n1.node.dc2.consul", "n1.node.east.peer.consul", "x.consul", "consul"):
+        for name in ("n1.node.consul", "n1.node.dc2.consul", "n1.node.east.peer.consul", "x.consul"):
             message = asking.ask(name)
             self.assertEqual((message.rcode, message.answer), (NXDOMAIN, []), name)
             (soa,) = message.authority
@@ -168,6 +168,17 @@ class ServiceTests(SynchronousTestCase):
             ],
         )
         self.assertEqual(asking.ask("grpc.port.web.service.consul", "SRV").rcode, NXDOMAIN)
+
+    def test_portAfterService(self) -> None:
+        """The port may follow the service, also with a tag, a datacenter, or the name of a kind of lookup."""
+        asking = Asking()
+        ports = (ServicePort(name="http", port=8080, default=True), ServicePort(name="query", port=9102))
+        asking.service("n1", "10.0.0.1", "web", 0, ports=ports, tags=("v1",))
+        for name in ("web.service.query.port", "v1.web.service.Query.port.dc1", "_web._tcp.service.query.port.dc1.dc"):
+            answer = f"{name}.consul. 0 SRV 1 1 9102 n1.node.dc1.consul."
+            self.assertEqual(asking.answers(f"{name}.consul", "SRV"), [answer])
+        for name in ("web.service.grpc.port", "v2.web.service.http.port", "web.service.http.port.dc2"):
+            self.assertEqual(asking.ask(f"{name}.consul", "SRV").rcode, NXDOMAIN)
 
     def test_portsFarAway(self) -> None:
         """The port of a tagged address stands for the default port only."""
@@ -363,6 +374,79 @@ class ZoneTests(SynchronousTestCase):
         self.assertEqual(asking.ask("0a0000.addr.consul").rcode, NXDOMAIN)
 
 
+class ParentTests(SynchronousTestCase):
+    """Names that have names below them."""
+
+    def setUp(self) -> None:
+        """Register names with dots, and a named port."""
+        self.asking = Asking(alternative="alt.test")
+        ports = (ServicePort(name="http", port=8080, default=True),)
+        self.asking.service("ip-1.ec2.internal", "10.0.0.1", "web", 0, ports=ports, tags=("v1.2.3",))
+        self.asking.service("n2", "2001:db8::1", "db")
+
+    def test_exist(self) -> None:
+        """Each name on the way down to a record exists, as a resolver with QNAME minimisation asks for them."""
+        names = [
+            *("web.service.dc1", "web.service.dc1.dc", "v1.2.3.web.service", "http.port.web.service.dc1"),
+            *("web.service.http.port", "web.service.http.port.dc1", "_web._tcp", "_web._tcp.service.dc1"),
+            *("_web._tcp.dc1", "ip-1.ec2.internal.node.dc1", "0a000001.addr.dc1"),
+        ]
+        for name, kind in (
+            *[
+                (f"{name}.{domain}", "SRV" if "_" in name else "A")
+                for name in names
+                for domain in ("consul", "alt.test")
+            ],
+            ("1.0.0.10.in-addr.arpa", "PTR"),
+            ("1." + "0." * 23 + "8.b.d.0.1.0.0.2.ip6.arpa", "PTR"),
+        ):
+            self.assertNotEqual(self.asking.answers(name, kind), [], name)
+            parent = name
+            while parent not in ("", "test"):
+                self.assertEqual(self.asking.ask(parent).rcode, NOERROR, parent)
+                parent = parent.partition(".")[2]
+
+    def test_noRecords(self) -> None:
+        """Such a name has no records, and the SOA record of its own domain."""
+        for name in ("", "service.", "query.", "connect.", "ingress.", "virtual.east.", "peer.", "node.east.peer."):
+            for domain in ("consul", "ALT.test"):
+                message = self.asking.ask(name + domain)
+                self.assertEqual((message.rcode, message.answer), (NOERROR, []), name)
+                self.assertEqual([show(one).split()[0] for one in message.authority], [domain.lower() + "."])
+
+    def test_absent(self) -> None:
+        """Similar names with nothing below them do not exist."""
+        for name in (
+            *("dc2", "service.dc2", "dc2.dc", "none.service", "_none._tcp", "2.web.service", "3.db.service"),
+            *("port.db.service", "ec2.node", "ternal.node", "internal.query", "a.b.c"),
+        ):
+            self.assertEqual(self.asking.ask(f"{name}.consul").rcode, NXDOMAIN, name)
+
+    def test_notStale(self) -> None:
+        """The response follows the catalog."""
+        self.asking.deregister("ip-1.ec2.internal")
+        for name in ("internal.node.consul", "3.web.service.consul"):
+            self.assertEqual(self.asking.ask(name).rcode, NXDOMAIN)
+        self.asking.service("other.internal", "10.0.0.1", "web", tags=("2.3",))
+        for name in ("internal.node.consul", "3.web.service.consul"):
+            self.assertEqual(self.asking.ask(name).rcode, NOERROR)
+
+
+class TTLTests(SynchronousTestCase):
+    """Each record has the TTL of the node or service that it is about."""
+
+    def test_kinds(self) -> None:
+        """Also PTR records and virtual addresses, and whatever the letter case of the setting is."""
+        asking = Asking(node_ttl=7, service_ttl={"Web": 9, "DB*": 11})
+        entry = SystemMetadataEntry(key="virtual-ips", value="true")
+        asking.served.call("SystemMetadata.Apply", SystemMetadataRequest(datacenter="dc1", op="upsert", entry=entry))
+        for number, name in enumerate(("Web", "db1", "other")):
+            asking.service("n1", "10.0.0.1", name, address=f"10.9.0.{number}", connect=ServiceConnect(native=True))
+        ttls = {"1.0.0.10.in-addr.arpa": 7, "0.0.9.10.in-addr.arpa": 9, "2.0.9.10.in-addr.arpa": 0}
+        ttls |= {"web.service.consul": 9, "db1.connect.consul": 11, "db1.virtual.consul": 11, "other.virtual.consul": 7}
+        self.assertEqual({name: asking.ask(name).answer[0].ttl for name in ttls}, ttls)
+
+
 class NamelessTests(SynchronousTestCase):
     """Names that have the form of a service's, and no name in it."""
 
@@ -389,12 +473,24 @@ class ReverseTests(SynchronousTestCase):
         asking.register("n2", "10.9.0.1")
         self.assertIn("PTR n2.node.dc1.consul.", asking.answers("1.0.9.10.in-addr.ARPA", "PTR")[0])
 
+    def test_changes(self) -> None:
+        """The first instance in the catalog's order counts, at its present address. Tagged addresses do not."""
+        asking = Asking()
+        tagged = {"wan": ServiceAddress("10.9.0.1", 80)}
+        for node, name, address in (("n3", "c", "10.9.0.1"), ("n2", "b", "10.9.0.1"), ("n1", "a", "10.9.0.2")):
+            asking.service(node, "10.0.0.1", name, address=address, tagged_addresses=tagged)
+        self.assertIn("PTR b.service", asking.answers("1.0.9.10.in-addr.arpa", "PTR")[0])
+        asking.service("n2", "10.0.0.1", "b", address="10.9.0.3")
+        self.assertIn("PTR c.service", asking.answers("1.0.9.10.in-addr.arpa", "PTR")[0])
+        asking.deregister("n3")
+        self.assertEqual(asking.ask("1.0.9.10.in-addr.arpa", "PTR").rcode, NXDOMAIN)
+
     def test_absent(self) -> None:
         """An unknown or invalid address is NXDOMAIN."""
         asking = Asking()
         asking.service("n1", "ext.example.com", "web")
         asking.service("n2", "10.0.0.2", "api", address="::ffff:10.0.0.1")  # not as the address is usually written
-        for name in ("1.0.0.10.in-addr.arpa", "10.in-addr.arpa", "arpa"):
+        for name in ("1.0.0.10.in-addr.arpa", "300.in-addr.arpa", "xy.ip6.arpa", "x.arpa"):
             message = asking.ask(name, "PTR")
             self.assertEqual((message.rcode, len(message.authority)), (NXDOMAIN, 1))
 

@@ -57,9 +57,12 @@ class QueryTests(SynchronousTestCase):
         self.assertEqual(answer, "With.Dots.query.dc1.consul. 0 A 10.0.0.1")
         self.assertEqual(len(self.asking.answers("_all._tcp.query.consul", "SRV")), 2)
         self.assertEqual(len(self.asking.answers("_with.dots._any.query.consul", "SRV")), 1)
-        for name in ("none.query.consul", "all.query.dc9.consul", "all.query.dc1.dc.consul", "_all.query.consul"):
+        for name in ("none.query.consul", "all.query.dc9.consul", "all.query.dc1.dc.consul", "_all._x.y.query.consul"):
             reply = self.asking.ask(name)
             self.assertEqual((reply.rcode, len(reply.authority)), (NXDOMAIN, 1), name)
+        for parent in ("dots.query.consul", "_tcp.query.consul"):
+            reply = self.asking.ask(parent)
+            self.assertEqual((reply.rcode, reply.answer), (NOERROR, []), parent)
 
     def test_types(self) -> None:
         """A type that the addresses do not have is answered with nothing, but not with an error."""

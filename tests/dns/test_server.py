@@ -240,7 +240,7 @@ class KeepingTests(SynchronousTestCase):
         call, asking.served.door.call = asking.served.door.call, fail  # type: ignore[method-assign,assignment]
         self.assertEqual(asking.ask("web.service.consul").rcode, SERVFAIL)
         self.assertEqual(asking.ask("consul", "NS").answer, [])
-        self.assertEqual(asking.ask("1.0.0.10.in-addr.arpa", "PTR").rcode, NXDOMAIN)
+        self.assertEqual(asking.ask("1.0.0.10.in-addr.arpa", "PTR").rcode, SERVFAIL)
         asking.served.door.call = call  # type: ignore[method-assign]
         self.assertEqual(asking.ask("web.service.dc2.consul").rcode, NXDOMAIN)
         self.assertEqual(len(asking.server.udp_answers), 0)
@@ -473,21 +473,13 @@ class RecursorTests(SynchronousTestCase):
         self.start("2.0.0.10.in-addr.arpa", kind="PTR")
         self.assertEqual(len(self.network.sent), 1)
 
-    def test_hostNames(self) -> None:
-        """A host name that a service has is looked up, and the answer has the service's TTL and is not kept."""
-        asking = self.asking = Asking(recursors=(("192.0.2.1", 53),), service_ttl={"*": 5})
-        self.network = asking.network
-        asking.service("ext", "www.example.com", "web")
-        self.start("web.service.consul")
+    def test_networks(self) -> None:
+        """The name of a network is forwarded too, but never denied: an address in it may be in the catalog."""
+        self.start("0.10.in-addr.arpa")
+        self.reply(rcode=NXDOMAIN, answer=[])
+        self.start("0.10.in-addr.arpa")
         self.reply()
-        self.assertEqual(
-            [*map(show, decode(self.got[0]).answer)],
-            ["web.service.consul. 5 CNAME www.example.com.", "www.example.com. 5 A 1.2.3.4"],
-        )
-        self.start("web.service.consul", kind="SRV")
-        self.reply()
-        self.assertEqual([*map(show, decode(self.got[1]).additional)], ["www.example.com. 5 A 1.2.3.4"])
-        self.assertEqual(len(asking.server.udp_answers), 0)
+        self.assertEqual([(one.rcode, len(one.answer)) for one in map(decode, self.got)], [(0, 0), (0, 1)])
 
     def test_random(self) -> None:
         """In random order, each server is the first now and then."""

@@ -75,8 +75,6 @@ class LeaderTests(SynchronousTestCase):
             there = self.leader.call(method, DCSpecificRequest())
             self.assertEqual([row.record for row in here.value], [row.record for row in there.value], method)
             self.assertEqual(self.follower.calls.made[-1][1], asked)
-        here = self.successResultOf(self.follower.call("Catalog.NamesOfAddresses", DCSpecificRequest()))
-        self.assertEqual(here.value, ({"10.9.9.8": "n"}, {"10.9.9.9": "web"}))
 
     def test_staleIsAnsweredHere(self) -> None:
         """A stale read is answered locally, with its age."""

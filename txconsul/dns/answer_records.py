@@ -32,7 +32,7 @@ from txconsul.dns.message import (
     make_name,
     show_name,
 )
-from txconsul.dns.query_names import ParsedName, Zone, address_of, parse
+from txconsul.dns.query_names import ParsedName, Zone, address_of, parse, parse_parent
 from txconsul.dns.resource_records import (
     address_name,
     address_record,
@@ -51,17 +51,16 @@ from txconsul.language.duration import SECOND, BadDuration, parse_duration
 from txconsul.records.catalog import CheckServiceNode, Node
 
 #: CNAME records of this domain that are followed in a chain.
-ALIASES_MAX = 3
-#: Records from other DNS servers in a response without EDNS.
-FOREIGN_RECORDS_MAX = 5
+ALIASES_MAX = 16
 
 _NODE_TYPES = frozenset({ANY, A, AAAA, TXT})
-_FOREIGN_TYPES = frozenset({A, AAAA, CNAME})
+#: For these query types, a host name is resolved to its addresses of both families.
+_BOTH_FAMILIES = frozenset({ANY, SRV})
 
 _log = Logger()
 
-#: Resolves the addresses of a host name with other DNS servers.
-Resolve = Callable[[Name], Awaitable[list[Record]]]
+#: Resolves a host name with other DNS servers; see L{Recursor.resolve<txconsul.dns.recursor.Recursor.resolve>}.
+Resolve = Callable[[Name, Sequence[int]], Awaitable[list[Record]]]
 
 
 class _NoSuchName(Exception):
@@ -89,17 +88,17 @@ class AnswerRecords(msgspec.Struct):
 
     @ivar domain: as it is written in the question.
     @ivar answers_max: more answers would not fit into the response.
+    @ivar aliases: the names whose CNAME records have led to the question, in lower case.
     """
 
     context: AnswerContext
     question: Question
     domain: Name
     lookups: Lookups
-    with_edns: bool
     answers_max: int
     answer: list[Record] = []
     additional: list[Record] = []
-    aliases_left: int = ALIASES_MAX
+    aliases: tuple[Name, ...] = ()
 
     @property
     def kind(self) -> int:
@@ -111,10 +110,25 @@ class AnswerRecords(msgspec.Struct):
         """The settings of the server."""
         return self.context.settings
 
-    async def find(self, what: ParsedName | None) -> int:
-        """Find the records for a name. @return: the response code."""
-        if what is None:
+    async def find(self, name: Name) -> int:
+        """
+        Find the records for a name.
+
+        @param name: that of the question, without the domain.
+        @return: the response code.
+        """
+        what = parse(name, self.kind == SRV)
+        try:
+            exists = (what is not None and await self._look_up(what)) or await self._exists_without_records(name, what)
+        except NoPathToDatacenter:
             return NXDOMAIN
+        except TxconsulError as error:
+            _log.warn("DNS lookup of {name} failed: {error}", name=show_name(self.question.name), error=error)
+            return SERVFAIL
+        return NOERROR if exists else NXDOMAIN
+
+    async def _look_up(self, what: ParsedName) -> bool:
+        """Collect the records of a lookup. @return: whether its name exists."""
         try:
             if what.kind in ("service", "connect", "ingress", "query"):
                 await (self._query if what.kind == "query" else self._service)(what)
@@ -124,12 +138,36 @@ class AnswerRecords(msgspec.Struct):
                 await self._virtual(what)
             else:
                 self._address(what)
-        except (_NoSuchName, NoPathToDatacenter, NotFound):
-            return NXDOMAIN
-        except TxconsulError as error:
-            _log.warn("DNS lookup of {name} failed: {error}", name=show_name(self.question.name), error=error)
-            return SERVFAIL
-        return NOERROR
+        except (_NoSuchName, NotFound):
+            return False
+        return True
+
+    async def _exists_without_records(self, name: Name, what: ParsedName | None) -> bool:
+        """
+        Whether a name has names below it, or records of another type. Resolvers take NXDOMAIN to mean that there are
+        neither (RFC 8020), and many ask for the parents of a name first (RFC 9156).
+
+        @param what: the lookup that has found nothing; None if the name stands for none.
+        """
+        lookups, own_datacenter = self.lookups, self.settings.datacenter
+        parent = parse_parent(name)
+        if parent is not None and await lookups.has_datacenter(parent.datacenter or own_datacenter):
+            return True
+        if what is None:
+            what = parse(name, True)
+            if what is None or not what.name:
+                return False
+            return bool(await lookups.instances(what, what.datacenter or own_datacenter))
+        datacenter = what.datacenter or own_datacenter
+        if what.kind in ("node", "query"):
+            return await lookups.has_names_below(what, datacenter)
+        if what.kind != "service" or not what.tag:
+            return False
+        instances = await lookups.instances(what._replace(tag=""), datacenter)
+        services = [one.service for one in (at_port(instances, what.port) if what.port else instances) if one.service]
+        if what.tag == "port" and any(service.ports for service in services):
+            return True
+        return any(tag.lower().endswith("." + what.tag) for service in services for tag in service.tags or ())
 
     async def _node(self, what: ParsedName) -> None:
         kind = self.kind
@@ -160,7 +198,7 @@ class AnswerRecords(msgspec.Struct):
             return []
         if not target:
             return []
-        return [Record(name, CNAME, ttl, (target,)), *await self._alias(target)]
+        return [Record(name, CNAME, ttl, (target,)), *await self._alias(target, kind)]
 
     async def _virtual(self, what: ParsedName) -> None:
         # Each datacenter assigns its own virtual addresses, so the last label names a peer, not a datacenter.
@@ -168,7 +206,8 @@ class AnswerRecords(msgspec.Struct):
         text = await self.lookups.virtual_address(what.name, peer, self.settings.datacenter)
         address = parse_address(text) if text else None
         if address is not None:
-            record = address_record(self._lowered(), address, self.settings.node_ttl, ANY)
+            ttl = self.context.ttl_of(what.name, self.settings.node_ttl)
+            record = address_record(self._lowered(), address, ttl, ANY)
             assert record is not None
             self.answer.append(record)
 
@@ -226,20 +265,20 @@ class AnswerRecords(msgspec.Struct):
         """An address record for each instance; a CNAME record only if no instance has an address."""
         most = min(self.settings.a_record_limit or self.answers_max, self.answers_max)
         seen: set[Record] = set()
-        alias: list[Record] = []
+        alias: Record | None = None
         for instance in instances:
             records, _ = await self._instance(instance, datacenter, ttl)
             if not records or records[0] in seen:
                 continue
             seen.add(records[0])
             if records[0].type == CNAME:
-                alias = alias or records
+                alias = alias or records[0]
                 continue
             self.answer.extend(records)
             if len(self.answer) >= most:
                 return
-        if not self.answer:
-            self.answer.extend(alias)
+        if alias is not None and not self.answer:
+            self.answer += [alias, *await self._alias(alias.data[0], self.kind)]  # type: ignore[arg-type]
 
     async def _places(self, instances: Sequence[CheckServiceNode], datacenter: str, ttl: int) -> None:
         """An SRV record for each instance."""
@@ -319,35 +358,35 @@ class AnswerRecords(msgspec.Struct):
     async def _named(
         self, instance: CheckServiceNode, datacenter: str, ttl: int, target: Name
     ) -> tuple[list[Record], list[Record]]:
-        """The records of an instance with a host name."""
-        more = [rr._replace(ttl=ttl) for rr in await self._alias(target) if rr.type in _FOREIGN_TYPES]
-        if not self.with_edns:
-            more = more[:FOREIGN_RECORDS_MAX]
+        """The records of an instance with a host name. A CNAME record is not followed yet."""
         asked = self.question
-        if asked.type == SRV:
-            assert instance.service is not None
-            port = service_port(self.settings, instance.service, datacenter)
-            return [srv_record(asked.name, ttl, instance, port, target)], more
-        return [Record(asked.name, CNAME, ttl, (target,)), *more], []
+        if asked.type != SRV:
+            return [Record(asked.name, CNAME, ttl, (target,))], []
+        assert instance.service is not None
+        port = service_port(self.settings, instance.service, datacenter)
+        return [srv_record(asked.name, ttl, instance, port, target)], await self._alias(target, SRV)
 
-    async def _alias(self, target: Name) -> list[Record]:
-        """The records of a host name; empty if it cannot be resolved."""
+    async def _alias(self, target: Name, kind: int) -> list[Record]:
+        """
+        The CNAME chain of a host name and the records at its end, with their own TTLs; empty if it cannot be resolved.
+
+        @param kind: the query type.
+        """
+        kinds = (A, AAAA) if kind in _BOTH_FAMILIES else (kind,)
         split = self.context.zone.split(target)
-        if split is not None:
-            if self.aliases_left < 1:
-                _log.error("CNAME chain too long: last={name}", name=show_name(target))
+        if split is None:
+            if self.context.resolve is None:
                 return []
-            left = self.aliases_left - 1
-            question = Question(target, ANY)
-            inner = AnswerRecords(
-                self.context, question, split[1], self.lookups, False, self.answers_max, aliases_left=left
-            )
-            await inner.find(parse(split[0], False))
-            return inner.answer
-        if self.context.resolve is None:
+            self.lookups.is_cacheable = False
+            return await self.context.resolve(target, kinds)
+        aliases = (*self.aliases, lower_name(self.question.name))
+        if lower_name(target) in aliases or len(aliases) > ALIASES_MAX:
+            _log.error("CNAME chain is a loop or too long: last={name}", name=show_name(target))
             return []
-        self.lookups.is_cacheable = False
-        return [rr for rr in await self.context.resolve(target) if rr.type in _FOREIGN_TYPES]
+        question = Question(target, ANY if kind in _BOTH_FAMILIES else kind)
+        inner = AnswerRecords(self.context, question, split[1], self.lookups, self.answers_max, aliases=aliases)
+        await inner.find(split[0])
+        return [record for record in inner.answer if record.type == CNAME or record.type in kinds]
 
 
 def _seconds(text: str) -> int:

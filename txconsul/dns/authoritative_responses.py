@@ -15,7 +15,7 @@ import msgspec
 from twisted.logger import Logger
 
 from txconsul.dns.answer_records import AnswerContext, AnswerRecords, Resolve
-from txconsul.dns.catalog_lookups import IDoor, Lookups, read_options
+from txconsul.dns.catalog_lookups import IDoor, Lookups, MissingMethods, read_options
 from txconsul.dns.message import (
     ANY,
     AXFR,
@@ -39,7 +39,7 @@ from txconsul.dns.message import (
     make_name,
     show_name,
 )
-from txconsul.dns.query_names import ParsedName, is_arpa, parse, reversed_address
+from txconsul.dns.query_names import ParsedName, is_arpa, is_reversed_network, parse, reversed_address
 from txconsul.dns.resource_records import node_name
 from txconsul.dns.settings import DNSSettings, ServiceTTLs
 from txconsul.errors import TxconsulError
@@ -58,11 +58,13 @@ class Reply(msgspec.Struct):
     A complete response.
 
     @ivar message: not truncated yet.
-    @ivar forward: whether the query is to be forwarded to the recursors.
+    @ivar forward: whether the query is to be forwarded to the recursors. C{message} is sent if they fail.
+    @ivar name_exists: C{message} is also sent if they respond with NXDOMAIN.
     """
 
     message: Message
     forward: bool = False
+    name_exists: bool = False
 
 
 def is_complete(message: Message) -> bool:
@@ -127,13 +129,14 @@ class Responder:
         self._settings = settings
         self._options = read_options(settings)
         self._now_utc = now_utc
+        self._missing = MissingMethods(now_utc)
         self._resolve = resolve
         self._zone = settings.zone()
         self._context = AnswerContext(settings, self._zone, ServiceTTLs(settings.service_ttl), rng, resolve)
 
     def lookups(self, client_address: str) -> Lookups:
         """The catalog reads for a response. @param client_address: the address of the client."""
-        return Lookups(self._door, self._settings, self._options, client_address)
+        return Lookups(self._door, self._settings, self._options, self._missing, client_address)
 
     async def answer(self, question: Message, lookups: Lookups, answers_max: int) -> Reply:
         """
@@ -154,7 +157,7 @@ class Responder:
             if self._resolve is not None:
                 return Reply(refusal(question, SERVFAIL, True), forward=True)
             return Reply(refusal(question, REFUSED))
-        records = AnswerRecords(self._context, asked, split[1], lookups, edns is not None, answers_max)
+        records = AnswerRecords(self._context, asked, split[1], lookups, answers_max)
         message = self._begin(question)
         message.answer, message.additional = records.answer, records.additional
         everywhere = True
@@ -166,9 +169,10 @@ class Responder:
         elif asked.type == AXFR:
             message.rcode = NOTIMP
         else:
-            what = parse(split[0], asked.type == SRV)
-            everywhere = what is None or what.kind != "query"
-            message.rcode = await records.find(what)
+            if edns is not None and edns.options:
+                what = parse(split[0], asked.type == SRV)
+                everywhere = what is None or what.kind != "query"
+            message.rcode = await records.find(split[0])
             if message.rcode in (NOERROR, NXDOMAIN) and not records.answer:
                 # Resolvers cache negative responses only with an SOA record (RFC 2308 5).
                 message.authority.append(self._soa(asked.name))
@@ -186,10 +190,8 @@ class Responder:
 
     def _soa(self, name: Name) -> Record:
         settings = self._settings
-        below = self._zone.alternative
-        domain = self._zone.domain
-        if below and len(name) > len(below) and name[-len(below) :] == below:
-            domain = below
+        split = self._zone.split(name)
+        domain = self._zone.domain if split is None else lower_name(split[1])
         serial = int(self._now_utc()) & 0xFFFFFFFF
         numbers = pack(
             "!5I", serial, settings.soa_refresh, settings.soa_retry, settings.soa_expire, settings.soa_minimum
@@ -223,30 +225,35 @@ class Responder:
     async def _reverse(self, question: Message, lookups: Lookups) -> Reply:
         asked = question.questions[0]
         message = self._begin(question)
+        is_network = is_reversed_network(asked.name)
+        try:
+            record = await self._pointer(asked.name, lookups)
+        except TxconsulError as error:
+            _log.warn("DNS lookup of {name} failed: {error}", name=show_name(asked.name), error=error)
+            return Reply(refusal(question, SERVFAIL, self._resolve is not None), forward=self._resolve is not None)
         if asked.type == SOA:
             message.authority.append(self._soa(asked.name))
-        name = await self._name_of(asked.name, lookups)
-        if name is not None:
-            message.answer.append(Record(asked.name, PTR, 0, (name,)))
-        elif self._resolve is not None:
+        if record is not None:
+            message.answer.append(record)
+        elif self._resolve is not None and not is_network:
             return Reply(refusal(question, SERVFAIL, True), forward=True)
         else:
-            message.rcode = NXDOMAIN
+            message.rcode = NOERROR if is_network else NXDOMAIN
             message.authority.append(self._soa(asked.name))
         add_edns(question, message)
-        return Reply(message)
+        return Reply(message, forward=is_network and self._resolve is not None, name_exists=is_network)
 
-    async def _name_of(self, name: Name, lookups: Lookups) -> Name | None:
+    async def _pointer(self, name: Name, lookups: Lookups) -> Record | None:
+        """The PTR record of a name; None if no node or service has this address, or its name is not valid in DNS."""
         address = reversed_address(name)
-        if address is None:
+        owner = None if address is None else await lookups.name_of(address)
+        if owner is None:
             return None
-        datacenter = self._settings.datacenter
+        settings = self._settings
         try:
-            node, service = await lookups.names_of(address, datacenter)
-            if node:
-                return (*make_name(node), b"node", *make_name(datacenter), *self._zone.domain)
-            if service:
-                return (*make_name(service), b"service", *make_name(datacenter), *self._zone.domain)
-        except (TxconsulError, BadName) as error:
-            _log.warn("DNS lookup of {name} failed: {error}", name=show_name(name), error=error)
-        return None
+            target = make_name(f"{owner.name}.{owner.kind}.{settings.datacenter}.{show_name(self._zone.domain)}")
+        except BadName as error:
+            _log.debug("not a valid DNS name: {name}", name=error)
+            return None
+        ttl = settings.node_ttl if owner.kind == "node" else self._context.ttl_of(owner.name)
+        return Record(name, PTR, ttl, (target,))

@@ -13,9 +13,12 @@ from twisted.internet.defer import Deferred
 
 from txconsul.dns.query_names import ParsedName
 from txconsul.dns.settings import DNSSettings
+from txconsul.errors import TxconsulError, UnknownMethod
 from txconsul.language.duration import SECOND
+from txconsul.language.ip_addresses import canonical_address
 from txconsul.records.catalog import CheckServiceNode, Node
 from txconsul.records.catalog_requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
+from txconsul.records.dns_lookups import CatalogName, NameSuffixRequest, ReverseLookupRequest
 from txconsul.records.health import CRITICAL
 from txconsul.records.prepared_query import (
     PreparedQueryExecuteRequest,
@@ -26,8 +29,8 @@ from txconsul.records.query import DEFAULT, NOWHERE, Context, QueryOptions, Quer
 #: A read that is further behind the leader than this is counted as stale, as in Consul.
 STALE_SECONDS = 5.0
 
-#: Names of nodes and of services, by their addresses.
-Names = tuple[dict[str, str], dict[str, str]]
+#: Seconds for which a method is not called after a server did not have it. Consul logs an error for each such call.
+MISSING_METHOD_SECONDS = 300.0
 
 
 class IDoor(Protocol):
@@ -38,6 +41,26 @@ class IDoor(Protocol):
 
     def watch(self, asked: Iterable[tuple[str, Any]], callback: Callable[[], object]) -> Callable[[], None] | None:
         """Call back once when the result of any of these reads may have changed; None if changes cannot be watched."""
+
+
+class MissingMethods:
+    """
+    The methods that servers did not have recently, because they are Consul or an older release.
+
+    @param seconds: returns the time.
+    """
+
+    def __init__(self, seconds: Callable[[], float]) -> None:
+        self._seconds = seconds
+        self._noticed_at: dict[str, float] = {}
+
+    def add(self, method: str) -> None:
+        """Record that a server does not have a method."""
+        self._noticed_at[method] = self._seconds()
+
+    def __contains__(self, method: str) -> bool:
+        noticed_at = self._noticed_at.get(method)
+        return noticed_at is not None and 0 <= self._seconds() - noticed_at < MISSING_METHOD_SECONDS
 
 
 class Lookups:
@@ -52,40 +75,64 @@ class Lookups:
     @ivar is_random: whether records were shuffled or chosen at random, so that another response may differ.
     """
 
-    def __init__(self, door: IDoor, settings: DNSSettings, options: QueryOptions, client_address: str) -> None:
+    def __init__(
+        self, door: IDoor, settings: DNSSettings, options: QueryOptions, missing: MissingMethods, client_address: str
+    ) -> None:
         """@param options: those of the settings; see L{read_options}."""
         self._door = door
         self._settings = settings
         self._options = options
+        self._missing = missing
         self.client_address = client_address
         self.reads: list[tuple[str, Any]] = []
         self.is_cacheable = True
         self.is_stale = False
         self.is_random = False
 
-    async def _read(self, method: str, request: Any) -> Any:
+    async def _read(self, method: str, request: Any, expression: str = "") -> Any:
         """
         The value of a read. If it is too far behind the leader, it is read again there.
 
+        @param expression: a filter. Such a read is not cached, since the agent would keep a blocking query for each.
         @raise TxconsulError: see L{ICaller}.
         """
         is_cacheable, self.is_cacheable = self.is_cacheable and request.datacenter == self._settings.datacenter, False
         stale = self._settings.allow_stale
-        if self._options is not DEFAULT:
-            request = msgspec.structs.replace(request, options=self._options)
+        options = QueryOptions(allow_stale=stale, filter=expression) if expression else self._options
+        if options is not DEFAULT:
+            request = msgspec.structs.replace(request, options=options)
         self.reads.append((method, request))
         answer = self._door.call(method, request, Context(source="dns"))
         if isinstance(answer, Deferred):
             answer = await answer
         if stale and answer.last_contact > self._settings.max_stale:
             is_cacheable = False
-            answer = self._door.call(method, msgspec.structs.replace(request, options=DEFAULT), Context(source="dns"))
+            request = msgspec.structs.replace(request, options=QueryOptions(filter=expression))
+            answer = self._door.call(method, request, Context(source="dns"))
             if isinstance(answer, Deferred):
                 answer = await answer
         elif answer.last_contact > STALE_SECONDS:
             self.is_stale = True
         self.is_cacheable = is_cacheable  # stays False if a read fails
         return answer.value
+
+    async def _read_own_method(self, method: str, request: Any) -> CatalogName | None:
+        """
+        L{_read} for a method that Consul and older releases do not have.
+
+        @raise UnknownMethod: a server does not have it.
+        """
+        if method not in self._missing:
+            try:
+                name: CatalogName | None = await self._read(method, request)
+            except TxconsulError as error:
+                if not str(error).endswith(str(UnknownMethod(method))):
+                    raise
+                self._missing.add(method)
+            else:
+                return name
+        self.is_cacheable = False
+        raise UnknownMethod(method)
 
     async def instances(self, what: ParsedName, datacenter: str) -> list[CheckServiceNode]:
         """
@@ -152,11 +199,51 @@ class Lookups:
         address: str = await self._read("Catalog.VirtualIPForService", request)
         return address
 
-    async def names_of(self, address: IPv4Address | IPv6Address, datacenter: str) -> tuple[str, str]:
-        """The names C{(node, service)} with an address; empty if there are none."""
-        names: Names = await self._read("Catalog.NamesOfAddresses", DCSpecificRequest(datacenter=datacenter))
-        text = str(address)
-        return names[0].get(text, ""), names[1].get(text, "")
+    async def has_datacenter(self, name: str) -> bool:
+        """Whether a datacenter is known."""
+        if name == self._settings.datacenter:
+            return True
+        self.is_cacheable = False
+        names = self._door.call("Catalog.ListDatacenters", DCSpecificRequest(), Context(source="dns"))
+        return name in (await names if isinstance(names, Deferred) else names)
+
+    async def has_names_below(self, what: ParsedName, datacenter: str) -> bool:
+        """
+        Whether the name of a node or prepared query ends with a dot and this name; False if the servers cannot tell.
+
+        @param what: its kind is C{node} or C{query}.
+        """
+        request = NameSuffixRequest(datacenter=datacenter, kind=what.kind, suffix=what.name, peer_name=what.peer)
+        try:
+            return await self._read_own_method("Catalog.NameWithSuffix", request) is not None
+        except UnknownMethod:
+            return False
+
+    async def name_of(self, address: IPv4Address | IPv6Address) -> CatalogName | None:
+        """The node of this datacenter with an address, else the service."""
+        datacenter, text = self._settings.datacenter, canonical_address(str(address))
+        try:
+            return await self._read_own_method(
+                "Catalog.ReverseLookup", ReverseLookupRequest(datacenter=datacenter, address=text)
+            )
+        except UnknownMethod:
+            pass
+        # With Consul's methods, the server searches the whole catalog, but returns only what has this address.
+        request = DCSpecificRequest(datacenter=datacenter)
+        for node in await self._read("Catalog.ListNodes", request, _node_filter(text)):
+            if canonical_address(node.address) == text:
+                return CatalogName(kind="node", name=node.node)
+        request = ServiceSpecificRequest(datacenter=datacenter, service_address=text)
+        instances = await self._read("Catalog.ServiceNodes", request, f'ServiceAddress == "{text}"')
+        return CatalogName(kind="service", name=instances[0].service_name) if instances else None
+
+
+def _node_filter(address: str) -> str:
+    """A filter for the nodes with an address. For IPv6, it allows for other spellings, and so selects a few more."""
+    if ":" not in address:
+        return f'Address == "{address}" or Address == "::ffff:{address}"'
+    groups = "[0:]*".join([group for group in address.split(":") if group not in ("", "0")])
+    return f'Address matches "(?i)^[0:]*{groups}[0:]*$"'
 
 
 def read_options(settings: DNSSettings) -> QueryOptions:

@@ -203,6 +203,11 @@ def read_id(packet: bytes) -> int | None:
     return int.from_bytes(packet[:2], "big") if len(packet) >= _HEADER.size else None
 
 
+def read_rcode(packet: bytes) -> int:
+    """The response code in the header of a valid message."""
+    return packet[3] & 15
+
+
 def decode(packet: bytes) -> Message:
     """
     Decode a message, in time linear in its size.

@@ -2,8 +2,9 @@
 Names of the domain, parsed into lookups.
 
 Source: Consul's page on DNS lookups: C{[TAG.]NAME.service[.DC]}, C{PORT.port.NAME.service[.DC]},
-C{_NAME._TAG[.service][.DC]}, C{NAME.node[.DC]}, C{NAME.query[.DC]}, C{NAME.connect}, C{NAME.virtual}, C{NAME.ingress}
-and C{HEX.addr[.DC]}, each below the domain; RFC 1035 3.5 and RFC 3596 2.5 for names of addresses.
+C{[TAG.]NAME.service.PORT.port[.DC]}, C{_NAME._TAG[.service][.DC]}, C{NAME.node[.DC]}, C{NAME.query[.DC]},
+C{NAME.connect}, C{NAME.virtual}, C{NAME.ingress} and C{HEX.addr[.DC]}, each below the domain; RFC 1035 3.5 and RFC 3596
+2.5 for names of addresses.
 """
 
 from __future__ import annotations
@@ -91,13 +92,42 @@ def parse(name: Name, for_srv: bool) -> ParsedName | None:
     @param name: without the domain.
     @param for_srv: for a query of SRV records, where C{.service} is optional after labels that begin with C{_}.
     """
-    words = [label.decode("utf-8", "surrogateescape").lower() for label in name]
+    words = _words(name)
+    for number in range(1, len(words) - 2):
+        # This comes first, since a port may have the name of a kind, such as "query".
+        if words[number] == "service" and words[number + 2] == "port" and _KINDS.isdisjoint(words[number + 3 :]):
+            what = _asked("service", words[:number], words[number + 3 :])
+            if what is not None:
+                return what._replace(port=words[number + 1])
     for number in range(len(words) - 1, -1, -1):
         if words[number] in _KINDS:
             return _asked(words[number], words[:number], words[number + 1 :])
         if for_srv and words[number].startswith("_"):
             return _asked("service", words[: number + 1], words[number + 1 :])
     return None
+
+
+def parse_parent(name: Name) -> ParsedName | None:
+    """
+    Parse a name that is only the end of names for lookups, such as C{service.dc1} or C{_tcp.service}.
+
+    @param name: without the domain.
+    @return: its datacenter or peer, with an empty name; None for other names.
+    """
+    words = _words(name)
+    if words and words[0].startswith("_"):
+        del words[0]
+    kind = words.pop(0) if words and words[0] in _KINDS else ""
+    if kind in ("", "service") and "port" in words[:2] and _KINDS.isdisjoint(words[1:]):
+        del words[: words.index("port") + 1]
+    if len(words) == 1 and (words[0] in _PLACES or kind == "virtual"):  # there, the label names a peer
+        return ParsedName(kind, "")
+    where = _elsewhere(words)
+    return None if where is None else ParsedName(kind, "", **where)
+
+
+def _words(name: Name) -> list[str]:
+    return [label.decode("utf-8", "surrogateescape").lower() for label in name]
 
 
 def _asked(kind: str, parts: list[str], rest: list[str]) -> ParsedName | None:
@@ -138,6 +168,15 @@ def address_of(digits: str) -> Address | None:
 def is_arpa(name: Name) -> bool:
     """Whether a name is for a reverse lookup."""
     return bool(name) and name[-1].lower() == _ARPA
+
+
+def is_reversed_network(name: Name) -> bool:
+    """Whether a name is the end of names for reverse lookups, such as C{10.in-addr.arpa}."""
+    labels = lower_name(name)
+    size = {(b"in-addr", _ARPA): 6, (b"ip6", _ARPA): 34}.get(labels[-2:])
+    if size is None:
+        return labels == (_ARPA,)
+    return len(labels) < size and reversed_address((b"0",) * (size - len(labels)) + labels) is not None
 
 
 def reversed_address(name: Name) -> Address | None:

@@ -6,6 +6,7 @@ Each query has its own socket and a random ID, so responses are hard to forge (R
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from random import Random
 from typing import Any
 
@@ -17,9 +18,9 @@ from twisted.protocols.basic import Int16StringReceiver
 from twisted.python.failure import Failure
 
 from txconsul.dns.message import (
+    CNAME,
     NOERROR,
     NXDOMAIN,
-    A,
     Malformed,
     Message,
     Name,
@@ -49,6 +50,18 @@ def _answers(packet: bytes, question: Question, id: int) -> Message | None:
     got = message.questions[0]
     same = got.type == question.type and got.class_ == question.class_
     return message if same and lower_name(got.name) == lower_name(question.name) else None
+
+
+def _follow_chain(name: Name, answers: Sequence[Record], kinds: Sequence[int]) -> list[Record]:
+    """The CNAME records that lead from a name, in their order, and then the records of these types at their end."""
+    aliases = {lower_name(record.name): record for record in reversed(answers) if record.type == CNAME}
+    chain = []
+    name = lower_name(name)
+    while (alias := aliases.pop(name, None)) is not None:
+        chain.append(alias)
+        name = lower_name(alias.data[0])  # type: ignore[arg-type]
+    ends = [record for record in answers if record.type in kinds and record.type != CNAME]
+    return chain + [record for record in ends if lower_name(record.name) == name]
 
 
 class _UDPQuery(DatagramProtocol):
@@ -143,12 +156,22 @@ class Recursor:
         found = await self._forward(packet, question, udp)
         return None if found is None else packet[:2] + found[0][2:]
 
-    async def resolve(self, name: Name) -> list[Record]:
-        """The A and CNAME records of a host; empty if it cannot be resolved."""
-        question = Question(name, A)
+    async def resolve(self, name: Name, kinds: Sequence[int]) -> list[Record]:
+        """
+        The CNAME chain of a host name, and the records at its end; empty if it cannot be resolved.
+
+        @param kinds: the query types. They are asked for at the same time.
+        """
+        queries = [Deferred.fromCoroutine(self._ask(Question(name, kind))) for kind in kinds]
+        return _follow_chain(name, [record for query in queries for record in await query], kinds)
+
+    async def _ask(self, question: Question) -> list[Record]:
+        """The answer section of the response, over TCP if it does not fit into a datagram."""
         packet = encode(Message(recursion_desired=True, questions=[question]))
-        found = await self._forward(packet, question, True)
-        return [] if found is None else found[1].answer
+        response = await self._forward(packet, question, True)
+        if response is not None and response[1].truncated:
+            response = await self._forward(packet, question, False) or response
+        return [] if response is None else response[1].answer
 
     async def _forward(self, packet: bytes, question: Question, udp: bool) -> tuple[bytes, Message] | None:
         if self._running >= RECURSOR_QUERIES_MAX:

@@ -24,7 +24,19 @@ from zope.interface import implementer
 from txconsul.dns.authoritative_responses import Reply, Responder, is_complete, refusal
 from txconsul.dns.cache import AnswerCache
 from txconsul.dns.catalog_lookups import IDoor, Lookups
-from txconsul.dns.message import BADVERS, FORMERR, NOTIMP, SERVFAIL, Malformed, Message, decode, encode, read_id
+from txconsul.dns.message import (
+    BADVERS,
+    FORMERR,
+    NOTIMP,
+    NXDOMAIN,
+    SERVFAIL,
+    Malformed,
+    Message,
+    decode,
+    encode,
+    read_id,
+    read_rcode,
+)
 from txconsul.dns.query_metrics import QueryMetrics
 from txconsul.dns.recursor import Recursor
 from txconsul.dns.settings import DNSSettings
@@ -148,7 +160,7 @@ class DNSServer:
         reply = await self._responder.answer(question, lookups, answers_worth_making(udp, size))
         if reply.forward and self._recursor is not None:
             forwarded = await self._recursor.forward(packet, question.questions[0], udp)
-            if forwarded is not None:
+            if forwarded is not None and not (reply.name_exists and read_rcode(forwarded) == NXDOMAIN):
                 return forwarded, None
         settings = self._settings
         compress = not settings.disable_compression

@@ -63,16 +63,17 @@ def _lower(domain: str) -> Name:
 
 
 class ServiceTTLs:
-    """The TTL of each service: that of its name, or of the longest matching C{*}; 0 otherwise."""
+    """The TTL of each service: that of its name, or of the longest matching C{*}. Letter case does not matter."""
 
     def __init__(self, configured: Mapping[str, int]) -> None:
-        self._exact = {name: ttl for name, ttl in configured.items() if not name.endswith("*")}
-        prefixes = [(name[:-1], ttl) for name, ttl in configured.items() if name.endswith("*")]
+        self._exact = {name.lower(): ttl for name, ttl in configured.items() if not name.endswith("*")}
+        prefixes = [(name[:-1].lower(), ttl) for name, ttl in configured.items() if name.endswith("*")]
         self._prefixes = sorted(prefixes, key=lambda prefix: len(prefix[0]), reverse=True)
 
-    def __call__(self, service: str) -> int:
-        """Seconds."""
+    def __call__(self, service: str, default: int = 0) -> int:
+        """Seconds. @param default: for a service that no name matches."""
+        service = service.lower()
         exact = self._exact.get(service)
         if exact is not None:
             return exact
-        return next((ttl for prefix, ttl in self._prefixes if service.startswith(prefix)), 0)
+        return next((ttl for prefix, ttl in self._prefixes if service.startswith(prefix)), default)

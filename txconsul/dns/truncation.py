@@ -5,7 +5,8 @@ Source: Consul's page on DNS, on C{udp_answer_limit} and C{enable_truncate}; RFC
 
 Consul measures a small UDP response without compression, and subtracts the 8 bytes of the UDP header. In a truncated
 response, it keeps one additional record for each target of an SRV record, and drops the OPT record. Here, the OPT
-record is dropped only if an answer would not fit otherwise.
+record is dropped only if an answer would not fit otherwise. A CNAME chain does not count against the limit of records,
+and the TC flag is always set if the chain with one record at its end does not fit.
 """
 
 from __future__ import annotations
@@ -115,11 +116,12 @@ def encode_for_udp(message: Message, compress: bool, size: int | None, answer_li
     bytes_max = udp_size(size)
     measured = compress
     count = len(message.answer)
-    limit = min(SMALL_UDP_ANSWERS_MAX, answer_limit)
+    chain = sum([record.type == CNAME for record in message.answer])
+    limit = min(SMALL_UDP_ANSWERS_MAX, answer_limit) + chain
     trimmer = _Trimmer(message, compress)
     if bytes_max == SMALL_UDP_BYTES and count > limit:
         trimmer.keep(limit)
-        measured = False
+        measured = compress and chain > 0
     encoded = encode(message, measured)
     room = bytes_max - _UDP_HEADER
     if len(message.answer) > 1 and len(encoded) > room:
@@ -127,7 +129,7 @@ def encode_for_udp(message: Message, compress: bool, size: int | None, answer_li
         trimmer = _Trimmer(message, measured)
         trimmer.fit(room, bytes_max)
         encoded = encode(message, measured)
-    message.truncated = truncate and len(message.answer) < count
+    message.truncated = len(message.answer) < count and (truncate or 0 < len(message.answer) <= chain)
     if measured is not compress or message.truncated:
         encoded = encode(message, compress)
     return encoded if len(encoded) <= bytes_max else _forced(message, compress, bytes_max)
@@ -154,7 +156,8 @@ def _forced(message: Message, compress: bool, bytes_max: int) -> bytes:
     opt = [record for record in message.additional if record.type == OPT]
     others = [record for record in message.additional if record.type != OPT]
     while others:
-        others = others[: len(others) // 2]
+        has_chain = any(record.type == CNAME for record in others)
+        others = [] if has_chain else others[: len(others) // 2]
         message.additional = others + opt
         encoded = encode(message, compress)
         if len(encoded) <= bytes_max:

@@ -4,17 +4,8 @@ Which node or service an address belongs to, for names of addresses (PTR).
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from ipaddress import IPv6Address, ip_address
-from typing import Any
-
-from txconsul.endpoints import acl_filters
-from txconsul.endpoints.authorizer import Authorizer
-from txconsul.endpoints.method_registry import read
-from txconsul.records.catalog_requests import DCSpecificRequest
-from txconsul.state.store import Store
-from txconsul.state.tables import PEER
-from txconsul.state.watches import table
 
 
 def _canonical(text: str) -> str:
@@ -37,23 +28,6 @@ def _first(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
     return found
 
 
-def _nodes(store: Store, authorizer: Authorizer) -> Iterator[tuple[str, str]]:
-    rows = store.tables.nodes.rows
-    shown = authorizer.permitted([rows[key] for key in sorted(rows)], acl_filters.node)
-    return ((node.address, node.node) for node in shown)
-
-
-def _services(store: Store, authorizer: Authorizer) -> Iterator[tuple[str, str]]:
-    rows, nodes = store.tables.services.rows, store.tables.nodes.rows
-    shown = authorizer.permitted(
-        sorted(rows),
-        lambda authorizer, key: (
-            acl_filters.node(authorizer, nodes[key[0]]) and acl_filters.service_name(authorizer, rows[key].service)
-        ),
-    )
-    return ((rows[key].address, rows[key].service) for key in shown)
-
-
 def names_by_address(
     nodes: Iterable[tuple[str, str]], services: Iterable[tuple[str, str]]
 ) -> tuple[dict[str, str], dict[str, str]]:
@@ -62,13 +36,3 @@ def names_by_address(
     whose address is written in another way is not found.
     """
     return _first(nodes), _first(pair for pair in services if pair[0] == _canonical(pair[0]))
-
-
-@read("Catalog.NamesOfAddresses", DCSpecificRequest, lambda request: (table("nodes"), table("services")))
-def names_of_addresses(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> tuple[int, Any]:
-    """
-    C{(nodes, services)}: names by address. Of this program only: Consul's agents read the whole catalog for each
-    question instead.
-    """
-    index = store.tables.index(PEER + "nodes", PEER + "services") or 1
-    return index, names_by_address(_nodes(store, authorizer), _services(store, authorizer))

@@ -122,7 +122,6 @@ METHODS = (
     _row("UI.Node", replies.NODE_INFO, wire="Internal.NodeInfo"),
     _row("UI.Nodes", replies.NODE_DUMP, wire="Internal.NodeDump"),
     # Called on other servers only: their reply becomes what the method returns here.
-    _row("Catalog.NamesOfAddresses", replies.NAMES_OF_ADDRESSES, wire="Internal.NodeDump", served=False),
     _row("UI.Services", replies.UI_SERVICES, requests.OF_PEER, wire="Internal.ServiceDump", served=False),
     _row("UI.Topology", replies.UI_TOPOLOGY, wire="Internal.ServiceTopology", served=False),
 )

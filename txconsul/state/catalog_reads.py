@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+from txconsul.language.ip_addresses import canonical_address
 from txconsul.records.catalog import CheckServiceNode, Node, ServiceNode
 from txconsul.records.gateway_service import GatewayService
 from txconsul.records.health import ANY, HealthCheck
@@ -70,7 +71,7 @@ class Catalog:
     def node_with_address(self, address: str) -> str:
         """The name of the first node with this address; empty if there is none."""
         tables = self._tables
-        keys = tables.nodes_by_address.keys(address)
+        keys = tables.nodes_by_address.keys(canonical_address(address))
         return tables.nodes.rows[keys[0]].node if keys else ""
 
     def node_services(self, name_or_id: str) -> tuple[int, tuple[Node, dict[str, NodeService]] | None]:
@@ -163,12 +164,8 @@ class Catalog:
 
     def with_address(self, address: str) -> list[ServiceNode]:
         """The instances with this address, compared as text."""
-        return [
-            with_node((self._tables.nodes.rows[key[0]], service))
-            for key, service in sorted(self._tables.services.rows.items())
-            if service.address == address
-            or any(tagged.address == address for tagged in (service.tagged_addresses or {}).values())
-        ]
+        nodes, services = self._tables.nodes.rows, self._tables.services.rows
+        return [with_node((nodes[key[0]], services[key])) for key in self._tables.services_by_address.keys(address)]
 
     def health_index(self, name: str) -> int:
         """The index of an answer about the instances of a service and their checks."""

@@ -70,6 +70,10 @@ class Index(Generic[K, R]):
         """The sorted primary keys of the rows with this name."""
         return sorted(self._rows.get(name, _NONE))
 
+    def unsorted_keys(self, name: Hashable) -> list[K]:
+        """The primary keys of the rows with this name, in an order that differs between servers."""
+        return [*self._rows.get(name, _NONE)]
+
     def names(self) -> Iterable[Hashable]:
         """All names."""
         return self._rows.keys()

@@ -12,6 +12,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Any
 
+from txconsul.language.ip_addresses import canonical_address
 from txconsul.records.autopilot import AutopilotConfig, SystemMetadataEntry
 from txconsul.records.catalog import Node
 from txconsul.records.config_entry.base import ConfigEntry
@@ -49,6 +50,8 @@ NAMELESS_CHECK = "index error: object is missing a value for this index"
 #: For a deleted tree with fewer keys, each key is looked up among the watches; for a larger one, each watch is compared
 #: with the tree.
 TREE_KEYS_MIN = 10_000
+
+_DNS_NAME_MAX = 255
 
 #: C{(node, id)} of a service or a check, in lower case.
 Pair = tuple[str, str]
@@ -104,9 +107,13 @@ class Tables:
         )
 
         self.nodes_by_id: Index[str, Node] = Index(lambda key, node: (node.id.lower(),) if node.id else ())
-        self.nodes_by_address: Index[str, Node] = Index(lambda key, node: (node.address,))
+        self.nodes_by_address: Index[str, Node] = Index(lambda key, node: (canonical_address(node.address),))
+        self.nodes_by_suffix: Index[str, Node] = Index(lambda key, node: _suffixes(key))
         self.nodes: Table[str, Node] = Table(
-            "nodes", journal, indexes=(self.nodes_by_id, self.nodes_by_address), touches=self._node_touched
+            "nodes",
+            journal,
+            indexes=(self.nodes_by_id, self.nodes_by_address, self.nodes_by_suffix),
+            touches=self._node_touched,
         )
         self.services_by_node: Index[Pair, NodeService] = Index(lambda key, service: (key[0],))
         self.services_by_name: Index[Pair, NodeService] = Index(lambda key, service: (service.service.lower(),))
@@ -116,6 +123,8 @@ class Tables:
         self.services_by_upstream: Index[Pair, NodeService] = Index(lambda key, service: reached(service))
         #: By C{(kind, name)}; services in the mesh also by C{("connect-enabled", name)}.
         self.services_by_kind_and_name: Index[Pair, NodeService] = Index(lambda key, service: kinds_and_names(service))
+        #: By their own and their tagged addresses, as these are written.
+        self.services_by_address: Index[Pair, NodeService] = Index(_service_addresses)
         self.services: Table[Pair, NodeService] = Table(
             "services",
             journal,
@@ -125,6 +134,7 @@ class Tables:
                 self.services_by_mesh_name,
                 self.services_by_upstream,
                 self.services_by_kind_and_name,
+                self.services_by_address,
             ),
             touches=self._service_touched,
         )
@@ -198,6 +208,9 @@ class Tables:
         self.free_virtual_ips: Table[bool, FreeVirtualIP] = Table("free-virtual-ips", journal)
 
         self.prepared_queries_by_name: Index[str, PreparedQuery] = Index(_query_names)
+        self.prepared_queries_by_suffix: Index[str, PreparedQuery] = Index(
+            lambda key, query: _suffixes(query.name.lower())
+        )
         self.prepared_queries_by_session: Index[str, PreparedQuery] = Index(
             lambda key, query: (query.session.lower(),) if query.session else ()
         )
@@ -214,6 +227,7 @@ class Tables:
             journal,
             indexes=(
                 self.prepared_queries_by_name,
+                self.prepared_queries_by_suffix,
                 self.prepared_queries_by_session,
                 self.query_templates_by_name,
                 self.query_templates_by_length,
@@ -481,6 +495,20 @@ def _intention_ids(key: Pair, entry: ConfigEntry) -> tuple[str, ...]:
     return tuple(
         [digits(source.legacy_id) for source in entry.sources or () if source is not None and source.legacy_id]
     )
+
+
+def _suffixes(name: str) -> tuple[str, ...]:
+    """What follows each dot in a name: its parents in DNS. A name that is too long for DNS has none."""
+    if "." not in name or len(name) > _DNS_NAME_MAX:
+        return ()
+    return tuple([name[at + 1 :] for at, character in enumerate(name) if character == "."])
+
+
+def _service_addresses(key: Pair, service: NodeService) -> tuple[str, ...]:
+    if not service.tagged_addresses:
+        return (service.address,) if service.address else ()
+    addresses = [service.address, *[tagged.address for tagged in service.tagged_addresses.values()]]
+    return tuple(dict.fromkeys(filter(None, addresses)))
 
 
 def _query_names(key: str, query: PreparedQuery) -> tuple[str, ...]:

@@ -1,0 +1,1 @@
+DNS also finds a named port at `NAME.service.PORT.port.consul`.

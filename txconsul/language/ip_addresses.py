@@ -1,0 +1,21 @@
+"""IP addresses as text."""
+
+from __future__ import annotations
+
+from ipaddress import IPv6Address
+
+
+def canonical_address(host: str) -> str:
+    """
+    An IPv6 address in its shortest form, or as IPv4 if it is mapped. Anything else is returned unchanged.
+
+    >>> canonical_address("2001:DB8:0::1"), canonical_address("::ffff:10.0.0.1"), canonical_address("DB.example")
+    ('2001:db8::1', '10.0.0.1', 'DB.example')
+    """
+    if ":" not in host:
+        return host
+    try:
+        address = IPv6Address(host)
+    except ValueError:
+        return host
+    return str(address.ipv4_mapped or address)
