@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import weakref
+
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
@@ -155,10 +157,23 @@ class KeptTests(SynchronousTestCase):
         self.assertEqual(read, [large.rules, small.rules, other.rules])
 
     def test_bounded(self) -> None:
-        """The size is limited, and the oldest entries are removed."""
-        kept = AuthorizerCache(characters_max=2000)
-        first = ACLPolicy(id="0")
-        decision = kept.of((first,), default=True)
-        for number in range(1, 9):
-            kept.of((ACLPolicy(id=str(number)),), default=True)
-        self.assertIsNot(kept.of((first,), default=True), decision)
+        """The size of the parsed policies is limited, and the oldest are removed."""
+        parsed = []
+        self.patch(authorizer_cache, "read_stored", lambda rules: parsed.append(rules) or read_stored(rules))
+        cache = AuthorizerCache(characters_max=20_000)
+        policies = [ACLPolicy(id=str(number), rules=f'key "{number}" {{ policy = "read" }}') for number in range(9)]
+        for policy in policies:
+            cache.of((policy,), default=True)
+        parsed.clear()
+        cache.of((policies[-1], policies[0]), default=True)
+        self.assertEqual(parsed, [policies[0].rules])
+
+    def test_cachedWhileUsed(self) -> None:
+        """An authorizer that is in use stays cached, however many others follow. An unused one is freed."""
+        cache = AuthorizerCache()
+        used = cache.of((ACLPolicy(id="used"),), default=True)
+        unused = weakref.ref(cache.of((ACLPolicy(id="unused"),), default=True))
+        for number in range(authorizer_cache.NEWEST_CACHED):
+            cache.of((ACLPolicy(id=str(number)),), default=True)
+        self.assertIs(cache.of((ACLPolicy(id="used"),), default=True), used)
+        self.assertIsNone(unused())

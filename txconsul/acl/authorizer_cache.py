@@ -1,13 +1,14 @@
 """
 A cache of authorizers, by their policies.
 
-A changed policy gives another key, so entries need no invalidation. Only the changed policy is parsed again.
+A changed policy gives another key, so entries need no invalidation. Only the changed policy is parsed again. An
+authorizer is cached while a token uses it, so those of deleted tokens take no memory.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable
-from typing import Generic, TypeVar
+from collections import deque
+from weakref import WeakValueDictionary
 
 from txconsul.acl.authorizer import Authorizer, authorizer
 from txconsul.acl.resource_types import Policy
@@ -16,48 +17,37 @@ from txconsul.records.acl import ACLPolicy
 
 #: Maximum size of the cached rules, in characters: a hundred thousand short rules, which take about 30 MB.
 CHARACTERS_MAX = 4 * 1024 * 1024
-#: The minimum size that is counted for an entry.
-_CHARACTERS_MIN = 256
-
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V")
-
-
-class _Kept(Generic[K, V]):
-    """A cache of limited size. The oldest entries are dropped first."""
-
-    def __init__(self, size_max: int) -> None:
-        self._size_max = size_max
-        self._size = 0
-        self._found: dict[K, tuple[V, int]] = {}
-
-    def get(self, key: K, size: int, make: Callable[[], V]) -> V:
-        """Return the value of this key. If it is missing, C{make} creates it."""
-        present = self._found.get(key)
-        if present is not None:
-            return present[0]
-        made = make()
-        size += _CHARACTERS_MIN
-        self._found[key] = made, size
-        self._size += size
-        while self._size > self._size_max:
-            self._size -= self._found.pop(next(iter(self._found)))[1]
-        return made
+#: Each policy counts for this many characters more, so at most 1,024 small ones are cached.
+_CHARACTERS_PER_POLICY = 4096
+#: This many of the newest authorizers are cached without a token, for short-lived tokens with the same policies.
+NEWEST_CACHED = 16
 
 
 class AuthorizerCache:
-    """Authorizers by their policies, and parsed policies by their text."""
+    """Authorizers by their policies, and parsed policies by their text. The oldest policies are dropped first."""
 
     def __init__(self, characters_max: int = CHARACTERS_MAX) -> None:
-        self._policies: _Kept[str, Policy] = _Kept(characters_max)
-        self._decisions: _Kept[tuple[bool, tuple[ACLPolicy, ...]], Authorizer] = _Kept(characters_max)
+        self._characters_max = characters_max
+        self._characters = 0
+        self._policies: dict[str, Policy] = {}
+        self._authorizers: WeakValueDictionary[tuple[bool, tuple[ACLPolicy, ...]], Authorizer] = WeakValueDictionary()
+        self._newest: deque[Authorizer] = deque(maxlen=NEWEST_CACHED)
 
     def of(self, policies: tuple[ACLPolicy, ...], *, default: bool) -> Authorizer:
-        """See L{authorizer}. The same policies return the same object, while it is cached."""
-        size = sum([len(policy.rules) for policy in policies])
-        return self._decisions.get(
-            (default, policies), size, lambda: authorizer(policies, default=default, read=self._read)
-        )
+        """See L{authorizer}. The same policies return the same object, while it is in use."""
+        cached = self._authorizers.get((default, policies))
+        if cached is None:
+            cached = self._authorizers[default, policies] = authorizer(policies, default=default, read=self._parse)
+            self._newest.append(cached)
+        return cached
 
-    def _read(self, rules: str) -> Policy:
-        return self._policies.get(rules, len(rules), lambda: read_stored(rules))
+    def _parse(self, rules: str) -> Policy:
+        policy = self._policies.get(rules)
+        if policy is None:
+            policy = self._policies[rules] = read_stored(rules)
+            self._characters += len(rules) + _CHARACTERS_PER_POLICY
+            while self._characters > self._characters_max:
+                oldest = next(iter(self._policies))
+                del self._policies[oldest]
+                self._characters -= len(oldest) + _CHARACTERS_PER_POLICY
+        return policy

@@ -141,7 +141,9 @@ class Views:
                     return found.addCallback(lambda result: (*result, None, authorizer.hidden))
             index, value = found
             return index, value, None, authorizer.filtered and authorizer.reports_filtered
-        question = (endpoint.name, _without_options(request), None if authorizer.reads_all else authorizer.decision)
+        # A weak reference, so that the view does not keep the rules of a deleted token in memory.
+        permissions = None if authorizer.reads_all else ref(authorizer.decision)
+        question = (endpoint.name, _without_options(request), permissions)
         view = self._views.get(question)
         if view is None or (view.making is not None and work is finish):
             view = self._make(question, endpoint, store, request, authorizer.for_answer(), work or self._slices.result)
