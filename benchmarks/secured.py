@@ -1,0 +1,222 @@
+"""A datacenter of processes as it runs in production: TLS, encrypted gossip, and ACLs with default deny."""
+
+from __future__ import annotations
+
+import base64
+import http.client
+import json
+import os
+import re
+import shutil
+import ssl
+import subprocess
+import sys
+import tempfile
+import time
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, TypeVar
+
+from benchmarks.agents import DEADLINE_SECONDS, ROOT, address
+
+TXCONSUL = (sys.executable, "-m", "txconsul.cli.main")
+HTTPS_PORT, GRPC_TLS_PORT, DNS_PORT = 8501, 8503, 8600
+READ_CATALOG = 'node_prefix "" { policy = "read" }\nservice_prefix "" { policy = "read" }\n'
+
+T = TypeVar("T")
+
+
+class RequestFailed(OSError):
+    """There was no response, or one with an unexpected status."""
+
+
+def wait_for(condition: Callable[[], T], what: str, seconds: float = DEADLINE_SECONDS) -> T:
+    """Return the first true result of C{condition}. @raise TimeoutError: there was none in time."""
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline:
+        with suppress(OSError):
+            if result := condition():
+                return result
+        time.sleep(0.2)
+    raise TimeoutError(f"waited {seconds:g} s for {what}")
+
+
+class Connection:
+    """An HTTPS connection to an agent, for one thread. It connects again after an error."""
+
+    def __init__(self, host: str, tls: ssl.SSLContext, token: str, timeout: float = DEADLINE_SECONDS) -> None:
+        self._connection = http.client.HTTPSConnection(host, HTTPS_PORT, timeout=timeout, context=tls)
+        self._token = token
+        self.index = 0
+
+    def request(self, method: str, path: str, body: object = None, token: str = "") -> Any:
+        """
+        Return the decoded response; None for an empty one and for 404. C{index} is its C{X-Consul-Index} afterwards.
+
+        @raise RequestFailed: for any other status than 200.
+        """
+        data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
+        try:
+            self._connection.request(method, f"/v1/{path}", data, {"X-Consul-Token": token or self._token})
+            response = self._connection.getresponse()
+            text = response.read()
+        except (OSError, http.client.HTTPException) as error:
+            self.close()
+            raise RequestFailed(f"{method} {path}: {error!r}") from error
+        if response.status not in (200, 404):
+            raise RequestFailed(f"{method} {path}: {response.status} {text[:200]!r}")
+        self.index = int(response.getheader("X-Consul-Index", "0"))
+        return json.loads(text) if text and response.status == 200 else None
+
+    def get(self, path: str, token: str = "") -> Any:
+        """See L{request}."""
+        return self.request("GET", path, None, token)
+
+    def put(self, path: str, body: object = None, token: str = "") -> Any:
+        """See L{request}."""
+        return self.request("PUT", path, body, token)
+
+    def delete(self, path: str, token: str = "") -> Any:
+        """See L{request}."""
+        return self.request("DELETE", path, None, token)
+
+    def close(self) -> None:
+        """Close the connection until the next request."""
+        self._connection.close()
+
+
+class SecuredAgent:
+    """One agent. Its log is the file C{log}, over all its runs."""
+
+    def __init__(self, directory: Path, settings: dict[str, Any]) -> None:
+        self.name: str = settings["node_name"]
+        self.host: str = settings["bind_addr"]
+        self.log = directory / f"{self.name}.log"
+        self._file = directory / f"{self.name}.json"
+        self._file.write_text(json.dumps(settings))
+        self.start()
+
+    def start(self) -> None:
+        """Start its process."""
+        with self.log.open("a") as log:
+            self.process = subprocess.Popen(
+                [*TXCONSUL, "agent", "-config-file", str(self._file)],
+                env={**os.environ, "PYTHONPATH": str(ROOT)},
+                stdout=log,
+                stderr=subprocess.STDOUT,
+            )
+
+    def kill(self) -> None:
+        """End its process with SIGKILL."""
+        self.process.kill()
+        self.process.wait()
+
+    def resident_mb(self) -> float:
+        """The resident memory of its process."""
+        status = Path(f"/proc/{self.process.pid}/status").read_text()
+        return int(re.findall(r"VmRSS:\s+(\d+)", status)[0]) / 1024
+
+
+class Datacenter:
+    """
+    Servers and client agents. The agent token of each is valid for its own node only.
+
+    @ivar management: the secret of a token with all permissions.
+    """
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.management = str(uuid.uuid4())
+        self.servers: list[SecuredAgent] = []
+        self.clients: list[SecuredAgent] = []
+        self.ca_file = str(directory / "consul-agent-ca.pem")
+        self._gossip_key = base64.b64encode(os.urandom(32)).decode()
+        self._run("tls", "ca", "create")
+        self._tls = ssl.create_default_context(cafile=self.ca_file)
+
+    @property
+    def agents(self) -> list[SecuredAgent]:
+        """The servers, then the client agents."""
+        return self.servers + self.clients
+
+    def connect(self, agent: SecuredAgent, token: str = "", timeout: float = DEADLINE_SECONDS) -> Connection:
+        """A connection to an agent; by default with the management token."""
+        return Connection(agent.host, self._tls, token or self.management, timeout)
+
+    def create_token(self, rules: str = "", **fields: object) -> str:
+        """Create a token with these rules and other fields, and return its secret."""
+        api = self.connect(self.servers[0])
+        if rules:
+            fields["Policies"] = [{"ID": api.put("acl/policy", {"Name": str(uuid.uuid4()), "Rules": rules})["ID"]}]
+        secret: str = api.put("acl/token", fields)["SecretID"]
+        api.close()
+        return secret
+
+    def start(self, servers: int, clients: int) -> None:
+        """Start the agents, and wait until all are in the catalog."""
+        for number in range(1, servers + 1):
+            self.servers.append(self._agent(f"server{number}", servers, server=True))
+        api = self.connect(self.servers[0])
+        wait_for(lambda: api.get("acl/token/self"), "the management token")
+        for number in range(1, clients + 1):
+            self.clients.append(self._agent(f"client{number}", servers, server=False))
+        dns_token = self.create_token(READ_CATALOG)
+        for agent in self.agents:
+            own_token = self.create_token(NodeIdentities=[{"NodeName": agent.name, "Datacenter": "dc1"}])
+            own = self.connect(agent)
+            wait_for(lambda own=own: own.get("acl/token/self"), agent.name)
+            own.put("agent/token/agent", {"Token": own_token})
+            own.put("agent/token/dns", {"Token": dns_token})
+        wait_for(lambda: len(api.get("catalog/nodes")) == len(self.agents), "all nodes")
+
+    def _agent(self, name: str, servers: int, *, server: bool) -> SecuredAgent:
+        host = address(len(self.agents) + 1)
+        kind = "server" if server else "client"
+        self._run("tls", "cert", "create", f"-{kind}", f"-additional-ipaddress={host}")
+        stem = self.directory / f"dc1-{kind}-consul-{len(self.servers if server else self.clients)}"
+        files = {"ca_file": self.ca_file, "cert_file": f"{stem}.pem", "key_file": f"{stem}-key.pem"}
+        settings = {
+            "node_name": name,
+            "bind_addr": host,
+            "client_addr": host,
+            "data_dir": str(self.directory / name),
+            "retry_join": [address(number) for number in range(1, servers + 1)],
+            "retry_interval": "1s",
+            "ports": {"http": -1, "https": HTTPS_PORT, "grpc_tls": GRPC_TLS_PORT},
+            "encrypt": self._gossip_key,
+            "tls": {
+                "defaults": {**files, "verify_outgoing": True},
+                "internal_rpc": {"verify_incoming": True, "verify_server_hostname": True},
+            },
+            "acl": {
+                "enabled": True,
+                "default_policy": "deny",
+                "enable_token_persistence": True,
+                "tokens": {"initial_management": self.management} if server else {},
+            },
+            **({"server": True, "bootstrap_expect": servers} if server else {}),
+        }
+        return SecuredAgent(self.directory, settings)
+
+    def _run(self, *words: str) -> None:
+        environment = {**os.environ, "PYTHONPATH": str(ROOT)}
+        subprocess.run([*TXCONSUL, *words], cwd=self.directory, env=environment, check=True, capture_output=True)
+
+
+@contextmanager
+def secured_datacenter(servers: int, clients: int, logs: Path | None = None) -> Iterator[Datacenter]:
+    """A running datacenter in a temporary directory. @param logs: a directory that gets the logs at the end."""
+    with tempfile.TemporaryDirectory(prefix="txconsul-bench-") as directory:
+        datacenter = Datacenter(Path(directory))
+        try:
+            datacenter.start(servers, clients)
+            yield datacenter
+        finally:
+            for agent in datacenter.agents:
+                agent.kill()
+            if logs is not None:
+                logs.mkdir(parents=True, exist_ok=True)
+                for log in datacenter.directory.glob("*.log"):
+                    shutil.copy(log, logs)
