@@ -42,8 +42,8 @@ def _instance(node: str, address: str, id: str, name: str) -> tuple[Command, Any
 
 def catalog(count: int) -> Commands:
     """
-    Instances with a check each. Half of them are of the service C{large}, and have four to a node. The others have names
-    of their own, and are on the node C{crowded}.
+    Instances with a check each. Half of them are of the service C{large}, and have four to a node. The others have
+    names of their own, and are on the node C{crowded}.
     """
     for number in range(count // 2):
         node = number // 4

@@ -6,8 +6,8 @@ How long one large request keeps the other requests of a server, and of a client
 A server with ACLs starts with a large state (see L{benchmarks.large_state}), and a client agent joins it. Each read is
 sent to the server, and then to the client agent. What can be done only once is sent to the client agent.
 
-The table has the longest turn of each agent's reactor: no other request is answered within a turn. It is CPU time of the
-reactor's thread, which other work on the machine changes little. The exit status is 1 if a turn took more than 25 ms.
+The table has the longest turn of each agent's reactor: no other request is answered within a turn. It is CPU time of
+the reactor's thread, which other work on the machine changes little. The exit status is 1 after a turn above 25 ms.
 """
 
 from __future__ import annotations

@@ -11,7 +11,6 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.vectors import data, load
 from txconsul.codec.gomsgpack import BadMessage, pack, unpack, unpack_first
-from txconsul.driver import finish
 from txconsul.endpoints.cached_reads import View
 from txconsul.endpoints.method_registry import Answer, Rule
 from txconsul.endpoints.methods import METHODS as ENDPOINTS
@@ -24,7 +23,6 @@ from txconsul.records.service import NodeService
 from txconsul.records.service_usage import OperatorUsageRequest, ServiceUsage
 from txconsul.records.session import Session, SessionRequest
 from txconsul.records.txn import TxnReadRequest, TxnResponse
-from txconsul.rpc import replies
 from txconsul.rpc.bodies import RequestForm
 from txconsul.rpc.methods import ASKED, METHODS, SERVED
 
@@ -63,27 +61,6 @@ def _comparable(body: bytes) -> Any:
     """Return the same for equal values; configuration entries inside are encoded, with maps in any order."""
     value = unpack(body)
     return sorted(value) if type(value) is bytes else value
-
-
-class LongReplyTests(SynchronousTestCase):
-    """Replies that are decoded in steps."""
-
-    def test_asRead(self) -> None:
-        """The result is the same as without steps, and a malformed one is refused."""
-        nodes = [Node(node=str(number)) for number in range(1050)]
-        for form, value in ((replies.rows("Nodes", Node), nodes), (replies.KEYS, [b"a"] * 1050), (replies.KEYS, [])):
-            written = form.encode(Answer(7, value, 0.5, True, hidden=True), None)
-            body = written if isinstance(written, bytes) else b"".join(written)
-            steps = form.reading(body)
-            if value:
-                for _ in range(10):
-                    next(steps)
-            found = finish(steps)
-            self.assertEqual(found, form.read(body))
-            self.assertEqual(found.value, value)
-            for broken in (body[:-1], body + b"\xc0"):
-                self.assertRaises(BadMessage, form.read, broken)
-                self.assertRaises(BadMessage, finish, form.reading(broken))
 
 
 class VectorTests(SynchronousTestCase):

@@ -203,8 +203,7 @@ def from_wire(record: type[R]) -> Callable[[Any], R]:
     The function that converts plain values (with keys and texts as bytes) to a record of this class. It raises
     L{BadMessage}.
     """
-    names: dict[str, Any] = {"_Record": record, "_bad": _bad, "_any": _any_in, "_text": _text, "_bytes": _bytes}
-    names |= {"_number": _number, "_list": _list, "_map": _map, "_float": _float, "_flag": _flag}
+    names = {"_Record": record, **_names_for_decoding()}
     parts = [_field_in(field, names) for field in fields_of(record)]
     source = (
         "def f(d):\n"
@@ -213,6 +212,25 @@ def from_wire(record: type[R]) -> Callable[[Any], R]:
         f"    return _Record({', '.join(parts)})"
     )
     return _compile(source, names)
+
+
+@cache
+def encoder(shape: Shape) -> Callable[[Any], Any]:
+    """As L{to_wire}, for a value of any shape."""
+    names: dict[str, Any] = {"_any": _any_out}
+    return _compile(f"def f(v): return {_out(shape, 'v', names)}", names)
+
+
+@cache
+def decoder(shape: Shape) -> Callable[[Any], Any]:
+    """As L{from_wire}, for a value of any shape. Nil becomes None if the shape is optional, else an empty value."""
+    names = _names_for_decoding()
+    return _compile(f"def f(v): return {_bind(names, _zero(shape))} if v is None else {_in(shape, 'v', names)}", names)
+
+
+def _names_for_decoding() -> dict[str, Any]:
+    names: dict[str, Any] = {"_bad": _bad, "_any": _any_in, "_text": _text, "_bytes": _bytes}
+    return names | {"_number": _number, "_list": _list, "_map": _map, "_float": _float, "_flag": _flag}
 
 
 def _compile(source: str, names: dict[str, Any]) -> Callable[..., Any]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from base64 import b64encode
 from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
 from typing import Any
 
 import msgspec
@@ -21,6 +22,8 @@ from txconsul.records.field_declarations import Field, Kind, fields_of
 PIECE_BYTES = 48 * 1024
 #: Longer lists are not estimated, but assumed to be longer than a piece.
 _LIST_MAX = 1000
+#: The estimate of a list ends early, if it is above a piece after such a number of items.
+_WEIGHED_AT_ONCE = 32
 #: How many rows are created at once.
 _FEW_ROWS = 100
 #: The size of a field's name with its quotes and a short value.
@@ -93,7 +96,7 @@ def _parts(value: Any, weight: int, pretty: bool, depth: int) -> Iterator[bytes]
     line = b"\n" + _INDENT * depth if pretty else b""
     within = line + _INDENT if pretty else b""
     before = opening + within
-    for group, is_long in _groups(value):
+    for group, is_long in groups(value):
         if not is_long:
             data = encode(group)
             if pretty:
@@ -110,7 +113,7 @@ def _parts(value: Any, weight: int, pretty: bool, depth: int) -> Iterator[bytes]
     yield (line if before[:1] == b"," else opening) + closing
 
 
-def _groups(value: Any) -> Iterator[tuple[Any, bool]]:
+def groups(value: Any) -> Iterator[tuple[Any, bool]]:
     """
     Split the items of a list or map into lists or maps of about one piece.
 
@@ -134,7 +137,7 @@ def _groups(value: Any) -> Iterator[tuple[Any, bool]]:
 
 
 def weigh(value: Any) -> int:
-    """Estimate the size of a value as JSON; for a lazy value, a little more than a piece."""
+    """Estimate the size of a value as JSON. Of a lazy or long one, it only says that it is more than a piece."""
     return _weighers[type(value)](value)
 
 
@@ -165,7 +168,15 @@ def _weigh_all(values: Any) -> int:
     if len(values) > _LIST_MAX:
         return PIECE_BYTES + 1
     kinds = {*map(type, values)}
-    return sum(map(_weighers[kinds.pop()] if len(kinds) == 1 else weigh, values))
+    weights = map(_weighers[kinds.pop()] if len(kinds) == 1 else weigh, values)
+    if len(values) <= _WEIGHED_AT_ONCE:
+        return sum(weights)
+    total = 0
+    for _ in range(0, len(values), _WEIGHED_AT_ONCE):
+        total += sum(islice(weights, _WEIGHED_AT_ONCE))
+        if total > PIECE_BYTES:
+            break
+    return total
 
 
 _weighers = _Weighers(

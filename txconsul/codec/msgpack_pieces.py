@@ -1,82 +1,233 @@
-"""Encodes msgpack in pieces, for lists that are too long to be encoded at once; see L{txconsul.codec.json_pieces}."""
+"""
+Encodes and decodes msgpack piece by piece, for values that are too long to be handled at once.
+
+Both follow the declared shape of the value, so a long list may be at any depth. The results equal those of
+L{txconsul.codec.gomsgpack}, which handles each piece.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sized
-from functools import cache
+from collections.abc import Callable, Generator, Iterator, Mapping
 from typing import Any
 
 import msgpack
 from msgspec.structs import replace
 
-from txconsul.codec.gomsgpack import encode, pack, to_wire
-from txconsul.codec.json_pieces import PIECE_BYTES, weigh
+from txconsul.codec.gomsgpack import BadMessage, decoder, encode, encoder, from_wire, pack, to_wire, unpack
+from txconsul.codec.json_pieces import PIECE_BYTES, Members, groups, weigh
 from txconsul.records.base import Record
-from txconsul.records.field_declarations import Kind, fields_of
+from txconsul.records.field_declarations import Kind, Shape, fields_of
 
+#: Bytes that are encoded or decoded in one step: about half a millisecond of work.
+STEP_BYTES = 1 << 14
 
-class Rows:
-    """
-    A list of plain values that are created while it is encoded.
-
-    @param rows: the sources, which C{make} converts.
-    """
-
-    def __init__(self, rows: Any, make: Callable[[Any], Any]) -> None:
-        assert isinstance(rows, Sized)
-        self.count = len(rows)
-        self._rows: Iterable[Any] = rows  # type: ignore[assignment]
-        self._make = make
-
-    def __iter__(self) -> Iterator[Any]:
-        return map(self._make, self._rows)
-
+_CONTAINERS = (Kind.LIST, Kind.MAP, Kind.RECORD)
+_TEXT = Shape(Kind.SCALAR, str, False)
+_NIL = 0xC0
 
 _packer = msgpack.Packer(autoreset=True)
+#: The first bytes of a list, and of a map, with this many items.
+list_header: Callable[[int], bytes] = _packer.pack_array_header
+map_header: Callable[[int], bytes] = _packer.pack_map_header
+
+#: Converts some items of a list to a list, or some of a map to a map.
+Convert = Callable[[Any], Any]
+Steps = Generator[None, None, Any]
 
 
-def pieces(value: Any) -> Iterator[bytes]:
-    """Encode a plain value in pieces of about L{PIECE_BYTES}, if it is L{Rows} or a map that contains some."""
+# ---- encoding ----
+
+
+def encode_record(record: Record) -> bytes | Iterator[bytes]:
+    """Encode a record; in pieces if it is long."""
+    return encode(record) if weigh(record) <= PIECE_BYTES else pieces(Shape(Kind.RECORD, type(record), False), record)
+
+
+def pieces(shape: Shape, value: Any) -> Iterator[bytes]:
+    """
+    Encode a value in pieces. Only strings and values without a declared type are not split.
+
+    @param value: for a list, any iterable with a length.
+    """
     ready: list[bytes] = []
     size = 0
-    for part in _parts(value):
+    for part in _parts(shape, value):
         ready.append(part)
         size += len(part)
-        if size >= PIECE_BYTES:
+        if size >= STEP_BYTES:
             yield b"".join(ready)
             ready, size = [], 0
     yield b"".join(ready)
 
 
-def _parts(value: Any) -> Iterator[bytes]:
-    if type(value) is Rows:
-        yield _packer.pack_array_header(value.count)
-        yield from map(pack, value)
-    elif type(value) is dict:
-        yield _packer.pack_map_header(len(value))
-        for key, item in value.items():
+def _parts(shape: Shape, value: Any) -> Iterator[bytes]:
+    write = encoder(shape)
+    if value is None or shape.kind not in _CONTAINERS:
+        yield pack(write(value))
+        return
+    if shape.kind is Kind.RECORD:
+        yield from _record_parts(shape.of, value)
+        return
+    is_map = shape.kind is Kind.MAP
+    header = map_header if is_map else list_header
+    yield header(len(value))
+    for group, is_long in groups(Members((key, value[key]) for key in sorted(value)) if is_map else value):
+        if not is_long:
+            yield pack(write(group))[len(header(len(group))) :]
+        elif is_map:
+            ((key, item),) = group.items()
             yield pack(key)
-            yield from _parts(item) if type(item) is Rows else (pack(item),)
-    else:
-        yield pack(value)
+            yield from _parts(shape.of, item)
+        else:
+            yield from _parts(shape.of, group[0])
 
 
-def encode_record(record: Record) -> bytes | Iterator[bytes]:
-    """Encode a record; in pieces if it has long lists of records."""
-    if weigh(record) <= PIECE_BYTES:
-        return encode(record)
-    kind = type(record)
-    lists = {wire: (name, of) for wire, name, of in _lists(kind) if getattr(record, name)}
-    plain = to_wire(kind)(replace(record, **{name: () for name, _ in lists.values()}))
-    plain |= {wire: Rows(getattr(record, name), to_wire(of)) for wire, (name, of) in lists.items()}
-    return pieces(dict(sorted(plain.items())))
+def _record_parts(kind: type[Record], record: Record) -> Iterator[bytes]:
+    long = {
+        field.wire: field
+        for field in fields_of(kind)
+        if field.shape.kind in _CONTAINERS
+        and not field.hide_wire
+        and weigh(getattr(record, field.attribute)) > PIECE_BYTES
+    }
+    short = to_wire(kind)(replace(record, **{field.attribute: field.default for field in long.values()}))
+    names = sorted({*short, *long})
+    yield map_header(len(names))
+    for name in names:
+        yield pack(name)
+        if name in long:
+            yield from _parts(long[name].shape, getattr(record, long[name].attribute))
+        else:
+            yield pack(short[name])
 
 
-@cache
-def _lists(record: type[Record]) -> list[tuple[str, str, type[Record]]]:
-    """The fields that are lists of records: their names on the wire and as attributes, and the record class."""
-    return [
-        (field.wire, field.attribute, field.shape.of.of)
-        for field in fields_of(record)
-        if field.shape.kind is Kind.LIST and field.shape.of.kind is Kind.RECORD and not field.hide_wire
-    ]
+# ---- decoding ----
+
+
+class StepReader:
+    """Decodes the values of some data, one after the other. All methods and their steps may raise L{BadMessage}."""
+
+    def __init__(self, data: bytes | memoryview) -> None:
+        self._data = memoryview(data)
+        self._at = 0
+
+    def end(self) -> None:
+        """Verify that all data was read."""
+        if self._at != len(self._data):
+            raise BadMessage("something follows the message")
+
+    def plain(self) -> Any:
+        """The next value at once, as L{unpack} returns it."""
+        size = STEP_BYTES
+        while True:
+            count, data = self._take(1, 1, size)
+            if count:
+                return unpack(data)
+            if self._at + size >= len(self._data):
+                raise BadMessage("malformed msgpack: incomplete input")
+            size *= 4
+
+    def value(self, shape: Shape) -> Steps:
+        """The next value, as L{decoder} returns it."""
+        if shape.kind not in _CONTAINERS or self._is_short():
+            return decoder(shape)(self.plain())
+        if shape.kind is Kind.LIST:
+            return tuple((yield from self.items(shape, list)))
+        if shape.kind is Kind.MAP:
+            return (yield from self.items(shape, dict))
+        declared = {field.wire.encode(): field for field in fields_of(shape.of)}
+        plain, decoded = yield from self.fields(
+            {name: _reading(field.shape) for name, field in declared.items() if field.shape.kind in _CONTAINERS}
+        )
+        return replace(from_wire(shape.of)(plain), **{declared[name].attribute: item for name, item in decoded.items()})
+
+    def items(self, shape: Shape, convert: Convert) -> Steps:
+        """The next list or map, whose items are converted as they are decoded."""
+        is_map = shape.kind is Kind.MAP
+        result: Any = {} if is_map else []
+        add, header = (result.update, map_header) if is_map else (result.extend, list_header)
+        left = self.length(shape.kind)
+        while left:
+            count, data = self._take(left, 2 if is_map else 1, STEP_BYTES)
+            if count:
+                some = decoder(shape)(unpack(header(count) + data))
+            elif is_map:
+                key = decoder(_TEXT)(self.plain())
+                some = {key: (yield from self.value(shape.of))}
+            else:
+                some = ((yield from self.value(shape.of)),)
+            add(convert(some))
+            left -= count or 1
+            yield
+        return result
+
+    def fields(self, readers: Mapping[bytes, Callable[[StepReader], Steps]]) -> Steps:
+        """
+        The next map, whose keys are the names of fields.
+
+        @param readers: decode the values of these fields, unless they are nil.
+        @return: two maps: the plain values, and those of C{readers}.
+        """
+        plain: dict[bytes, Any] = {}
+        decoded: dict[bytes, Any] = {}
+        for _ in range(self.length(Kind.MAP)):
+            name = self.plain()
+            if type(name) is not bytes:
+                self.plain()
+            elif name in readers and not self._is_nil():
+                decoded[name] = yield from readers[name](self)
+            else:
+                plain[name] = self.plain()
+            yield
+        return plain, decoded
+
+    def length(self, kind: Kind) -> int:
+        """Read the header of a list or a map. @return: the number of its items."""
+        unpacker = self._unpacker(5)
+        try:
+            count: int = unpacker.read_map_header() if kind is Kind.MAP else unpacker.read_array_header()
+        except (ValueError, msgpack.UnpackException):
+            raise BadMessage(f"expected a {'map' if kind is Kind.MAP else 'list'}") from None
+        self._at += unpacker.tell()
+        return count
+
+    def _is_nil(self) -> bool:
+        return self._at < len(self._data) and self._data[self._at] == _NIL
+
+    def _is_short(self) -> bool:
+        start = self._at
+        count, _ = self._take(1, 1, STEP_BYTES)
+        self._at = start
+        return bool(count)
+
+    def _take(self, most: int, values: int, size: int) -> tuple[int, memoryview]:
+        """
+        Take the complete items within the next C{size} bytes.
+
+        @param most: the most items. @param values: the number of values in an item.
+        @return: their number, and their bytes.
+        """
+        unpacker = self._unpacker(size)
+        skip, tell = unpacker.skip, unpacker.tell
+        count = length = 0
+        try:
+            while count < most:
+                skip()
+                if values == 2:
+                    skip()
+                count, length = count + 1, tell()
+        except msgpack.OutOfData:
+            pass
+        except (ValueError, msgpack.UnpackException) as error:
+            raise BadMessage(f"malformed msgpack: {error or type(error).__name__}") from None
+        self._at += length
+        return count, self._data[self._at - length : self._at]
+
+    def _unpacker(self, size: int) -> msgpack.Unpacker:
+        unpacker = msgpack.Unpacker(read_size=size, max_buffer_size=max(size, len(self._data)))
+        unpacker.feed(self._data[self._at : self._at + size])
+        return unpacker
+
+
+def _reading(shape: Shape) -> Callable[[StepReader], Steps]:
+    return lambda reader: reader.value(shape)

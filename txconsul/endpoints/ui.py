@@ -71,23 +71,22 @@ def node_rows(nodes: Iterable[NodeInfo]) -> list[Row]:
     return [Row(name, found.get) for name in found]
 
 
-def service_rows(instances: Iterable[CheckServiceNode], behind: Iterable[GatewayService]) -> list[Row]:
+def service_rows(
+    instances: Iterable[CheckServiceNode], behind: Sequence[GatewayService]
+) -> long_reads.Steps[list[Row]]:
     """The services of some instances, one row each. @param behind: the services behind all gateways."""
-    return _service_rows(summarize(instances), [*behind])
-
-
-def _summed(instances: list[CheckServiceNode], behind: list[GatewayService]) -> long_reads.Steps[list[Row]]:
-    found = Summaries()
+    summaries = Summaries()
     for some in long_reads.in_steps(instances):
-        found.add(some)
+        summaries.add(some)
         yield
-    return _service_rows(found.by_name, behind)
-
-
-def _service_rows(found: dict[str, Gathered], behind: list[GatewayService]) -> list[Row]:
+    by_name = summaries.by_name
     leads = Counter([row.gateway.name for row in behind])
-    linked = {row.service.name for row in behind if row.gateway.name in found}
-    return [Row(name, lambda name: listed(found[name], name in linked, leads[name])) for name in sorted(found)]
+    linked = {row.service.name for row in behind if row.gateway.name in by_name}
+
+    def summary(name: str) -> ServiceSummary:
+        return listed(by_name[name], name in linked, leads[name])
+
+    return (yield from long_reads.make(lambda name: Row(name, summary), sorted(by_name)))
 
 
 def _behind_gateways(store: Store, authorizer: Authorizer) -> list[GatewayService]:
@@ -130,7 +129,7 @@ def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -
     index, behind = store.catalog.everything_index(), _behind_gateways(store, authorizer)
     found = yield from long_reads.permitted(authorizer, instances, acl_filters.instance)
     return index, (
-        yield from _summed(found if chosen is None else (yield from long_reads.choose(chosen, found)), behind)
+        yield from service_rows(found if chosen is None else (yield from long_reads.choose(chosen, found)), behind)
     )
 
 

@@ -10,8 +10,10 @@ from __future__ import annotations
 import msgspec
 
 from txconsul.records.base import Record
+from txconsul.records.catalog import Node
 from txconsul.records.catalog_requests import DCSpecificRequest
 from txconsul.records.query import DEFAULT, NOWHERE, QueryOptions, QuerySource, ReadRequest
+from txconsul.records.service import NodeService
 
 #: Values of C{health_filter_type}.
 INCLUDE_ALL, EXCLUDE_CRITICAL, ONLY_PASSING = range(3)
@@ -77,3 +79,10 @@ class UsageBody(DCSpecificRequest, frozen=True):
 
     global_: bool = False
     token: str = ""
+
+
+class NodeServiceList(Record, frozen=True):
+    """A node and a list of its services."""
+
+    node: Node | None = None
+    services: tuple[NodeService, ...] | None = None

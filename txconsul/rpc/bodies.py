@@ -15,18 +15,16 @@ Source: docs/internals/wire/rpc.md, section 3: QueryOptions, QueryMeta and Write
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from functools import cached_property, lru_cache
-from io import BytesIO
 from itertools import chain
-from typing import Any, Protocol
+from typing import Any, Protocol, runtime_checkable
 
-import msgpack
 import msgspec
 
-from txconsul.codec.gomsgpack import BadMessage, compiled_map, from_wire, pack, to_wire, unpack
+from txconsul.codec.gomsgpack import BadMessage, compiled_map, decoder, encoder, from_wire, pack, unpack
 from txconsul.codec.json_pieces import PIECE_BYTES, weigh
-from txconsul.codec.msgpack_pieces import Rows, encode_record, pieces
+from txconsul.codec.msgpack_pieces import StepReader, Steps, encode_record, pieces
 from txconsul.endpoints.method_registry import Answer
 from txconsul.language.duration import SECOND
 from txconsul.records.base import Record
@@ -133,6 +131,14 @@ class ReplyForm(Protocol):
         """
 
 
+@runtime_checkable
+class LongReplyForm(ReplyForm, Protocol):
+    """The encoding of replies that may be long."""
+
+    def reading(self, body: bytes) -> Steps:
+        """As L{ReplyForm.decode}, in steps."""
+
+
 class EmptyReply:
     """A reply without data. @param value: the endpoint's response for it."""
 
@@ -212,7 +218,16 @@ class RecordReply:
 
     def decode(self, body: bytes, request: Any) -> Any:
         """The record, or an answer if it has metadata."""
-        value: Any = self._read(unpack(body))
+        return self._with_metadata(self._read(unpack(body)))
+
+    def reading(self, body: bytes) -> Steps:
+        """See L{LongReplyForm}."""
+        reader = StepReader(body)
+        value = yield from reader.value(Shape(Kind.RECORD, self._record, False))
+        reader.end()
+        return self._with_metadata(value)
+
+    def _with_metadata(self, value: Any) -> Any:
         if not self._knows:
             return value
         hidden = self._hides and value.results_filtered_by_acls
@@ -230,12 +245,12 @@ _META: dict[str, Any] = {
     "ResultsFilteredByACLs": False,
 }
 _TRUE, _FALSE = pack(True), pack(False)
-#: The first bytes of lists with 16 rows and more. Their rows may be decoded one by one.
-_LONG_LIST = b"\xdc\xdd"
-#: Rows that are decoded in one step: a few hundred microseconds of work.
-_STEP_ROWS = 100
 #: Placeholder for a value that is sent in pieces. No other value here contains these bytes.
 _PLACE = b"\xc1value\xc1"
+
+
+def _unchanged(value: Any) -> Any:
+    return value
 
 
 class IndexedReply:
@@ -243,23 +258,25 @@ class IndexedReply:
     A value with metadata: the maps whose Consul types begin with Indexed.
 
     @param field: the value's key.
-    @param outward: C{value -> plain values}.
-    @param inward: C{plain values -> value}, strings as bytes; it raises L{BadMessage}. None means that the key is
-        missing.
+    @param shape: of the value on the wire.
+    @param outward: converts the endpoint's value to that shape.
+    @param inward: the opposite conversion.
     @param beside: other fields, with constant values.
-    @param by_rows: the value is a list whose rows can be decoded one by one.
+    @param by_items: both values are lists, or both are maps, and C{inward} can convert their items in several parts.
     """
 
     def __init__(
         self,
         field: str,
-        outward: Callable[[Any], Any],
-        inward: Callable[[Any], Any],
+        shape: Shape,
+        outward: Callable[[Any], Any] = _unchanged,
+        inward: Callable[[Any], Any] = _unchanged,
         beside: Mapping[str, Any] | None = None,
-        by_rows: bool = False,
+        by_items: bool = False,
     ) -> None:
         self._field = field.encode()
-        self._by_rows = by_rows
+        self._shape = shape
+        self._by_items = by_items
         self._outward, self._inward = outward, inward
         constant = {**_META, **(beside or {})}
         places = {field: b"%(value)b", "Index": b"%(index)b", "KnownLeader": b"%(known)b", "LastContact": b"%(last)b"}
@@ -270,6 +287,14 @@ class IndexedReply:
             parts += [pack(key), places[key] if key in places else pack(constant[key])]
         #: The encoded map as a format for the variable parts. The constant parts contain no percent sign.
         self._layout = b"".join(parts)
+
+    @cached_property
+    def _write(self) -> Callable[[Any], Any]:
+        return encoder(self._shape._replace(optional=True))
+
+    @cached_property
+    def _read(self) -> Callable[[Any], Any]:
+        return decoder(self._shape)
 
     def encode(self, answer: Answer, request: Any) -> Body:
         """Encode the map. If the value is cached, its bytes are cached, too."""
@@ -289,36 +314,9 @@ class IndexedReply:
             b"hidden": _TRUE if answer.hidden else _FALSE,
         }
 
-    def reading(self, body: bytes) -> Generator[None, None, Answer]:
-        """As L{read}, in steps, for long lists of rows."""
-        if not self._by_rows:
-            return self.read(body)
-        # from a file, it copies the body piece by piece
-        unpacker = msgpack.Unpacker(BytesIO(body), raw=True, strict_map_key=False, max_buffer_size=len(body))
-        fields: dict[Any, Any] = {}
-        found: list[Any] = []
-        try:
-            for _ in range(unpacker.read_map_header()):
-                name = unpacker.unpack()
-                if name != self._field or body[unpacker.tell()] not in _LONG_LIST:
-                    fields[name] = unpacker.unpack()
-                    continue
-                left = unpacker.read_array_header()
-                while left:
-                    some = [unpacker.unpack() for _ in range(min(left, _STEP_ROWS))]
-                    left -= len(some)
-                    found += self._inward(some)
-                    yield
-            if unpacker.tell() != len(body):
-                raise BadMessage("something follows the message")
-        except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError, IndexError) as error:
-            raise BadMessage(f"malformed msgpack: {error or type(error).__name__}") from None
-        answer = self._made(fields)
-        return msgspec.structs.replace(answer, value=found + answer.value)
-
     def _written(self, value: Any) -> Body:
-        plain = self._outward(value)
-        return pieces(plain) if type(plain) is Rows else pack(plain)
+        value = self._outward(value)
+        return pack(self._write(value)) if weigh(value) <= PIECE_BYTES else pieces(self._shape, value)
 
     def decode(self, body: bytes, request: Any) -> Answer:
         """Decode the answer with its metadata."""
@@ -326,10 +324,22 @@ class IndexedReply:
 
     def read(self, body: bytes) -> Answer:
         """Decode a body without the cache."""
-        return self._made(_fields(unpack(body)))
+        fields = _fields(unpack(body))
+        return self._made(self._inward(self._read(fields.get(self._field))), fields)
 
-    def _made(self, fields: dict[bytes, Any]) -> Answer:
-        value = self._inward(fields.get(self._field))
+    def reading(self, body: bytes) -> Steps:
+        """See L{LongReplyForm}."""
+        reader = StepReader(body)
+        fields, decoded = yield from reader.fields({self._field: self._reading_value})
+        reader.end()
+        return self._made(decoded[self._field] if decoded else self._inward(self._read(None)), fields)
+
+    def _reading_value(self, reader: StepReader) -> Steps:
+        if self._by_items:
+            return (yield from reader.items(self._shape, self._inward))
+        return self._inward((yield from reader.value(self._shape)))
+
+    def _made(self, value: Any, fields: dict[bytes, Any]) -> Answer:
         contact = _number(fields.get(b"LastContact")) / SECOND
         known, hidden = (fields.get(name) is True for name in (b"KnownLeader", b"ResultsFilteredByACLs"))
         return Answer(_number(fields.get(b"Index")), value, contact, known, hidden=hidden)
@@ -349,30 +359,3 @@ def _fields(value: Any) -> dict[bytes, Any]:
     if type(value) is not dict:
         raise BadMessage(f"expected a map, found {type(value).__name__}")
     return value
-
-
-def rows_of(
-    record: type[Record], none_is_nil: bool = False
-) -> tuple[Callable[[Iterable[Any]], Any], Callable[[Any], list[Any]]]:
-    """
-    Return the two conversions of a list of records. A missing list becomes an empty one.
-
-    @param none_is_nil: encode an empty list as nil, as Consul does in some replies.
-    """
-
-    def outward(rows: Iterable[Any]) -> Any:
-        write = to_wire(record)
-        if weigh(rows) > PIECE_BYTES:
-            return Rows(rows, write)
-        written = [write(row) for row in rows]
-        return written if written or not none_is_nil else None
-
-    def inward(rows: Any) -> list[Any]:
-        if rows is None:
-            return []
-        if type(rows) is not list:
-            raise BadMessage(f"expected a list, found {type(rows).__name__}")
-        read = from_wire(record)
-        return [read(row) for row in rows if row is not None]
-
-    return outward, inward

@@ -30,7 +30,7 @@ from txconsul.errors import (
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.query import Context, Relayed
 from txconsul.records.snapshot_requests import SnapshotRequest
-from txconsul.rpc.bodies import IndexedReply, RawReply
+from txconsul.rpc.bodies import LongReplyForm, RawReply
 from txconsul.rpc.methods import ASKED, Method
 from txconsul.rpc.remote_errors import HOP, refusal
 from txconsul.rpc.router import Router, Server
@@ -148,7 +148,7 @@ class Forwarder:
     def _answered(self, body: bytes, row: Method, request: Any) -> Any:
         """Decode a reply. This returns a Deferred if it takes long."""
         form = row.reply
-        if self._do_long is not None and len(body) > LONG_BYTES and isinstance(form, IndexedReply):
+        if self._do_long is not None and len(body) > LONG_BYTES and isinstance(form, LongReplyForm):
             return self._do_long(_reading(form, body, row))
         try:
             return form.decode(body, request)
@@ -195,14 +195,14 @@ class Forwarder:
         failure.raiseException()
 
 
-def _misbehaved(row: Method, error: BadMessage) -> PeerMisbehaved:
+def _misbehaved(row: Method, error: Exception) -> PeerMisbehaved:
     return PeerMisbehaved(f"a reply to {row.wire_name} cannot be read: {error}")
 
 
-def _reading(form: IndexedReply, body: bytes, row: Method) -> Generator[None, None, Any]:
+def _reading(form: LongReplyForm, body: bytes, row: Method) -> Generator[None, None, Any]:
     try:
         return (yield from form.reading(body))
-    except BadMessage as error:
+    except (BadMessage, RecursionError) as error:  # a record may contain one of its own class
         raise _misbehaved(row, error) from None
 
 

@@ -6,20 +6,22 @@ Source: docs/internals/wire/rpc.md, section 6.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Iterable
 from typing import Any
 
 from msgspec.structs import replace
 
-from txconsul.codec.gomsgpack import BadMessage, Later, from_wire, to_wire
-from txconsul.codec.msgpack_pieces import Rows
+from txconsul.codec.gomsgpack import BadMessage, Later, decoder, encoder, from_wire
+from txconsul.codec.msgpack_pieces import Steps
+from txconsul.driver import finish
 from txconsul.endpoints.method_registry import Answer
-from txconsul.endpoints.reverse_lookup import names_by_address
 from txconsul.endpoints.ui import node_rows, service_rows, topologies
-from txconsul.records.catalog import CheckServiceNode, Node
+from txconsul.records.catalog import CheckServiceNode, Node, NodeServices
 from txconsul.records.config_entry.exported_services import ResolvedExportedService
+from txconsul.records.consul_rpc_bodies import NodeServiceList
 from txconsul.records.discovery_chain import CompiledDiscoveryChain
 from txconsul.records.federation import FederationState
+from txconsul.records.field_declarations import Kind, Shape
 from txconsul.records.intention import Intention
 from txconsul.records.kv import DirEntry
 from txconsul.records.operator_raft import AutopilotServer, AutopilotState
@@ -28,7 +30,7 @@ from txconsul.records.service_usage import ServiceUsage
 from txconsul.records.txn import TxnReadResponse, TxnResponse
 from txconsul.records.ui import InstanceDump, NodeInfo, ServiceNeighbours
 from txconsul.records.virtual_ip import ServiceName
-from txconsul.rpc.bodies import EmptyReply, IndexedReply, RecordReply, ValueReply, rows_of
+from txconsul.rpc.bodies import EmptyReply, IndexedReply, RecordReply, ValueReply
 from txconsul.rpc.call import Body
 
 # ---- plain values ----
@@ -63,9 +65,29 @@ def _as_it_is(value: Any, request: Any = None) -> Any:
     return value
 
 
+def _optional(record: type[Any]) -> Shape:
+    return Shape(Kind.RECORD, record, True)
+
+
+def _list_of(record: type[Any]) -> Shape:
+    return Shape(Kind.LIST, _optional(record), False)
+
+
+def _map_of(shape: Shape) -> Shape:
+    return Shape(Kind.MAP, shape, False)
+
+
+def _present(rows: Iterable[Any]) -> list[Any]:
+    """The rows that are not nil."""
+    return [row for row in rows if row is not None]
+
+
 def records(record: type[Any]) -> ValueReply:
-    outward, inward = rows_of(record)
-    return ValueReply(lambda value, request: outward(value), lambda value, request: inward(value))
+    """A list of records without metadata."""
+    shape = _list_of(record)
+    return ValueReply(
+        lambda value, request: encoder(shape)(value), lambda value, request: _present(decoder(shape)(value))
+    )
 
 
 NOTHING = EmptyReply()
@@ -100,114 +122,74 @@ SESSION_WRITTEN = ValueReply(
 
 
 def rows(field: str, record: type[Any], none_is_nil: bool = False, **beside: Any) -> IndexedReply:
-    return IndexedReply(field, *rows_of(record, none_is_nil), beside, by_rows=True)
+    """A list of records. @param none_is_nil: encode an empty list as nil, as Consul does in some replies."""
+    outward = (lambda rows: rows or None) if none_is_nil else _as_it_is
+    return IndexedReply(field, _list_of(record), outward, _present, beside, by_items=True)
 
 
 def row(field: str, record: type[Any]) -> IndexedReply:
     """A record, or nil where there is none."""
-    write, read = rows_of(record)
+    return IndexedReply(field, _optional(record))
 
+
+def _row_in_list(field: str, record: type[Any], **beside: Any) -> IndexedReply:
+    """A list with one record, or nil where there is none."""
     return IndexedReply(
         field,
-        lambda value: None if value is None else write((value,))[0],
-        lambda value: None if value is None else read([value])[0],
+        _list_of(record),
+        lambda row: None if row is None else (row,),
+        lambda rows: rows[0] if rows else None,
+        beside,
     )
 
 
-def _first(read: Callable[[Any], list[Any]]) -> Callable[[Any], Any]:
-    """Reads a list that has at most one record."""
-    return lambda value: next(iter(read(value)), None)
-
-
-_write_entry, _read_entries = rows_of(DirEntry)
-
-
-ENTRY = IndexedReply("Entries", lambda entry: None if entry is None else _write_entry((entry,)), _first(_read_entries))
-KEYS = IndexedReply("Keys", lambda keys: keys if type(keys) is list else Rows(keys, _as_it_is), _list, by_rows=True)
+ENTRY = _row_in_list("Entries", DirEntry)
+KEYS = IndexedReply("Keys", Shape(Kind.LIST, Shape(Kind.BYTES, bytes, False), False), inward=list, by_items=True)
 SERVICES = IndexedReply(
     "Services",
-    _as_it_is,
-    lambda value: {_text(name): _texts(tags) for name, tags in _map(value).items()},
+    _map_of(Shape(Kind.LIST, Shape(Kind.SCALAR, str, False), False)),
+    inward=lambda services: {name: list(tags) for name, tags in services.items()},
+    by_items=True,
 )
-
-_write_chain, _read_chain = Later(to_wire, CompiledDiscoveryChain), Later(from_wire, CompiledDiscoveryChain)
-CHAIN = IndexedReply("Chain", lambda value: _write_chain(value[0]), lambda value: [_read_chain(_map(value))])
-
-_write_node, _read_node = Later(to_wire, Node), Later(from_wire, Node)
-_write_service, _read_service = Later(to_wire, NodeService), Later(from_wire, NodeService)
-
-
-def _node_out(value: Any) -> Any:
-    if value is None:
-        return None
-    node, services = value
-    return {
-        "Node": _write_node(node),
-        "Services": {id: _write_service(service) for id, service in sorted(services.items())},
-    }
-
-
-def _node_in(value: Any) -> tuple[Node, dict[str, NodeService]] | None:
-    node = _map(value).get(b"Node")
-    if node is None:
-        return None
-    return _read_node(node), {_text(id): _read_service(service) for id, service in _map(value.get(b"Services")).items()}
-
-
-NODE_SERVICES = IndexedReply("NodeServices", _node_out, _node_in)
-
-
-def _node_list_out(value: Any) -> Any:
-    node, services = (None, {}) if value is None else value
-    return {
-        "Node": None if node is None else _write_node(node),
-        "Services": None if node is None else [_write_service(service) for service in services.values()],
-    }
-
-
-def _node_list_in(value: Any) -> tuple[Node, dict[str, NodeService]] | None:
-    node = _map(value).get(b"Node")
-    if node is None:
-        return None
-    services = [_read_service(item) for item in _list(value.get(b"Services"))]
-    return _read_node(node), {service.id: service for service in services}
-
-
-NODE_SERVICE_LIST = IndexedReply("NodeServices", _node_list_out, _node_list_in)
-
-_write_names = Later(to_wire, ServiceName)
 SERVICE_NAMES = IndexedReply(
     "Services",
-    lambda services: [_write_names(ServiceName(name=name)) for name in sorted(services)],
-    lambda value: {_text(_map(item).get(b"Name")): [] for item in _list(value)},
+    _list_of(ServiceName),
+    lambda services: [ServiceName(name=name) for name in sorted(services)],
+    lambda names: {service.name: [] for service in _present(names)},
+)
+CHAIN = IndexedReply(
+    "Chain", Shape(Kind.RECORD, CompiledDiscoveryChain, False), lambda chains: chains[0], lambda chain: [chain]
 )
 
-_write_info, (_write_infos, _read_infos) = Later(to_wire, NodeInfo), rows_of(NodeInfo)
+NODE_SERVICES = IndexedReply(
+    "NodeServices",
+    _optional(NodeServices),
+    lambda value: None if value is None else NodeServices(node=value[0], services=value[1]),
+    lambda body: None if body is None or body.node is None else (body.node, body.services or {}),
+)
 
+
+def _node_list_out(value: Any) -> NodeServiceList:
+    return NodeServiceList() if value is None else NodeServiceList(node=value[0], services=tuple(value[1].values()))
+
+
+def _node_list_in(body: NodeServiceList | None) -> tuple[Node, dict[str, NodeService]] | None:
+    if body is None or body.node is None:
+        return None
+    return body.node, {service.id: service for service in body.services or ()}
+
+
+NODE_SERVICE_LIST = IndexedReply("NodeServices", _optional(NodeServiceList), _node_list_out, _node_list_in)
 
 NODE_DUMP = IndexedReply(
     "Dump",
-    lambda rows: _write_infos([row.record for row in rows if row.record is not None]),
-    lambda value: node_rows(_read_infos(value)),
+    _list_of(NodeInfo),
+    lambda rows: _present([row.record for row in rows]),
+    lambda infos: node_rows(_present(infos)),
     {"ImportedDump": None},
+    by_items=True,
 )
-NODE_INFO = IndexedReply(
-    "Dump", lambda info: None if info is None else [_write_info(info)], _first(_read_infos), {"ImportedDump": None}
-)
-
-
-def _addresses_in(value: Any) -> tuple[dict[str, str], dict[str, str]]:
-    """Names of nodes and of services by their addresses, out of all nodes with all that is on them."""
-    infos: list[NodeInfo] = _read_infos(value)
-    return names_by_address(
-        ((info.address, info.node) for info in infos),
-        ((service.address, service.service) for info in infos for service in info.services or ()),
-    )
-
-
-NAMES_OF_ADDRESSES = IndexedReply("Dump", list, _addresses_in)
-
-_write_instances, _read_instances = rows_of(CheckServiceNode)
+NODE_INFO = _row_in_list("Dump", NodeInfo, ImportedDump=None)
 
 
 class _UIServices(RecordReply):
@@ -215,46 +197,40 @@ class _UIServices(RecordReply):
 
     def decode(self, body: bytes, request: Any) -> Answer:
         """See L{RecordReply}."""
-        answer: Answer = super().decode(body, request)
+        answer: Answer = finish(self._summed(super().decode(body, request)))
+        return answer
+
+    def reading(self, body: bytes) -> Steps:
+        """See L{RecordReply}."""
+        return (yield from self._summed((yield from super().reading(body))))
+
+    def _summed(self, answer: Answer) -> Steps:
         dump: InstanceDump = answer.value
-        return replace(answer, value=service_rows(dump.nodes or (), dump.gateways or ()))
+        return replace(answer, value=(yield from service_rows(dump.nodes or (), dump.gateways or ())))
 
 
 SERVICE_DUMP = RecordReply(InstanceDump)
 UI_SERVICES = _UIServices(InstanceDump)
 
-_write_neighbours, _read_neighbours = Later(to_wire, ServiceNeighbours), Later(from_wire, ServiceNeighbours)
+_NEIGHBOURS = Shape(Kind.RECORD, ServiceNeighbours, False)
 _BESIDE_TOPOLOGY = {"FilteredByACLs": False}
 
-
-def _neighbours_in(value: Any) -> ServiceNeighbours:
-    return ServiceNeighbours() if value is None else _read_neighbours(value)
-
-
-SERVICE_TOPOLOGY = IndexedReply("ServiceTopology", _write_neighbours, _neighbours_in, _BESIDE_TOPOLOGY)
-UI_TOPOLOGY = IndexedReply("ServiceTopology", list, lambda value: topologies(_neighbours_in(value)), _BESIDE_TOPOLOGY)
+SERVICE_TOPOLOGY = IndexedReply("ServiceTopology", _NEIGHBOURS, beside=_BESIDE_TOPOLOGY)
+UI_TOPOLOGY = IndexedReply("ServiceTopology", _NEIGHBOURS, inward=topologies, beside=_BESIDE_TOPOLOGY)
 
 INTENTIONS = rows("Intentions", Intention, DataOrigin="")
 #: The list of all intentions also says that they are config entries.
 ALL_INTENTIONS = rows("Intentions", Intention, DataOrigin="config")
-_write_intentions, _read_intentions = rows_of(Intention)
 INTENTION_MATCHES = IndexedReply(
-    "Matches",
-    lambda value: [_write_intentions(found) for found in value],
-    lambda value: [_read_intentions(found) for found in _list(value)],
+    "Matches", Shape(Kind.LIST, _list_of(Intention), False), inward=lambda matches: [*map(_present, matches)]
 )
 
-_write_state, _read_state = Later(to_wire, FederationState), Later(from_wire, FederationState)
-FEDERATION_STATE = IndexedReply(
-    "State",
-    lambda state: None if state is None else _write_state(state),
-    lambda value: None if value is None else _read_state(value),
-)
+FEDERATION_STATE = row("State", FederationState)
 FEDERATION_STATES = rows("States", FederationState)
 MESH_GATEWAYS = IndexedReply(
     "DatacenterNodes",
-    lambda value: {name: _write_instances(found) for name, found in value.items()},
-    lambda value: {_text(name): _read_instances(found) for name, found in _map(value).items()},
+    _map_of(_list_of(CheckServiceNode)),
+    inward=lambda gateways: {datacenter: _present(instances) for datacenter, instances in gateways.items()},
 )
 EXPORTED_SERVICES = rows("Services", ResolvedExportedService)
 
@@ -315,13 +291,8 @@ def _autopilot_in(value: Any, request: Any) -> AutopilotState:
 AUTOPILOT_STATE = ValueReply(_autopilot_out, _autopilot_in)
 
 
-_write_usage, _read_usage = Later(to_wire, ServiceUsage), Later(from_wire, ServiceUsage)
 #: How much is registered, by datacenter.
-USAGE = IndexedReply(
-    "Usage",
-    lambda value: {name: _write_usage(usage) for name, usage in value.items()},
-    lambda value: {_text(name): _read_usage(usage) for name, usage in _map(value).items()},
-)
+USAGE = IndexedReply("Usage", _map_of(Shape(Kind.RECORD, ServiceUsage, False)), inward=dict)
 
 
 class TxnRead:
@@ -336,7 +307,14 @@ class TxnRead:
         return self._whole.encode(replace(answer, value=value) if carried_out else value, request)
 
     def decode(self, body: bytes, request: Any) -> Any:
-        """An answer always has an index, unless nothing was read."""
-        answer = self._whole.decode(body, request)
+        """See L{ReplyForm.decode}."""
+        return self._result(self._whole.decode(body, request))
+
+    def reading(self, body: bytes) -> Steps:
+        """See L{LongReplyForm}."""
+        return self._result((yield from self._whole.reading(body)))
+
+    def _result(self, answer: Answer) -> Answer:
+        """A response always has an index, unless nothing was read."""
         response = TxnResponse(errors=answer.value.errors, results=answer.value.results)
         return replace(answer, index=answer.index or 1, value=(response, answer.index > 0))
