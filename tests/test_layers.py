@@ -103,6 +103,8 @@ BEYOND = {
         *("txconsul.serf.coordinate", "txconsul.state"),
     },
     "txconsul.http": {"txconsul.driver", "txconsul.http.parser", "txconsul.http.request"},
+    "txconsul.rpc.config_entry_bodies": {"txconsul.driver"},
+    "txconsul.rpc.replies": {"txconsul.driver"},
     "txconsul.dns": {"txconsul.dns.message"},
 }
 
