@@ -112,6 +112,15 @@ class CatalogTests(SynchronousTestCase):
         self.assertEqual((meta.sni, meta.protocol), ((f"web.default.default.east.external.{trust}",), "tcp"))
         self.assertEqual(len(meta.spiffe_id), 2)
 
+    def test_otherCase(self) -> None:
+        """A node or instance that comes back with its name in another case is not removed as the former one."""
+        it = Clusters()
+        it.share("web")
+        for number, (node, id) in enumerate((("n1", "web"), ("n1", "WEB"), ("N1", "WEB"))):
+            it.here.register(node, address=f"10.0.1.{number}", service=NodeService(id=id, service="web", port=80))
+            it.send_updates()
+            self.assertEqual(it.seen(), {(node, id, 80, "")})
+
     def test_servers(self) -> None:
         """The addresses of servers are their WAN addresses, if there are any."""
         it = Driven()

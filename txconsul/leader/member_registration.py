@@ -1,7 +1,7 @@
 """
 The catalog registrations of gossip members.
 
-Pure functions: each compares a member with the catalog and returns the request that updates it, or None.
+Pure functions: each compares a member with the catalog and returns the requests that update it, in their order.
 
 Source: the registrations of Consul's leader, as clients see them in the catalog.
 """
@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from txconsul.records.catalog import DeregisterRequest, RegisterRequest
+from txconsul.leader.member_index import MemberIndex, node_id_of
+from txconsul.records.catalog import DeregisterRequest, Node, RegisterRequest
 from txconsul.records.health import CRITICAL, PASSING, SERF_HEALTH, HealthCheck
 from txconsul.records.service import Locality, NodeService, Weights
+from txconsul.serf.messages import Status
 from txconsul.serf.server_members import ServerParts, build_of, server_of
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
-
     from txconsul.serf.members import Member
     from txconsul.state.store import Store
 
@@ -28,6 +28,11 @@ if TYPE_CHECKING:
 SERF_CHECK_NAME = "Serf Health Status"
 ALIVE_OUTPUT = "Agent alive and reachable"
 FAILED_OUTPUT = "Agent not live or unreachable"
+
+#: Node metadata with the former spelling of a name. The node's agent removes it.
+RENAMED_FROM = "consul-renamed-from"
+
+Write = RegisterRequest | DeregisterRequest
 
 SERVICE = "consul"
 #: Versions of memberlist's protocol: current, newest, oldest. Those of Consul 1.21.
@@ -107,18 +112,19 @@ def first_words(registration: RegisterRequest) -> RegisterRequest:
     return replace(registration, tagged_addresses=None, locality=None, node_meta={"consul-version": version})
 
 
-def _registered(store: Store, request: RegisterRequest) -> bool:
-    """Whether the catalog already has this, as far as gossip provides it."""
-    tables, name = store.tables, request.node.lower()
-    node = tables.nodes.rows.get(name)
-    check = tables.checks.rows.get((name, SERF_HEALTH.lower()))
-    if node is None or node.address != request.address or check is None or request.check is None:
-        return False
-    if check.status != request.check.status:
+def _health(store: Store, name: str) -> str:
+    """The status of a node's gossip check; empty if it has none."""
+    check = store.tables.checks.rows.get((name.lower(), SERF_HEALTH.lower()))
+    return "" if check is None else check.status
+
+
+def _is_registered(store: Store, node: Node, request: RegisterRequest) -> bool:
+    """Whether the node already has what gossip provides, apart from its name and ID."""
+    if node.address != request.address or _health(store, node.node) != PASSING:
         return False
     if request.service is None:
         return True
-    service = tables.services.rows.get((name, SERVICE))
+    service = store.tables.services.rows.get((node.node.lower(), SERVICE))
     return service is not None and service.meta == request.service.meta
 
 
@@ -139,10 +145,10 @@ def _version(build: tuple[int, int, int]) -> str:
     return ".".join(map(str, build))
 
 
-def alive(store: Store, datacenter: str, member: Member) -> RegisterRequest | None:
+def gossiped_registration(store: Store, datacenter: str, member: Member) -> RegisterRequest:
     """
-    Register the node of an alive member with a passing check and, for a server, its service. Data from the node's own
-    agent is kept.
+    The node of an alive member with a passing check and, for a server, its service. Data from the node's own agent is
+    kept.
     """
     server = server_of(member)
     node = store.tables.nodes.rows.get(member.name.lower())
@@ -150,7 +156,7 @@ def alive(store: Store, datacenter: str, member: Member) -> RegisterRequest | No
         meta, tagged = node.meta, node.tagged_addresses
     else:
         meta, tagged = {"consul-version": _version_of(member)}, None
-    request = RegisterRequest(
+    return RegisterRequest(
         datacenter=datacenter,
         node=member.name,
         id=member.tags.get("id", ""),
@@ -160,7 +166,6 @@ def alive(store: Store, datacenter: str, member: Member) -> RegisterRequest | No
         service=None if server is None else _service_of(member, server),
         check=_check(member.name, PASSING),
     )
-    return None if _registered(store, request) else request
 
 
 def _version_of(member: Member) -> str:
@@ -170,43 +175,85 @@ def _version_of(member: Member) -> str:
         return ""
 
 
-def own(store: Store, registration: RegisterRequest) -> RegisterRequest | None:
-    """Register this server."""
-    return None if _registered(store, registration) else registration
+def member_of(store: Store, members: MemberIndex, name: str) -> Member | None:
+    """
+    The member whose status is that of the node with this name; None if there is none.
 
+    An alive member comes first, and of several the one that is registered. A member that is not alive counts only if it
+    is the registered node, and not another one with a similar name.
+    """
+    node = store.tables.nodes.rows.get(name.lower())
+    candidates = members.named(name)
+    if node is None:
+        return max(candidates, key=lambda member: (member.status is Status.ALIVE, member.name == name), default=None)
 
-def failed(store: Store, datacenter: str, member: Member) -> RegisterRequest | None:
-    """Mark the check of a failed member as critical. An unknown member is not registered."""
-    if member.name.lower() not in store.tables.nodes.rows:
-        return None
-    request = RegisterRequest(
-        datacenter=datacenter,
-        node=member.name,
-        id=member.tags.get("id", ""),
-        address=str(ip_address(member.addr)),
-        skip_node_update=True,
-        check=_check(member.name, CRITICAL),
+    def is_node(member: Member) -> bool:
+        if member.name == node.node:
+            return True
+        return node.id.lower() == node_id_of(member) if node.id else bool(_health(store, name))
+
+    return max(
+        (member for member in candidates if member.status is Status.ALIVE or is_node(member)),
+        key=lambda member: (member.status is Status.ALIVE, is_node(member), member.name == node.node),
+        default=None,
     )
-    return None if _registered(store, request) else request
 
 
-def gone(store: Store, datacenter: str, name: str) -> DeregisterRequest | None:
+def _has_other_alive(members: MemberIndex, node: Node, name: str) -> bool:
+    """Whether a member with another name than C{name} is alive, and is this node."""
+    return any(
+        member.status is Status.ALIVE and member.name == node.node != name for member in members.with_id(node.id)
+    )
+
+
+def alive(store: Store, members: MemberIndex, request: RegisterRequest) -> list[Write]:
+    """Register an alive member, also if it was rebuilt with another node ID, or renamed."""
+    node = store.tables.nodes.rows.get(request.node.lower())
+    with_id = store.tables.node_by_id(request.id) if request.id else None
+    if with_id is not None and _has_other_alive(members, with_id, request.node):
+        return []  # it is renamed when gossip has noticed that the former name is gone
+    if node is None:
+        return [request]
+    has_other_id = with_id is not node and bool(request.id) and (bool(node.id) or with_id is not None)
+    if has_other_id and _health(store, node.node) not in ("", CRITICAL):
+        # The name is reserved until the check of the former node fails, which also ends its sessions. Gossip does not
+        # report that if the node was rebuilt quickly, or while no server was in the pool.
+        return [_critical(request.datacenter, node), request]
+    if has_other_id:
+        return [request]
+    if node.node != request.node:
+        # A new spelling is stored only together with another change. ACL rules for nodes depend on it.
+        return [replace(request, node_meta={**(request.node_meta or {}), RENAMED_FROM: node.node})]
+    return [] if _is_registered(store, node, request) else [request]
+
+
+def _critical(datacenter: str, node: Node) -> RegisterRequest:
+    """Fail a node's gossip check. Without an ID, a request that comes after a renaming cannot undo it."""
+    return RegisterRequest(
+        datacenter=datacenter,
+        node=node.node,
+        address=node.address,
+        skip_node_update=True,
+        check=_check(node.node, CRITICAL),
+    )
+
+
+def failed(store: Store, members: MemberIndex, datacenter: str, name: str) -> list[Write]:
+    """Fail the check of a failed member's node, or deregister it if it is alive with another name."""
+    node = store.tables.nodes.rows.get(name.lower())
+    if node is None:
+        return []
+    if any(member.status is Status.ALIVE for member in members.with_id(node.id)):
+        return gone(store, datacenter, name)
+    return [] if _health(store, name) == CRITICAL else [_critical(datacenter, node)]
+
+
+def gone(store: Store, datacenter: str, name: str) -> list[Write]:
     """Deregister the node of a member that left or was forgotten, with all its services and checks."""
-    if name.lower() not in store.tables.nodes.rows:
-        return None
-    return DeregisterRequest(datacenter=datacenter, node=name)
+    node = store.tables.nodes.rows.get(name.lower())
+    return [] if node is None else [DeregisterRequest(datacenter=datacenter, node=node.node)]
 
 
-def forgotten(store: Store, known: Collection[str]) -> list[str]:
-    """
-    The nodes with a gossip check that are no longer members.
-
-    @param known: names of all members, in lower case.
-    """
-    tables = store.tables
-    check_id = SERF_HEALTH.lower()
-    return [
-        node.node
-        for name, node in tables.nodes.rows.items()
-        if name not in known and (name, check_id) in tables.checks.rows
-    ]
+def is_forgotten(store: Store, members: MemberIndex, name: str) -> bool:
+    """Whether the node with this name has a gossip check, but no member."""
+    return members.get(name) is None and bool(_health(store, name)) and member_of(store, members, name) is None

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from txconsul.state.store import Store
 
 Change = tuple[Command, "Record"]
-#: The name of a node and the id of its service.
+#: The name of a node and the id of its service, in lower case as in the catalog's keys.
 Instance = tuple[str, str]
 
 
@@ -57,11 +57,11 @@ def of_service(store: Store, peer: str, name: str, instances: Iterable[CheckServ
         if present is None or _plain(present, peer) != _plain(instance, peer):
             changes.append((Command.REGISTER, _registration(instance, peer)))
         if present is not None:
-            checks = {check.check_id for check in instance.checks or ()}
+            checks = {check.check_id.lower() for check in instance.checks or ()}
             changes += [
                 (Command.DEREGISTER, DeregisterRequest(node=key[0], check_id=check.check_id, peer_name=peer))
                 for check in present.checks or ()
-                if check.check_id not in checks
+                if check.check_id.lower() not in checks
             ]
     gone = [key for key in existing if key not in wanted]
     return changes + _removals(catalog, peer, gone, {node for node, _ in wanted})
@@ -75,7 +75,7 @@ def _removals(catalog: Catalog, peer: str, gone: list[Instance], kept: Container
     removed = set(gone)
     for node in sorted({node for node, _ in gone if node not in kept}):
         found = catalog.node_services(node)[1]
-        if found is not None and all((node, id) in removed for id in found[1]):
+        if found is not None and all((node, id.lower()) in removed for id in found[1]):
             changes.append((Command.DEREGISTER, DeregisterRequest(node=node, peer_name=peer)))
     return changes
 
@@ -83,7 +83,7 @@ def _removals(catalog: Catalog, peer: str, gone: list[Instance], kept: Container
 def _key(instance: CheckServiceNode) -> Instance:
     assert instance.node is not None
     assert instance.service is not None
-    return instance.node.node, instance.service.id or instance.service.service
+    return instance.node.node.lower(), (instance.service.id or instance.service.service).lower()
 
 
 def _registration(instance: CheckServiceNode, peer: str) -> RegisterRequest:

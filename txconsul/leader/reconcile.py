@@ -12,6 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from msgspec.structs import replace
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, DeferredList, maybeDeferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
@@ -21,6 +22,8 @@ from twisted.python.failure import Failure
 from txconsul.interfaces import ICaller
 from txconsul.leader import member_registration
 from txconsul.leader.autopilot import Group
+from txconsul.leader.member_index import MemberIndex, node_id_of
+from txconsul.leader.member_registration import Write
 from txconsul.leader.raft_membership import RaftMembership
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.autopilot import Change, ChangeKind, TooManyRemovals, addition, moves
@@ -79,6 +82,7 @@ class Reconcile(Service):
         self._turn: IDelayedCall | None = None
         #: The pending checks, by node name. A newer one replaces an older one.
         self._waiting: dict[str, Callable[[], Deferred[Any] | None]] = {}
+        self._members = MemberIndex()
         self._busy = False
         self._retry = False
         metrics = metrics or Metrics()
@@ -107,6 +111,7 @@ class Reconcile(Service):
         """Leadership was lost: the next leader checks all members."""
         super().stopService()
         self._waiting.clear()
+        self._members = MemberIndex()
         self._began = None
         for call in (self._timer, self._turn):
             if call is not None and call.active():
@@ -116,22 +121,32 @@ class Reconcile(Service):
 
     def member_changed(self, member: Member, *, reaped: bool = False) -> None:
         """Gossip reports a change of a member. @param reaped: whether the member was forgotten."""
-        if self.running:
-            self._wait(member.name, lambda: self._look_at(member, reaped))
+        if not self.running:
+            return
+        if reaped:
+            self._members.remove(member.name)
+            self._wait(member.name, partial(self._look_at_reaped, replace(member, status=Status.LEFT)))
+        else:
+            self._members.put(member)
+            self._wait(member.name, partial(self._look_at, member))
+        for renamed in self._members.with_id(node_id_of(member)):
+            self._wait(renamed.name, partial(self._look_at, renamed))
 
     def _look_at_all(self) -> None:
         self._timer = self._clock.callLater(INTERVAL_SECONDS, self._look_at_all)
         self._began = self._clock.seconds()
-        members = {member.name.lower(): member for member in self._group.members()}
         # The own node first: a leader with a new address must not be removed because another server has its old one.
-        for member in sorted(members.values(), key=lambda member: not self._is_own(member)):
-            self._wait(member.name, partial(self._look_at, member, False))
-        if self._own.node.lower() not in members:  # before the pool is open, no other member is known
+        members = sorted(self._group.members(), key=lambda member: not self._is_own(member))
+        self._members = MemberIndex(members)
+        for member in members:
+            self._wait(member.name, partial(self._look_at, member))
+        if self._members.get(self._own.node) is None:  # before the pool is open, no other member is known
             self._wait(self._own.node, self._look_at_own)
             return
         if self._clock.seconds() >= self._forgets_from:
-            for name in member_registration.forgotten(self._store, members):
-                self._wait(name, partial(self._forget, name))
+            for node in self._store.tables.nodes.rows.values():
+                if member_registration.is_forgotten(self._store, self._members, node.node):
+                    self._wait(node.node, partial(self._forget, node.node))
 
     def _wait(self, name: str, look: Callable[[], Deferred[Any] | None]) -> None:
         self._waiting[name] = look
@@ -172,32 +187,43 @@ class Reconcile(Service):
 
     # ---- one member ----
 
-    def _look_at(self, member: Member, reaped: bool) -> Deferred[Any] | None:
-        server, datacenter = server_of(member), self._own.datacenter
-        if not self._is_ours(member, server):
+    def _look_at(self, member: Member) -> Deferred[Any] | None:
+        return self._after(self._update_group(member), lambda: self._update_node(member.name, self._members))
+
+    def _look_at_reaped(self, member: Member) -> Deferred[Any] | None:
+        """@param member: it has left, and is no longer in the index."""
+        return self._after(
+            self._update_group(member),
+            lambda: self._update_node(member.name, MemberIndex([member, *self._members.named(member.name)])),
+        )
+
+    def _update_node(self, name: str, members: MemberIndex) -> Deferred[Any] | None:
+        """Update the node of this name. Its member may have the name in another case."""
+        store, datacenter = self._store, self._own.datacenter
+        member = member_registration.member_of(store, members, name)
+        if member is None or not self._is_ours(member, server_of(member)):
             return None
-        if reaped or member.status is Status.LEFT:
-            if self._is_own(member):  # this server is leaving: the next leader deregisters it
-                return None
-            done = None if server is None else self._remove(server)
-            return self._after(done, lambda: self._forget(member.name))
         if member.status is Status.FAILED:
-            return self._write(member_registration.failed(self._store, datacenter, member))
+            return self._write(member_registration.failed(store, self._members, datacenter, name))
+        if member.status is Status.LEFT and not self._is_own(member):  # the next leader deregisters this server
+            return self._write(member_registration.gone(store, datacenter, name))
         if member.status is not Status.ALIVE:
             return None
-        done = None if server is None else self._add(member, server)
         if self._is_own(member) and not self._guarded:
-            return self._after(done, self._look_at_own)
-        return self._after(done, lambda: self._write(member_registration.alive(self._store, datacenter, member)))
+            return self._look_at_own()
+        registration = member_registration.gossiped_registration(store, datacenter, member)
+        return self._write(member_registration.alive(store, self._members, registration))
 
     def _is_own(self, member: Member) -> bool:
-        return member.name.lower() == self._own.node.lower()
+        return member.name == self._own.node
 
     def _look_at_own(self) -> Deferred[Any] | None:
         own = member_registration.first_words(self._own) if self._guarded else self._own
-        return self._write(member_registration.own(self._store, own))
+        return self._write(member_registration.alive(self._store, self._members, own))
 
     def _forget(self, name: str) -> Deferred[Any] | None:
+        if not member_registration.is_forgotten(self._store, self._members, name):  # it has joined meanwhile
+            return None
         return self._write(member_registration.gone(self._store, self._own.datacenter, name))
 
     def _is_ours(self, member: Member, server: ServerParts | None) -> bool:
@@ -208,12 +234,24 @@ class Reconcile(Service):
 
     # ---- the Raft servers ----
 
+    def _update_group(self, member: Member) -> Deferred[None] | None:
+        server = server_of(member)
+        if server is None or not self._is_ours(member, server):
+            return None
+        if member.status is Status.ALIVE:
+            return self._add(member, server)
+        # A renamed server has the same ID under its new name.
+        is_renamed = any(other.status is not Status.LEFT for other in self._members.with_id(server.id))
+        if member.status is Status.LEFT and not is_renamed and not self._is_own(member):
+            return self._remove(server)
+        return None
+
     def _add(self, member: Member, server: ServerParts) -> Deferred[None] | None:
         """Add a server to the Raft group, with its present address."""
         if server.bootstrap and any(
             other.bootstrap
             for known in self._group.members()
-            if known.name != member.name and (other := server_of(known)) is not None
+            if known.name != member.name and (other := server_of(known)) is not None and other.id != server.id
         ):
             self._log.error("Two servers are in bootstrap mode, only one may be: not adding {name}", name=member.name)
             return None
@@ -247,12 +285,15 @@ class Reconcile(Service):
         """Write when the change of the Raft group is done."""
         return write() if before is None else before.addCallback(lambda _: write())
 
-    def _write(self, request: RegisterRequest | DeregisterRequest | None) -> Deferred[Any] | None:
-        if request is None:
-            return None
-        if isinstance(request, DeregisterRequest):
-            self._log.info("Deregistering node={node}, it left the gossip pool", node=request.node)
-            return maybeDeferred(self._door.call, "Catalog.Deregister", request, ITSELF)
-        if request.node != self._own.node and request.check is not None:
-            self._log.info("Member changed node={node} status={how}", node=request.node, how=request.check.status)
-        return maybeDeferred(self._door.call, "Catalog.Register", request, ITSELF)
+    def _write(self, requests: list[Write]) -> Deferred[None] | None:
+        return Deferred.fromCoroutine(self._write_in_order(requests)) if requests else None
+
+    async def _write_in_order(self, requests: list[Write]) -> None:
+        for request in requests:
+            method = "Catalog.Register"
+            if isinstance(request, DeregisterRequest):
+                method = "Catalog.Deregister"
+                self._log.info("Deregistering node={node}, it left the gossip pool", node=request.node)
+            elif request.node != self._own.node and request.check is not None:
+                self._log.info("Member changed node={node} status={how}", node=request.node, how=request.check.status)
+            await maybeDeferred(self._door.call, method, request, ITSELF)

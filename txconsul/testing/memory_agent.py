@@ -41,7 +41,7 @@ _NANOSECONDS = 1_000_000_000
 
 class MemoryAgent:
     """
-    @ivar name: of the node, and of its host in the simulated network.
+    @ivar name: of its host in the simulated network, and by default of the node.
     @ivar address: its IP address. A restart may change it.
     @ivar disk: survives restarts. For faults, set L{MemoryDisk}'s C{full}, C{failing} and C{sync_seconds}.
     @ivar events_disk: the same for the history of the keys' changes (C{kv_events}).
@@ -153,6 +153,23 @@ class MemoryAgent:
         self._network.kill(silent)
         self.disk.crash(loses)
         self.events_disk.crash(loses)
+
+    def rebuild(self, node_id: str) -> None:
+        """
+        Give the host empty disks and another node ID, as a new installation does.
+
+        @raise ValueError: it is running.
+        """
+        if self.agent is not None:
+            raise ValueError(f"{self.name} is still running")
+        self.node_id = node_id
+        self.disk = MemoryDisk(sync_seconds=self.disk.sync_seconds)
+        self.events_disk = MemoryDisk(sync_seconds=self.events_disk.sync_seconds)
+
+    @property
+    def node_name(self) -> str:
+        """The name of its node: C{node_name} of its configuration, or else that of the host."""
+        return str(self.configuration.get("node_name", self.name))
 
     @property
     def is_paused(self) -> bool:

@@ -23,6 +23,7 @@ _NODE_STATUS = {
     Status.LEFT: NodeStatus.LEFT,
     Status.FAILED: NodeStatus.FAILED,
 }
+_ACTIVITY = {Status.FAILED: 1, Status.LEAVING: 2, Status.ALIVE: 3}
 
 
 class Alone:
@@ -69,11 +70,14 @@ class ServersOfPool:
         return () if self._pool.node is None else list(self._pool.node.members)
 
     def parts(self) -> Iterator[ServerParts]:
-        """All servers of the datacenter."""
+        """All servers of the datacenter. A renamed one is in the pool twice; its most active member counts."""
+        servers: dict[str, ServerParts] = {}
         for member in self.members():
             server = server_of(member)
             if server is not None and server.datacenter == self._datacenter:
-                yield server
+                other = servers.get(server.id, server)
+                servers[server.id] = max(other, server, key=lambda part: _ACTIVITY.get(part.status, 0))
+        return iter(servers.values())
 
     def servers(self) -> list[Known]:
         """See L{Group<txconsul.leader.autopilot.Group>}."""
