@@ -52,6 +52,7 @@ from txconsul.records.config_entry.requests import ConfigEntryListAllRequest, Co
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.coordinate import Coordinate, CoordinateBatch, CoordinateUpdateRequest
 from txconsul.records.discovery_chain import DiscoveryChainRequest
+from txconsul.records.dns_lookups import NameSuffixRequest, ReverseLookupRequest
 from txconsul.records.event import EventFireRequest, UserEvent
 from txconsul.records.health import HealthCheck
 from txconsul.records.intention import (
@@ -143,8 +144,10 @@ REQUESTS: dict[str, Any] = {
     "Agent.Token": TokenRequest(name="default"),
     "Agent.UpdateCheck": UpdateCheckRequest(check_id="hush-check", status="passing"),
     "Catalog.Deregister": DeregisterRequest(datacenter="dc1", node="hush-node"),
+    "Catalog.NameWithSuffix": NameSuffixRequest(datacenter="dc1", kind="node", suffix="example"),
     "Catalog.NodeServices": _NODE,
     "Catalog.Register": RegisterRequest(datacenter="dc1", node="new", address="10.0.0.2"),
+    "Catalog.ReverseLookup": ReverseLookupRequest(datacenter="dc1", address="10.0.0.1"),
     "Catalog.ServiceNodes": _OF_SERVICE,
     "ConfigEntry.Apply": ConfigEntryRequest(datacenter="dc1", entry=DEFAULTS),
     "ConfigEntry.Delete": ConfigEntryRequest(datacenter="dc1", entry=DEFAULTS),
@@ -387,6 +390,7 @@ _WITHOUT_WORDS = (
     *("Peering.Establish", "Peering.GenerateToken"),
     *("Agent.Metrics", "Agent.Mo", "Agent.P", "Agent.R", "Agent.Self", "Agent.T", "Agent.U", "Catalog.GatewayServices"),
     *(
+        "Catalog.NameWithSuffix",
         "Catalog.VirtualIP",
         "ConfigEntry.Resolve",
         "ConnectCA.",
