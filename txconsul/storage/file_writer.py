@@ -1,0 +1,128 @@
+"""
+Replace and delete small files in a worker thread, so that the reactor does not wait for the disk.
+
+Changes are written in the order of the calls. While the worker is busy, a later change of a file replaces an earlier
+one that is still queued. So a hanging disk costs memory for one change per file, and no more.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from twisted.internet.defer import Deferred
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from txconsul.errors import TxconsulError
+from txconsul.storage.disk_thread import Inline, Worker
+from txconsul.storage.file_system import Files, replace_file
+
+
+class WriteFailed(TxconsulError):
+    """A file could not be written or deleted. The text has the reason, without the path."""
+
+
+class Content(NamedTuple):
+    """
+    The new content of a file, which only its owner can read.
+
+    @ivar sync: whether it must survive a power failure.
+    """
+
+    data: bytes
+    sync: bool = False
+
+
+#: The new contents of files; None to delete one.
+Changes = Mapping[Path, Content | None]
+
+
+class FileWriter:
+    """Writes for all parts of an agent. Failures are logged."""
+
+    _log = Logger("txconsul.storage")
+
+    def __init__(self, worker: Worker | None = None) -> None:
+        """@param worker: does the blocking work; None to do it in the caller's thread."""
+        self._worker = worker or Inline()
+        self._queued: dict[Path, Content | None] = {}
+        #: The Deferreds of the queued changes, with the paths that each one waits for.
+        self._waiting: dict[Deferred[None], tuple[Path, ...]] = {}
+        self._busy = False
+
+    def write(self, changes: Changes) -> Deferred[None]:
+        """
+        Make changes, after all earlier ones.
+
+        @return: a Deferred that fires when they, or later changes of the same files, are made. It fails with
+            L{WriteFailed}. Cancelling it does not stop the changes.
+        """
+        done: Deferred[None] = Deferred(lambda cancelled: self._waiting.pop(cancelled, None))  # type: ignore[arg-type]
+        self._waiting[done] = tuple(changes)
+        self.write_unobserved(changes)
+        return done
+
+    def write_unobserved(self, changes: Changes) -> None:
+        """Like L{write}, for callers that do not wait for the result."""
+        for path, content in changes.items():
+            self._queued.pop(path, None)
+            self._queued[path] = content
+        self._start()
+
+    def flush(self) -> Deferred[None]:
+        """@return: a Deferred that fires when all changes up to now are made, or have failed."""
+        return self.write({})
+
+    def _start(self) -> None:
+        if self._busy or not (self._queued or self._waiting):
+            return
+        self._busy = True
+        changes, self._queued = self._queued, {}
+        waiting, self._waiting = self._waiting, {}
+        self._worker.run(_make_changes, changes).addBoth(self._finished, waiting)
+
+    def _finished(self, errors: dict[Path, str] | Failure, waiting: dict[Deferred[None], tuple[Path, ...]]) -> None:
+        if isinstance(errors, Failure):
+            self._log.failure("Cannot write files", errors)
+            errors = {path: errors.getErrorMessage() for paths in waiting.values() for path in paths}
+        for path, error in errors.items():
+            self._log.error("Cannot write or delete a file: path={path}: {error}", path=str(path), error=error)
+        for done, paths in waiting.items():
+            if done.called:  # it was cancelled
+                continue
+            reason = next((errors[path] for path in paths if path in errors), None)
+            if reason is None:
+                done.callback(None)
+            else:
+                done.errback(WriteFailed(reason))
+        self._busy = False
+        self._start()
+
+
+def _make_changes(changes: Changes) -> dict[Path, str]:
+    """@return: the reason for each change that failed."""
+    errors = {}
+    for path, content in changes.items():
+        try:
+            if content is None:
+                with suppress(FileNotFoundError, NotADirectoryError):
+                    path.unlink()
+            else:
+                _replace(path, content)
+        except OSError as error:
+            errors[path] = error.strerror or str(error)
+    return errors
+
+
+def _replace(path: Path, content: Content) -> None:
+    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if content.sync:
+        replace_file(Files(), str(path), content.data)
+        return
+    temporary = path.with_name(f"{path.name}.tmp")
+    with open(temporary, "wb", opener=Files().open) as file:
+        file.write(content.data)
+    temporary.replace(path)
