@@ -13,6 +13,7 @@ from tests.net.test_tls import CA, CLIENT, certificate_pem, key_pem
 from txconsul.agent.configuration import Configuration
 from txconsul.agent.local.check_settings import check_environment, check_identity, check_limits
 from txconsul.agent.local.running_checks import Limits
+from txconsul.net.dialing import TLSOptions
 from txconsul.net.tls_certificates import ANONYMOUS, TLSUnusable
 
 
@@ -41,13 +42,12 @@ class SettingsTests(ConfigurationTestCase):
         self.assertEqual(check_identity(self.configured("")), (ANONYMOUS, ""))
 
     def test_agentsTLS(self) -> None:
-        """With C{enable_agent_tls_for_checks}: the certificate, the CAs, and the server's name or the node's."""
-        shown, name = check_identity(self.configured('enable_agent_tls_for_checks = true\nnode_name = "n1"'))
-        self.assertEqual((len(shown.chain), len(shown.trusted), name), (1, 1, "n1"))
-        named = 'enable_agent_tls_for_checks = true\nserver_name = "srv.example"'
-        self.assertEqual(check_identity(self.configured(named))[1], "srv.example")
-        found = check_environment(self.configured(named), network())
-        self.assertEqual(found.tls.server_name, "srv.example")
+        """With C{enable_agent_tls_for_checks}: the certificate and the CAs. The host of the address is verified."""
+        configuration = self.configured('enable_agent_tls_for_checks = true\nserver_name = "srv.example"')
+        shown, _ = check_identity(configuration)
+        self.assertEqual((len(shown.chain), len(shown.trusted)), (1, 1))
+        options = TLSOptions(check_environment(configuration, network()).tls)
+        self.assertEqual(options.name("web.example"), "web.example")
 
     def test_unusable(self) -> None:
         """A missing file is an error."""

@@ -72,9 +72,22 @@ def runs_as(definition: CheckType) -> str:
 
 
 def installed(name: str) -> ICheckKind | None:
-    """The Twisted plugin for a check type; None if there is none."""
+    """The Twisted plugin for a check type; None if there is none. This reads directories."""
     found: ICheckKind | None = next((kind for kind in getPlugins(ICheckKind) if kind.name == name), None)
     return found
+
+
+def cached_plugins() -> Callable[[str], ICheckKind | None]:
+    """Return a function like L{installed} that does not search again for a plugin that it has found."""
+    kinds: dict[str, ICheckKind] = {}
+
+    def find(name: str) -> ICheckKind | None:
+        kind = kinds.get(name) or installed(name)
+        if kind is not None:
+            kinds[name] = kind
+        return kind
+
+    return find
 
 
 class CheckEnvironment(NamedTuple):
@@ -229,7 +242,11 @@ def make(definition: CheckType, surroundings: CheckEnvironment, output_size_max:
 
     @raise TxconsulError: the check type is not supported.
     """
-    kind = runs_as(definition)
-    seconds = PROGRAM_SECONDS if kind in ("script", "docker") else TIMEOUT_SECONDS
-    timeout = definition.timeout / SECOND if definition.timeout > 0 else seconds
-    return _MAKERS[kind](CheckOptions(definition, surroundings, timeout, output_size_max))
+    return _MAKERS[runs_as(definition)](CheckOptions(definition, surroundings, timeout_of(definition), output_size_max))
+
+
+def timeout_of(definition: CheckType) -> float:
+    """The maximum duration of one run, in seconds."""
+    if definition.timeout > 0:
+        return definition.timeout / SECOND
+    return PROGRAM_SECONDS if runs_as(definition) in ("script", "docker") else TIMEOUT_SECONDS

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from txconsul.agent.checks.check_types import CheckEnvironment
+from txconsul.agent.checks.check_types import CheckEnvironment, cached_plugins
 from txconsul.agent.checks.programs import starter
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.local.running_checks import Limits
@@ -15,7 +15,8 @@ from txconsul.net.tls_certificates import ANONYMOUS, Identity, identity
 
 def check_identity(configuration: Configuration, given: Identity = ANONYMOUS) -> tuple[Identity, str]:
     """
-    Return the client certificate for checks, and the default server name.
+    Return the client certificate for checks, and the default server name. That is empty: a check verifies the host of
+    its address.
 
     @param given: the certificate that the servers issued for this client, which is preferred.
     @raise TLSUnusable: a file is invalid.
@@ -26,7 +27,7 @@ def check_identity(configuration: Configuration, given: Identity = ANONYMOUS) ->
     shown = identity(own.cert_file, own.key_file, own.ca_file, own.ca_path)
     if given.chain:
         shown = given._replace(trusted=(*shown.trusted, *given.trusted))
-    return shown, configuration.server_name or configuration.node_name
+    return shown, ""
 
 
 def check_environment(configuration: Configuration, network: INetwork) -> CheckEnvironment:
@@ -36,7 +37,7 @@ def check_environment(configuration: Configuration, network: INetwork) -> CheckE
     @raise TLSUnusable: a file is invalid.
     """
     return CheckEnvironment(
-        network, OutgoingTLS(*check_identity(configuration)), starter(network.clock), dict(os.environ)
+        network, OutgoingTLS(*check_identity(configuration)), starter(network.clock), dict(os.environ), cached_plugins()
     )
 
 
