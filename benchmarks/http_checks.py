@@ -45,7 +45,7 @@ def main(port: int, count: int = 1000, interval: float = 10.0) -> None:
 
     for _ in range(count):
         check = HTTPCheck(network, f"http://127.0.0.1:{port}/v1/status/leader")
-        CheckRunner(check, interval, Thresholds(0, 0, 0), reactor, rng, notify).start()  # type: ignore[arg-type]
+        CheckRunner(check, interval, 11.0, Thresholds(0, 0, 0), reactor, rng, notify).start()  # type: ignore[arg-type]
     reactor.callLater(interval * 1.2, begin)  # type: ignore[attr-defined]
     reactor.callLater(interval * (1.2 + INTERVALS), end)  # type: ignore[attr-defined]
     reactor.run()  # type: ignore[attr-defined]

@@ -24,6 +24,7 @@ from txconsul.records.catalog import RegisterRequest
 from txconsul.records.catalog_requests import NodeSpecificRequest
 from txconsul.records.health import PASSING, SERF_HEALTH, HealthCheck
 from txconsul.records.service import NodeService
+from txconsul.storage.file_writer import FileWriter
 
 NODE = RegisterRequest(datacenter="dc1", node="a", address="127.0.0.1", id="00000000-0000-0000-0000-00000000000a")
 
@@ -85,7 +86,12 @@ class LocalAgent:
     """
 
     def __init__(
-        self, directory: str | None = None, interval: float = 300.0, discard: bool = False, limits: Limits | None = None
+        self,
+        directory: str | None = None,
+        interval: float = 300.0,
+        discard: bool = False,
+        limits: Limits | None = None,
+        writer: FileWriter | None = None,
     ) -> None:
         self.served = Served()
         self.clock = self.served.clock
@@ -104,7 +110,7 @@ class LocalAgent:
             lambda id, status, output: self.local.update_check(id, status, output, self.clock.seconds()),
         )
         self.entries = ServiceEntries(self.served.door, "dc1", self.clock)
-        files = DefinitionFiles(directory)
+        files = DefinitionFiles(directory, writer)
         ports = (21000, 21001)
         self.registrations = Registrations(
             "a", self.local, self.running, self.entries, files, self.clock, lambda: self.wall, ports, (21500, 21502)

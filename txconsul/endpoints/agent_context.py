@@ -11,6 +11,7 @@ from typing import Any, Protocol, TypeVar
 import msgspec
 from twisted.internet.defer import Deferred, succeed
 
+from txconsul.endpoints.authorizer import Authorizer
 from txconsul.endpoints.method_registry import Answer
 from txconsul.errors import Unavailable
 from txconsul.interfaces import ICaller
@@ -133,6 +134,38 @@ class Facts(Protocol):
         """
 
 
+class LocalPermissions(Protocol):
+    """
+    Each method raises L{txconsul.errors.PermissionDenied} unless a token may write all services and checks that one
+    kind of request changes. L{txconsul.agent.local.permissions.Permissions} implements it.
+    """
+
+    def register_service(
+        self,
+        definition: ServiceDefinition,
+        replace_checks: bool,
+        authorizer: Authorizer,
+        resolve: Callable[[str], Authorizer],
+    ) -> None:
+        """@param resolve: returns the permissions of a sidecar's token."""
+
+    def deregister_service(self, id: str, authorizer: Authorizer) -> None:
+        """For a service with its checks and its sidecar."""
+
+    def register_check(self, definition: CheckDefinition, authorizer: Authorizer) -> None:
+        """For a new check, and the one that it replaces."""
+
+    def change_check(self, id: str, authorizer: Authorizer) -> None:
+        """For an update or a deregistration."""
+
+    def set_maintenance(self, service_id: str, authorizer: Authorizer) -> None:
+        """For a service; for the node if the ID is empty."""
+
+
+#: The result of a change: a Deferred that fires when it is in the data directory; None if there is nothing to store.
+Stored = Deferred[None] | None
+
+
 class LocalServices(Protocol):
     """
     The services and checks of an agent; L{txconsul.agent.local.registrations.Registrations} is one.
@@ -141,6 +174,10 @@ class LocalServices(Protocol):
     """
 
     node: str
+
+    @property
+    def permissions(self) -> LocalPermissions:
+        """Decides which token may make a change."""
 
     def services(self) -> dict[str, NodeService]:
         """All services, by id."""
@@ -151,32 +188,32 @@ class LocalServices(Protocol):
     def watch(self, service_id: str, woken: Callable[[], object]) -> Callable[[], None]:
         """Call back at each change of a service. @return: call this to stop that."""
 
-    def register_service(self, definition: ServiceDefinition, token: str, replace_checks: bool) -> None:
+    def register_service(self, definition: ServiceDefinition, token: str, replace_checks: bool) -> Stored:
         """Add a service, or replace it."""
 
-    def deregister_service(self, id: str) -> None:
+    def deregister_service(self, id: str) -> Stored:
         """Remove a service."""
 
-    def register_check(self, definition: CheckDefinition, token: str) -> None:
+    def register_check(self, definition: CheckDefinition, token: str) -> Stored:
         """Add a check, or replace it."""
 
-    def deregister_check(self, id: str) -> None:
+    def deregister_check(self, id: str) -> Stored:
         """Remove a check."""
 
-    def update_check(self, id: str, status: str, output: str) -> None:
+    def update_check(self, id: str, status: str, output: str) -> Stored:
         """Set the status of a TTL check."""
 
-    def set_service_maintenance(self, service_id: str, enable: bool, reason: str, token: str) -> None:
+    def set_service_maintenance(self, service_id: str, enable: bool, reason: str, token: str) -> Stored:
         """Enable or disable maintenance mode of a service."""
 
-    def set_node_maintenance(self, enable: bool, reason: str, token: str) -> None:
+    def set_node_maintenance(self, enable: bool, reason: str, token: str) -> Stored:
         """Enable or disable maintenance mode of the node."""
 
 
 class OwnTokens(Protocol):
     """The tokens of an agent's own requests; L{txconsul.agent.tokens.AgentTokens} is one."""
 
-    def set(self, name: str, token: str) -> None:
+    def set(self, name: str, token: str) -> Stored:
         """Replace the token for one purpose."""
 
 
@@ -245,7 +282,7 @@ class AgentContext:
     @ivar examiner: examines the datacenter for a diagnosis.
     @ivar count_requests: counts the HTTP requests of so many seconds.
     @ivar leave: leaves the pools, then stops the agent; a Deferred that fires when it has left.
-    @ivar reload: reads the configuration again, and applies what changed.
+    @ivar reload: reads the configuration again, and applies what changed; a Deferred that fires when it is done.
     """
 
     pools: Pools | None = None
@@ -260,4 +297,4 @@ class AgentContext:
     examiner: Examiner | None = None
     count_requests: Callable[[int], Deferred[RequestCounts]] | None = None
     leave: Callable[[], Deferred[None]] = lambda: succeed(None)
-    reload: Callable[[], object] = lambda: None
+    reload: Callable[[], Deferred[None] | None] = lambda: None

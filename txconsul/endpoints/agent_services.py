@@ -13,7 +13,7 @@ import msgspec
 from twisted.internet.defer import Deferred
 
 from txconsul.endpoints import acl_filters
-from txconsul.endpoints.agent_context import LocalServices, needed
+from txconsul.endpoints.agent_context import LocalServices, Stored, needed
 from txconsul.endpoints.authorizer import Authorizer, TokenUnresolved
 from txconsul.endpoints.blocking_query import AgentQuery, bounded_seconds
 from txconsul.endpoints.method_registry import LocalAnswer, Rule, server
@@ -227,104 +227,68 @@ def services_health(server: ServerContext, request: LocalRequest, authorizer: Au
 
 # ---- changing ----
 
-# As in Consul, a change is answered when it is in the catalog.
-Told = Deferred[None] | None
+
+def _acknowledged(server: ServerContext, stored: Stored) -> Stored:
+    """As in Consul, the response to a change is sent when the data directory and the catalog have it."""
+    if stored is None:
+        return server.agent.synced()
+    return stored.addCallback(lambda _: server.agent.synced())
 
 
 @server("Agent.RegisterService", RegisterServiceRequest, Rule.AGENT)
-def register_service(server: ServerContext, request: RegisterServiceRequest, authorizer: Authorizer) -> Told:
+def register_service(server: ServerContext, request: RegisterServiceRequest, authorizer: Authorizer) -> Stored:
     """Register a service."""
-    _vet_definition(server, request, authorizer)
-    _local(server).register_service(request.definition, request.token, request.replace_existing_checks)
-    return server.agent.synced()
+    local, definition, replace_checks = _local(server), request.definition, request.replace_existing_checks
+    local.permissions.register_service(definition, replace_checks, authorizer, server.authorizer)
+    return _acknowledged(server, local.register_service(definition, request.token, replace_checks))
 
 
 @server("Agent.DeregisterService", LocalRequest, Rule.AGENT)
-def deregister_service(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> Told:
+def deregister_service(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> Stored:
     """Deregister a service."""
-    _require_service_write(server, request.id, authorizer)
-    _local(server).deregister_service(request.id)
-    return server.agent.synced()
+    local = _local(server)
+    local.permissions.deregister_service(request.id, authorizer)
+    return _acknowledged(server, local.deregister_service(request.id))
 
 
 @server("Agent.RegisterCheck", RegisterCheckRequest, Rule.AGENT)
-def register_check(server: ServerContext, request: RegisterCheckRequest, authorizer: Authorizer) -> Told:
+def register_check(server: ServerContext, request: RegisterCheckRequest, authorizer: Authorizer) -> Stored:
     """Register a check."""
-    if request.definition.service_id:
-        _require_service_write(server, request.definition.service_id, authorizer)
-    else:
-        authorizer.require("write", "node", _local(server).node)
-    _require_check_write(server, request.definition.id or request.definition.name, authorizer)
-    _local(server).register_check(request.definition, request.token)
-    return server.agent.synced()
+    local = _local(server)
+    local.permissions.register_check(request.definition, authorizer)
+    return _acknowledged(server, local.register_check(request.definition, request.token))
 
 
 @server("Agent.DeregisterCheck", LocalRequest, Rule.AGENT)
-def deregister_check(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> Told:
+def deregister_check(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> Stored:
     """Deregister a check."""
-    _require_check_write(server, request.id, authorizer)
-    _local(server).deregister_check(request.id)
-    return server.agent.synced()
+    local = _local(server)
+    local.permissions.change_check(request.id, authorizer)
+    return _acknowledged(server, local.deregister_check(request.id))
 
 
 @server("Agent.UpdateCheck", UpdateCheckRequest, Rule.AGENT)
-def update_check(server: ServerContext, request: UpdateCheckRequest, authorizer: Authorizer) -> Told:
+def update_check(server: ServerContext, request: UpdateCheckRequest, authorizer: Authorizer) -> Stored:
     """Set the status of a TTL check."""
-    _require_check_write(server, request.check_id, authorizer)
-    _local(server).update_check(request.check_id, request.status, request.output)
-    return server.agent.synced()
+    local = _local(server)
+    local.permissions.change_check(request.check_id, authorizer)
+    return _acknowledged(server, local.update_check(request.check_id, request.status, request.output))
 
 
 @server("Agent.Maintenance", MaintenanceRequest, Rule.AGENT)
-def maintenance(server: ServerContext, request: MaintenanceRequest, authorizer: Authorizer) -> Told:
+def maintenance(server: ServerContext, request: MaintenanceRequest, authorizer: Authorizer) -> Stored:
     """Enable or disable maintenance mode of a service or of the node."""
     local = _local(server)
+    local.permissions.set_maintenance(request.service_id, authorizer)
     if request.service_id:
-        _require_service_write(server, request.service_id, authorizer)
-        local.set_service_maintenance(request.service_id, request.enable, request.reason, request.token)
+        stored = local.set_service_maintenance(request.service_id, request.enable, request.reason, request.token)
     else:
-        authorizer.require("write", "node", local.node)
-        local.set_node_maintenance(request.enable, request.reason, request.token)
-    return server.agent.synced()
+        stored = local.set_node_maintenance(request.enable, request.reason, request.token)
+    return _acknowledged(server, stored)
 
 
 @server("Agent.Reload", LocalRequest, Rule.AGENT)
-def reload(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> None:
+def reload(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> Deferred[None] | None:
     """Reload the configuration."""
     authorizer.require("write", "agent", server.own_name)
-    server.agent.reload()
-
-
-def _vet_definition(server: ServerContext, request: RegisterServiceRequest, authorizer: Authorizer) -> None:
-    """
-    @raise PermissionDenied: the token may not write the service, the one that it replaces, or the one that it is a
-        proxy for.
-    """
-    definition = request.definition
-    authorizer.require("write", "service", definition.name)
-    _require_service_write(server, definition.id or definition.name, authorizer)
-    if definition.kind == "connect-proxy" and definition.proxy is not None:
-        authorizer.require("write", "service", definition.proxy.destination_service_name)
-    sidecar = None if definition.connect is None else definition.connect.sidecar_service
-    if sidecar is not None:
-        own = server.authorizer(sidecar.token) if sidecar.token else authorizer
-        name = sidecar.name or f"{definition.name}-sidecar-proxy"
-        own.require("write", "service", name)
-        own.require("write", "service", definition.name)
-        _require_service_write(server, f"{definition.id or definition.name}-sidecar-proxy", own)
-
-
-def _require_service_write(server: ServerContext, id: str, authorizer: Authorizer) -> None:
-    found = _local(server).services().get(id)
-    if found is not None:
-        authorizer.require("write", "service", found.service)
-
-
-def _require_check_write(server: ServerContext, id: str, authorizer: Authorizer) -> None:
-    found = _local(server).checks().get(id)
-    if found is None:
-        return
-    if found.service_name:
-        authorizer.require("write", "service", found.service_name)
-    else:
-        authorizer.require("write", "node", found.node)
+    return server.agent.reload()

@@ -79,6 +79,7 @@ class RepeatedTests(SynchronousTestCase):
         return CheckRunner(
             self.check,  # type: ignore[arg-type]
             10.0,
+            200.0,
             Thresholds(0, 0, 0),
             self.clock,
             Random(seed),
@@ -121,6 +122,7 @@ class RepeatedTests(SynchronousTestCase):
         self.repeated = CheckRunner(
             self.check,  # type: ignore[arg-type]
             10.0,
+            200.0,
             Thresholds(0, 5, 5),
             self.clock,
             Random(1),
@@ -132,6 +134,30 @@ class RepeatedTests(SynchronousTestCase):
             self.check.answer = CheckResult(status=CRITICAL, output=str(certain), certain=certain)
             self.clock.advance(10)
         self.assertEqual(self.notified, [(PASSING, "yes"), (CRITICAL, "True")])
+
+    def test_timeout(self) -> None:
+        """A run that takes too long is critical, also if it ignores the cancellation. Its late result is ignored."""
+        late: Deferred[CheckResult] = Deferred()
+        self.check.answer = Deferred().addErrback(lambda _: late)
+        self.repeated.start()
+        self.clock.pump([10, 200])
+        self.assertEqual(self.notified, [(CRITICAL, "Timed out (3m20s) running check")])
+        late.callback(CheckResult(status=WARNING, output="late"))
+        self.check.answer = CheckResult(status=PASSING, output="again")
+        self.clock.advance(10)
+        self.assertEqual(self.notified[1:], [(PASSING, "again")])
+
+    def test_invalidResult(self) -> None:
+        """What is not a valid result is critical, and the check runs again."""
+        self.repeated.start()
+        for result, problem in (
+            (None, "NoneType instead of a CheckResult"),
+            (CheckResult(status="fine", output=""), "the invalid status 'fine'"),
+            (CheckResult(status=PASSING, output=b""), "an output of the type bytes instead of str"),  # type: ignore[arg-type]
+        ):
+            self.check.answer = succeed(result)
+            self.clock.advance(10)
+            self.assertEqual(self.notified.pop(), (CRITICAL, f"The check returned {problem}"))
 
     def test_stop(self) -> None:
         """Stopping a check cancels its run; nothing follows."""
@@ -373,15 +399,62 @@ class AliasTests(SynchronousTestCase):
         self.assertEqual(self.said(), (PASSING, "All checks passing."))
 
     def test_missing(self) -> None:
-        """An alias becomes critical shortly after its service is removed, and at once if the service never existed."""
+        """An alias is critical while its service does not exist."""
         self.own.deregister_service("web")
-        self.assertEqual(self.said(), (PASSING, "No checks found."))
-        self.agent.clock.advance(2)
-        self.assertEqual(self.said()[0], CRITICAL)
+        self.assertEqual(self.said(), (CRITICAL, "Service web could not be found on node "))
         self.own.register_service(ServiceDefinition(name="web"), "", False)
         self.assertEqual(self.said()[0], PASSING)
         self.own.register_check(CheckDefinition(name="lone", alias_service="absent"), "")
         self.assertEqual(self.said("lone"), (CRITICAL, "Service absent could not be found on node "))
+
+    def test_nodeAliases(self) -> None:
+        """The aliases of a node do not count each other."""
+        self.own.register_service(ServiceDefinition(name="db"), "", False)
+        for name in ("web", "db"):
+            self.own.register_check(CheckDefinition(name=f"of-{name}", alias_service=name), "")
+        self.own.update_check("beat", CRITICAL, "")
+        self.assertEqual([self.said(id)[0] for id in ("of-web", "of-db")], [CRITICAL, PASSING])
+        self.own.update_check("beat", PASSING, "")
+        self.assertEqual({check.status for check in self.own.checks().values()}, {PASSING})
+
+    def test_chainAndCycle(self) -> None:
+        """A failure reaches an alias through other aliases, and a cycle of aliases recovers from it."""
+        self.own.register_check(CheckDefinition(name="back", service_id="web", alias_service="side"), "")
+        self.own.register_check(CheckDefinition(name="outer", alias_service="side"), "")
+        for status in (CRITICAL, PASSING):
+            self.own.update_check("beat", status, "")
+            self.assertEqual([self.said(id)[0] for id in ("alias", "back", "outer")], [status] * 3)
+
+    def change(self, method: str, **what: Any) -> None:
+        """Change the node C{rack} in the catalog."""
+        kind = RegisterRequest if method == "Catalog.Register" else DeregisterRequest
+        self.successResultOf(self.agent.served.call(method, kind(datacenter="dc1", node="rack", **what)))
+        self.agent.clock.advance(0)
+
+    def test_goneFromCatalog(self) -> None:
+        """An alias notices at once when a node or a service without checks comes or goes."""
+        self.own.register_check(CheckDefinition(name="node", alias_node="rack"), "")
+        self.own.register_check(CheckDefinition(name="service", alias_node="rack", alias_service="db"), "")
+        self.assertEqual(self.said("node"), (CRITICAL, "Node rack could not be found"))
+        db = NodeService(id="db", service="db")
+        for method, what, expected in (
+            ("Catalog.Register", {"address": "10.0.0.1"}, [PASSING, CRITICAL]),
+            ("Catalog.Register", {"address": "10.0.0.1", "service": db}, [PASSING, PASSING]),
+            ("Catalog.Deregister", {"service_id": "db"}, [PASSING, CRITICAL]),
+            ("Catalog.Register", {"address": "10.0.0.1", "service": db}, [PASSING, PASSING]),
+            ("Catalog.Deregister", {}, [CRITICAL, CRITICAL]),
+        ):
+            self.change(method, **what)
+            self.assertEqual([self.said(id)[0] for id in ("node", "service")], expected, (method, what))
+        self.agent.running.stop_all()
+        self.assertEqual(self.agent.clock.getDelayedCalls(), [])
+
+    def test_aliasesInCatalog(self) -> None:
+        """The aliases of another node do not count, since they may follow this one."""
+        alias = HealthCheck(node="rack", check_id="back", name="back", status=CRITICAL, type="alias")
+        self.change("Catalog.Register", address="10.0.0.1", check=alias)
+        self.own.register_check(CheckDefinition(name="far", alias_node="rack"), "")
+        self.assertEqual(self.said("far")[0], PASSING)
 
     def test_anotherNode(self) -> None:
         """An alias of another node follows the catalog."""
@@ -402,12 +475,7 @@ class AliasTests(SynchronousTestCase):
 
     def test_anotherNodesService(self) -> None:
         """A service of another node that is not there is critical; one without checks is as its node."""
-
-        def change(method: str, **what: Any) -> None:
-            kind = RegisterRequest if method == "Catalog.Register" else DeregisterRequest
-            self.successResultOf(self.agent.served.call(method, kind(datacenter="dc1", node="rack", **what)))
-            self.agent.clock.advance(0)
-
+        change = self.change
         missing = (CRITICAL, "Service db could not be found on node rack")
         db = NodeService(id="db", service="db")
         beat = HealthCheck(node="rack", check_id="beat", name="beat", service_id="db", status=PASSING)

@@ -10,6 +10,7 @@ from tests.agent.local_agent import LocalAgent
 from txconsul.agent.local.exposed_checks import ExposedChecks, through_grpc, through_http
 from txconsul.errors import InvalidRequest
 from txconsul.records.agent import CheckDefinition
+from txconsul.records.health import HealthCheck
 from txconsul.records.service import CheckType, ConnectProxyConfig, ExposeConfig, NodeService, ServiceDefinition
 
 SECOND = 1_000_000_000
@@ -47,20 +48,26 @@ class ExposureTests(SynchronousTestCase):
         """
         exposure = ExposedChecks(10, 11)
         expose = ExposeConfig(checks=True)
-        proxy = NodeService(id="p", proxy=ConnectProxyConfig(destination_service_id="web", expose=expose))
-        check = CheckType(http="http://web/", interval=1)
-        self.assertEqual(exposure.routed("web", "a", check)[1], 0)
+        config = ConnectProxyConfig(destination_service_id="web", destination_service_name="web", expose=expose)
+        proxy = NodeService(id="p", kind="connect-proxy", proxy=config)
+        http = CheckType(http="http://web/", interval=1)
+
+        def port(id: str, definition: CheckType = http, name: str = "web") -> int:
+            return exposure.routed(HealthCheck(check_id=id, service_id="web", service_name=name), definition)[1]
+
+        self.assertEqual(port("a"), 0)
+        self.assertFalse(exposure.put(NodeService(id="plain", proxy=config)))
         self.assertTrue(exposure.put(proxy))
         self.assertFalse(exposure.put(proxy))
-        ports = [exposure.routed("web", id, check)[1] for id in ("a", "b", "a")]
-        self.assertEqual(ports, [10, 11, 10])
-        self.assertRaises(InvalidRequest, exposure.routed, "web", "c", check)
-        exposure.forget("web", "a")
-        self.assertEqual(exposure.routed("web", "c", check)[1], 10)
-        self.assertEqual(exposure.routed("web", "t", CheckType(tcp="web:1", interval=1))[1], 0)
+        self.assertEqual(port("a", name="db"), 0, "the proxy is not for a service of this name")
+        self.assertEqual([port(id) for id in ("a", "b", "a")], [10, 11, 10])
+        self.assertRaises(InvalidRequest, port, "c")
+        exposure.forget("a")
+        self.assertEqual(port("c"), 10)
+        self.assertEqual(port("t", CheckType(tcp="web:1", interval=1)), 0)
         self.assertFalse(exposure.drop(NodeService(id="other", proxy=proxy.proxy)))
         self.assertTrue(exposure.drop(proxy))
-        self.assertEqual(exposure.routed("web", "a", check)[1], 0)
+        self.assertEqual(port("a"), 0)
 
 
 class RegistrationTests(SynchronousTestCase):

@@ -6,6 +6,7 @@ import json
 from pathlib import Path
 from typing import Any
 
+from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent
@@ -156,24 +157,23 @@ class ServiceTests(RegistrationTestCase):
         self.assertIn("disabled on this agent from remote calls", str(error))
         self.assertEqual(self.agent.registrations.services(), {})
 
-    def test_unspeakable(self) -> None:
-        """A name that is not valid in DNS, and an invalid tagged address, are refused, also for a sidecar."""
-        said = "contains invalid characters. Valid characters include all alpha-numerics and dashes."
+    def test_invalidTaggedAddress(self) -> None:
+        """An invalid tagged address is refused."""
         places = {"lan_ipv6": ServiceAddress(address="10.0.0.1")}
-        sidecar = ServiceConnect(sidecar_service=ServiceDefinition(name="b c"))
-        for definition, text in (
-            (ServiceDefinition(name="a.b"), f"Service name a.b {said}"),
-            (ServiceDefinition(name=" "), f"Service name   {said}"),
-            (ServiceDefinition(name="a", port=1, connect=sidecar), f"Service name b c {said}"),
-            (
-                ServiceDefinition(name="a", tagged_addresses=places),
-                'Service tagged address "lan_ipv6" must be a valid ipv6 address',
-            ),
-        ):
-            error = self.assertRaises(InvalidRequest, self.agent.registrations.register_service, definition, "", False)
-            self.assertEqual(str(error), text)
+        error = self.assertRaises(InvalidRequest, self.register, "a", tagged_addresses=places)
+        self.assertEqual(str(error), 'Service tagged address "lan_ipv6" must be a valid ipv6 address')
         self.assertEqual(self.agent.registrations.services(), {})
-        self.agent.registrations.register_service(ServiceDefinition(name="-A\\9"), "", False)
+
+    def test_warnings(self) -> None:
+        """A name that is not valid in DNS and an interval below one second are accepted with a warning."""
+        with capturedLogs() as events:
+            self.register("node_exporter", CheckType(tcp="h:1", interval=10))
+        name, interval = map(formatEvent, events)
+        self.assertIn("will not be discoverable via DNS", name)
+        self.assertIn("raised to 1s: check=service:node_exporter interval=10ns", interval)
+        self.agent.clock.pump([0.25] * 8)
+        self.assertLessEqual(len(self.agent.network.dialled), 2)
+        self.assertTrue(self.agent.network.dialled)
 
     def test_twice(self) -> None:
         """Of two checks with the same id, the last one runs, with the status from before the registration."""

@@ -1,17 +1,20 @@
 """
 The alias check: it has the status of another service's or node's checks.
 
+An alias never counts the status of another alias that could depend on its own, or both would stay critical for ever.
+
 Source: Consul's documentation of alias checks.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
 from typing import Any
 
-from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
-from twisted.internet.interfaces import IDelayedCall, IReactorTime
-from twisted.python.failure import Failure
+from twisted.internet.defer import CancelledError, Deferred, DeferredList, FirstError, maybeDeferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
 
 from txconsul.agent.local.state import LocalState
 from txconsul.agent.timers import cancel
@@ -24,11 +27,10 @@ from txconsul.records.query import Context, QueryOptions
 
 #: Seconds until a failed query is repeated.
 RETRY_SECONDS = 15.0
-#: Wait time of the blocking queries for another node's checks. After each, its services are read, too: the query does
-#: not notice changes of a service without checks.
+#: Wait time of the blocking queries for another node's checks and services.
 WAIT = 60 * SECOND
-#: Seconds until a missing service makes its aliases critical, so that it can be registered again.
-SETTLE_SECONDS = 2.0
+
+_CHECKS, _SERVICES = "Health.NodeChecks", "Catalog.NodeServices"
 
 Notify = Callable[[str, str], object]
 
@@ -60,64 +62,72 @@ class LocalAlias:
     """
     An alias of a service of the same agent. It follows each change at once.
 
-    @param check_id: the alias's own ID, which is left out.
-    @param service_id: empty for the node's checks only.
+    The node's checks count too, except its aliases. If the service has an alias of another local service, the checks of
+    that service count instead of the alias.
+
+    @ivar service_id: the service that it follows.
+    @param target_of: for a check's ID, returns the ID of the local service that it is an alias of; otherwise None.
     @param notify: called with C{(status, output)} at each change.
     """
 
-    def __init__(self, local: LocalState, clock: IReactorTime, check_id: str, service_id: str, notify: Notify) -> None:
+    def __init__(
+        self, local: LocalState, service_id: str, target_of: Callable[[str], str | None], notify: Notify
+    ) -> None:
         self._local = local
-        self._clock = clock
-        self._missing = False
-        self._call: IDelayedCall | None = None
-        self._check_id = check_id
-        self._ids = sorted({service_id, ""})  # the node's checks count for each service
-        self._service_id = service_id
+        self.service_id = service_id
+        self._target_of = target_of
         self._notify = notify
-        self._stops: list[Callable[[], None]] = []
+        #: The functions that end the watches, by the ID of the service.
+        self._watches: dict[str, Callable[[], None]] = {}
         self._is_updating = False
 
     def start(self) -> None:
         """Start watching, and report the current status."""
-        self._stops = [self._local.watch(id, self._update) for id in self._ids]
-        self._confirm()
+        self._update()
 
     def stop(self) -> None:
         """Stop watching."""
-        cancel(self._call)
-        for stop in self._stops:
-            stop()
-        self._stops = []
+        self._watch(())
 
-    def _exists(self) -> bool:
-        return not self._service_id or self._local.service(self._service_id) is not None
-
-    def _confirm(self) -> None:
-        self._call = None
-        self._missing = not self._exists()
-        self._update()
+    def _watch(self, service_ids: Collection[str]) -> None:
+        for id in [id for id in self._watches if id not in service_ids]:
+            self._watches.pop(id)()
+        for id in service_ids:
+            if id not in self._watches:
+                self._watches[id] = self._local.watch(id, self._update)
 
     def _update(self) -> None:
         if self._is_updating:
-            return  # the change is this check's own
+            return  # the change follows from this check's own
         self._is_updating = True
         try:
-            checks = [
-                check for id in self._ids for check in self._local.checks_of(id) if check.check_id != self._check_id
-            ]
-            exists = self._exists()
-            self._missing = self._missing and not exists
-            if not exists and not self._missing and self._call is None:
-                self._call = self._clock.callLater(SETTLE_SECONDS, self._confirm)
-            result = alias_result(_missing(self._service_id) if self._missing else "", checks)
+            result = self._result()
             self._notify(result.status, result.output)
         finally:
             self._is_updating = False
 
+    def _result(self) -> CheckResult:
+        """Return the current result, and watch all services that it depends on."""
+        checks = [check for check in self._local.checks_of("") if check.type != "alias"]
+        service_ids = [self.service_id]
+        missing = ""
+        for id in service_ids:  # the list grows in the loop
+            if self._local.service(id) is None:
+                missing = missing or _missing(id)
+            for check in self._local.checks_of(id):
+                target = self._target_of(check.check_id)
+                if target is None:
+                    checks.append(check)
+                elif target not in service_ids:
+                    service_ids.append(target)
+        self._watch(["", *service_ids])
+        return alias_result(missing, checks)
+
 
 class NodeAlias:
     """
-    An alias of another node, or of a service on it. It follows the catalog by blocking queries.
+    An alias of another node, or of a service on it. It follows the catalog by blocking queries. The catalog does not
+    say what the aliases there follow, so none of them counts.
 
     @param service_id: empty for the node's checks only.
     """
@@ -140,58 +150,79 @@ class NodeAlias:
         self._context = Context(token=token, source="alias check")
         self._notify = notify
         self._running = False
-        self._under_way: Deferred[Any] | None = None
-        self._call: IDelayedCall | None = None
+        self._following: Deferred[None] | None = None
 
     def start(self) -> None:
         """Start the queries."""
         self._running = True
-        self._ask(0)
+        self._following = Deferred.fromCoroutine(self._follow())
 
     def stop(self) -> None:
         """Stop the queries."""
         self._running = False
-        cancel(self._call)
-        cancel(self._under_way)
+        cancel(self._following)
 
-    def _ask(self, index: int) -> None:
-        self._call = None
-        checks = self._query("Health.NodeChecks", QueryOptions(min_query_index=index, max_query_time=WAIT))
-        checks.addCallbacks(self._found, self._failed)
+    async def _follow(self) -> None:
+        checks: Answer | None = None
+        with suppress(CancelledError):
+            while self._running:
+                try:
+                    checks = await self._report_and_wait(checks)
+                    pause = 0.0  # so that immediate responses do not occupy the reactor
+                except Exception as error:
+                    if not self._running:
+                        return
+                    self._notify(CRITICAL, f"Failure checking aliased node or service: {error}")
+                    checks, pause = None, RETRY_SECONDS
+                if self._running:
+                    await deferLater(self._clock, pause)
 
-    def _query(self, method: str, options: QueryOptions) -> Deferred[Any]:
+    async def _report_and_wait(self, checks: Answer | None) -> Answer | None:
+        """
+        Report the current result, and wait for a change.
+
+        @param checks: the current checks of the node, if they are known.
+        @return: the same, after the change.
+        """
+        if checks is None:
+            checks = await self._query(_CHECKS)
+        if any(self._service_id in ("", check.service_id) for check in checks.value):
+            self._report("", checks)
+            changed: Answer = await self._query(_CHECKS, checks.index)
+            return changed
+        # The node or service has no checks, or does not exist. Only the node's services tell which.
+        services = await self._query(_SERVICES)
+        checks = await self._query(_CHECKS)  # the service may have been registered with a failing check just now
+        self._report(self._missing_output(services), checks)
+        await _first_of(self._query(_CHECKS, checks.index), self._query(_SERVICES, services.index))
+        return None
+
+    def _query(self, method: str, index: int = 0) -> Deferred[Any]:
+        options = QueryOptions(min_query_index=index, max_query_time=WAIT)
         request = NodeSpecificRequest(datacenter=self._datacenter, node=self._node, options=options)
-        self._under_way = asked = maybeDeferred(self._door.call, method, request, self._context)
-        return asked
-
-    def _found(self, answer: Answer) -> None:
-        if not self._running:
-            return
-        if not self._service_id or any(check.service_id == self._service_id for check in answer.value):
-            self._report("", answer)
-            return
-        # A service without checks may exist all the same. If its node's services cannot be read, assume that it does.
-        services = self._query("Catalog.NodeServices", QueryOptions())
-        services.addCallback(self._missing_output).addErrback(lambda _: "").addCallback(self._report, answer)
+        return maybeDeferred(self._door.call, method, request, self._context)
 
     def _missing_output(self, services: Answer) -> str:
-        exists = services.value is None or self._service_id in services.value[1]
+        if not self._service_id:
+            return f"Node {self._node} could not be found" if services.value is None else ""
+        exists = services.value is not None and self._service_id in services.value[1]
         return "" if exists else _missing(self._service_id, self._node)
 
-    def _report(self, missing: str, answer: Answer) -> None:
-        self._under_way = None
-        if not self._running:
-            return
-        result = alias_result(missing, [check for check in answer.value if check.service_id in ("", self._service_id)])
-        self._notify(result.status, result.output)
+    def _report(self, missing: str, checks: Answer) -> None:
+        owners = ("", self._service_id)
+        result = alias_result(
+            missing, [check for check in checks.value if check.service_id in owners and check.type != "alias"]
+        )
         if self._running:
-            # In a later turn: immediate answers must not end in a recursion.
-            self._call = self._clock.callLater(0, self._ask, answer.index)
+            self._notify(result.status, result.output)
 
-    def _failed(self, reason: Failure) -> None:
-        self._under_way = None
-        if not self._running:
-            return
-        if not reason.check(CancelledError):
-            self._notify(CRITICAL, f"Failure checking aliased node or service: {reason.getErrorMessage()}")
-        self._call = self._clock.callLater(RETRY_SECONDS, self._ask, 0)
+
+async def _first_of(*queries: Deferred[Any]) -> None:
+    """Wait until one of the queries has a response or fails, and cancel the others."""
+    try:
+        await DeferredList(queries, fireOnOneCallback=True, fireOnOneErrback=True, consumeErrors=True)
+    except FirstError as error:
+        error.subFailure.raiseException()
+    finally:
+        for query in queries:
+            query.cancel()

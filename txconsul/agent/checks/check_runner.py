@@ -12,10 +12,12 @@ from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
+from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.timers import cancel
 from txconsul.interfaces import ICheck
+from txconsul.language.duration import SECOND, format_duration
 from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult
 
 #: The shortest interval, as in Consul.
@@ -53,13 +55,17 @@ class CheckRunner:
     Runs one check until it is stopped.
 
     @param interval: seconds from the end of one run to the start of the next.
+    @param timeout: seconds after which a run is cancelled, and counts as critical.
     @param notify: called with C{(status, output)} after each run that reaches a threshold.
     """
+
+    _log = Logger("txconsul.agent")
 
     def __init__(
         self,
         check: ICheck,
         interval: float,
+        timeout: float,
         thresholds: Thresholds,
         clock: IReactorTime,
         rng: Random,
@@ -67,6 +73,7 @@ class CheckRunner:
     ) -> None:
         self._check = check
         self._interval = max(interval, INTERVAL_SECONDS_MIN)
+        self._timeout = timeout
         self._thresholds = thresholds
         self._clock = clock
         self._rng = rng
@@ -84,27 +91,59 @@ class CheckRunner:
         """Stop, and cancel the current run."""
         self._running = False
         cancel(self._call)
-        cancel(self._current)
-        self._check.stop()
+        self._abandon()
+        try:
+            self._check.stop()
+        except Exception:  # a plugin's error must not interrupt a deregistration
+            self._log.failure("Cannot stop a check")
+
+    def _abandon(self) -> None:
+        """Cancel the current run. Its result is ignored, also if it comes later."""
+        current, self._current = self._current, None
+        try:
+            cancel(current)
+        except Exception:
+            self._log.failure("Cannot cancel a check")
 
     def _run(self) -> None:
-        self._call = None
-        self._current = maybeDeferred(self._check.run)
-        self._current.addErrback(self._failed)
-        self._current.addCallback(self._finished)
+        self._current = current = maybeDeferred(self._check.run)
+        self._call = self._clock.callLater(self._timeout, self._expire)
+        current.addCallbacks(_validated, _failed).addCallback(self._received, current)
 
-    def _failed(self, reason: Failure) -> CheckResult:
-        if reason.check(CancelledError):
-            return CheckResult(status=CRITICAL, output="cancelled")
-        return CheckResult(status=CRITICAL, output=reason.getErrorMessage())
+    def _received(self, result: CheckResult, run: Deferred[Any]) -> None:
+        if run is self._current:
+            self._current = None
+            cancel(self._call)
+            self._finished(result)
+
+    def _expire(self) -> None:
+        self._abandon()
+        duration = format_duration(int(self._timeout * SECOND))
+        self._finished(CheckResult(status=CRITICAL, output=f"Timed out ({duration}) running check"))
 
     def _finished(self, result: CheckResult) -> None:
-        self._current = None
-        if not self._running:
-            return
         status = result.status if result.certain else self._thresholds.judge(result.status)
         if status is not None:
             self._notify(status, result.output)
         # The callback may have stopped this check.
         if self._running:
             self._call = self._clock.callLater(self._interval, self._run)
+
+
+def _validated(result: object) -> CheckResult:
+    """A plugin can return anything."""
+    if not isinstance(result, CheckResult):
+        problem = f"{type(result).__name__} instead of a CheckResult"
+    elif result.status not in (PASSING, WARNING, CRITICAL):
+        problem = f"the invalid status {result.status!r}"
+    elif not isinstance(result.output, str):
+        problem = f"an output of the type {type(result.output).__name__} instead of str"
+    else:
+        return result
+    return CheckResult(status=CRITICAL, output=f"The check returned {problem}")
+
+
+def _failed(reason: Failure) -> CheckResult:
+    return CheckResult(
+        status=CRITICAL, output="cancelled" if reason.check(CancelledError) else reason.getErrorMessage()
+    )

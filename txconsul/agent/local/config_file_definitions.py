@@ -17,10 +17,15 @@ T = TypeVar("T")
 
 
 class Configured(NamedTuple):
-    """Services with their checks and sidecars, and separate checks."""
+    """
+    Services with their checks and sidecars, and separate checks.
+
+    @ivar service_ids: the IDs of the services and their sidecars.
+    """
 
     services: list[ServiceDefinition]
     checks: list[CheckDefinition]
+    service_ids: set[str]
 
 
 def configured(
@@ -41,8 +46,8 @@ def configured(
     found = Configured(
         [from_configuration(ServiceDefinition, values) for values in services],
         [from_configuration(CheckDefinition, values) for values in checks],
+        set(),
     )
-    ids = {*elsewhere}
     each_service, each_check = _Once("service"), _Once("check")
     for service in found.services:
         subject = f"service {quote(service.name)}"
@@ -50,14 +55,18 @@ def configured(
         id = service.id or service.name
         each_service.see(id, service, subject)
         nested = None if service.connect is None else service.connect.sidecar_service
-        ids.update((id,) if nested is None else (id, f"{id}{SUFFIX}"))
+        found.service_ids.update((id,) if nested is None else (id, f"{id}{SUFFIX}"))
         for check in (*checks_of(service), *(() if nested is None else checks_of(nested))):
             _vet(vet, check, subject)
             if check.check_id:
                 each_check.see(check.check_id, (id, check), subject)
     for standing in [*found.checks]:
         subject = f"check '{standing.name}'"
-        if standing.service_id and standing.service_id not in ids:
+        if (
+            standing.service_id
+            and standing.service_id not in found.service_ids
+            and standing.service_id not in elsewhere
+        ):
             problem = f"Failed to register {subject}: ServiceID {quote(standing.service_id)} does not exist"
             if warn is None:
                 raise InvalidRequest(problem)

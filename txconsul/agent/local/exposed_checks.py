@@ -14,6 +14,7 @@ from urllib.parse import urlsplit, urlunsplit
 import msgspec
 
 from txconsul.errors import InvalidRequest
+from txconsul.records.health import HealthCheck
 from txconsul.records.service import CheckType, NodeService
 
 
@@ -49,63 +50,70 @@ def through_grpc(target: str, address: str, port: int) -> str:
     return f"{_host(address)}:{port}{slash}{service}"
 
 
+def destination_of(proxy: NodeService) -> tuple[str, str]:
+    """Return the ID and the name of the service behind a proxy."""
+    return proxy.proxy.destination_service_id, proxy.proxy.destination_service_name
+
+
 class ExposedChecks:
-    """@param low: the first port for checks; C{high}: the last one."""
+    """
+    A proxy gets the checks of the service that has both its destination's ID and name. Its token was only authorized
+    for the name.
+
+    @param low: the first port for checks; C{high}: the last one.
+    """
 
     def __init__(self, low: int, high: int) -> None:
         self._range = range(low, high + 1)
-        #: The id and address of each proxy that exposes checks, by the id of its service.
-        self._proxies: dict[str, tuple[str, str]] = {}
-        #: The assigned ports, by the ids of the service and its check.
-        self._ports: dict[tuple[str, str], int] = {}
+        #: The id and address of each proxy that exposes checks, by the id and name of its service.
+        self._proxies: dict[tuple[str, str], tuple[str, str]] = {}
+        #: The assigned ports, by the id of the check.
+        self._ports: dict[str, int] = {}
 
     def put(self, proxy: NodeService) -> bool:
         """Add a registered service. @return: whether this changes the route of another service's checks."""
-        service_id = proxy.proxy.destination_service_id
-        if not service_id or not proxy.proxy.expose.checks:
+        if proxy.kind != "connect-proxy" or not proxy.proxy.destination_service_id or not proxy.proxy.expose.checks:
             return self.drop(proxy)
         here = (proxy.id, proxy.address)
-        changed = self._proxies.get(service_id) != here
-        self._proxies[service_id] = here
+        changed = self._proxies.get(destination_of(proxy)) != here
+        self._proxies[destination_of(proxy)] = here
         return changed
 
     def drop(self, proxy: NodeService) -> bool:
         """Remove a service. @return: as L{put}."""
-        service_id = proxy.proxy.destination_service_id
-        known = self._proxies.get(service_id)
+        known = self._proxies.get(destination_of(proxy))
         if known is None or known[0] != proxy.id:
             return False
-        del self._proxies[service_id]
-        for key in [key for key in self._ports if key[0] == service_id]:
-            del self._ports[key]
+        del self._proxies[destination_of(proxy)]
         return True
 
-    def forget(self, service_id: str, check_id: str) -> None:
+    def forget(self, check_id: str) -> None:
         """Release the port of a removed check."""
-        self._ports.pop((service_id, check_id), None)
+        self._ports.pop(check_id, None)
 
-    def routed(self, service_id: str, check_id: str, definition: CheckType) -> tuple[CheckType, int]:
+    def routed(self, check: HealthCheck, definition: CheckType) -> tuple[CheckType, int]:
         """
         Return a definition with the address that the check uses, and the port; 0 for a check without a proxy.
 
         @raise InvalidRequest: there is no free port.
         """
         http, grpc, port = "", "", 0
-        proxy = self._proxies.get(service_id) if service_id else None
+        proxy = self._proxies.get((check.service_id, check.service_name))
         if proxy is not None and (definition.http or definition.grpc) and definition.interval > 0:
-            port = self._port(service_id, check_id)
+            port = self._port(check.check_id)
             if definition.http:
                 http = through_http(definition.http, proxy[1], port)
             else:
                 grpc = through_grpc(definition.grpc, proxy[1], port)
+        else:
+            self.forget(check.check_id)
         return msgspec.structs.replace(definition, proxy_http=http, proxy_grpc=grpc), port
 
-    def _port(self, service_id: str, check_id: str) -> int:
-        key = (service_id, check_id)
-        if key not in self._ports:
+    def _port(self, check_id: str) -> int:
+        if check_id not in self._ports:
             taken = set(self._ports.values())
             port = next((number for number in self._range if number not in taken), 0)
             if not port:
                 raise InvalidRequest(f"no ports available to expose '{check_id}'")
-            self._ports[key] = port
-        return self._ports[key]
+            self._ports[check_id] = port
+        return self._ports[check_id]

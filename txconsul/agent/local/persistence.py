@@ -17,21 +17,19 @@ from pathlib import Path
 from typing import TypeVar
 from zlib import crc32
 
+from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from txconsul.codec import json
-from txconsul.errors import Corrupt, TxconsulError
+from txconsul.errors import Corrupt
 from txconsul.records.base import Record
 from txconsul.records.health import HealthCheck
 from txconsul.records.service import CheckType, NodeService
+from txconsul.storage.file_writer import Content, FileWriter
 
 R = TypeVar("R", bound=Record)
 
 _CHECKSUM = re.compile(rb',"Checksum":"([0-9a-f]{8})"}\s*\Z')
-
-
-class NotKept(TxconsulError):
-    """A registration could not be written to the data directory."""
 
 
 class PersistedService(Record, frozen=True):
@@ -66,33 +64,57 @@ class CheckState(Record, frozen=True):
 
 
 class DefinitionFiles:
-    """@param directory: the data directory; None to store nothing."""
+    """
+    Changes are collected until L{commit} or L{commit_unobserved}. Reading blocks, and is only for the start.
+
+    @param directory: the data directory; None to store nothing.
+    """
 
     _log = Logger("txconsul.agent")
 
-    def __init__(self, directory: str | None) -> None:
+    def __init__(self, directory: str | None, writer: FileWriter | None = None) -> None:
         self._root = None if directory is None else Path(directory)
+        self._writer = writer or FileWriter()
+        self._changes: dict[Path, Content | None] = {}
 
     def keep_service(self, kept: PersistedService) -> None:
-        """@raise TxconsulError: it could not be written."""
-        self._write("services", kept.service.id, kept)
+        """Store a service."""
+        self._change("services", kept.service.id, kept)
 
     def keep_check(self, kept: PersistedCheck) -> None:
-        """@raise TxconsulError: it could not be written."""
-        self._write("checks", kept.check.check_id, kept)
+        """Store a check."""
+        self._change("checks", kept.check.check_id, kept)
 
     def keep_state(self, kept: CheckState) -> None:
-        """@raise TxconsulError: it could not be written."""
-        self._write("checks/state", kept.check_id, kept)
+        """Store the state of a TTL check."""
+        self._change("checks/state", kept.check_id, kept)
 
     def forget_service(self, id: str) -> None:
         """Delete a service's file, if it exists."""
-        self._delete("services", id)
+        self._change("services", id, None)
 
     def forget_check(self, id: str) -> None:
-        """Delete the files of a check and its state, if they exist."""
-        self._delete("checks", id)
-        self._delete("checks/state", id)
+        """Delete a check's file, if it exists. Its state stays."""
+        self._change("checks", id, None)
+
+    def forget_state(self, id: str) -> None:
+        """Delete the file with a check's state, if it exists."""
+        self._change("checks/state", id, None)
+
+    def commit(self) -> Deferred[None] | None:
+        """
+        Start to write the collected changes.
+
+        @return: None if there are none; otherwise a Deferred that fires when they are stored, or fails with
+            L{txconsul.storage.file_writer.WriteFailed}.
+        """
+        changes, self._changes = self._changes, {}
+        return self._writer.write(changes) if changes else None
+
+    def commit_unobserved(self) -> None:
+        """Start to write the collected changes. A failure is only logged."""
+        changes, self._changes = self._changes, {}
+        self._writer.write_unobserved(changes)
 
     def services(self) -> list[PersistedService]:
         """Return all stored services."""
@@ -119,26 +141,10 @@ class DefinitionFiles:
         assert self._root is not None
         return self._root / kind / hashlib.sha256(id.encode("utf-8", "surrogateescape")).hexdigest()
 
-    def _write(self, kind: str, id: str, record: Record) -> None:
-        if self._root is None:
-            return
-        path = self._path(kind, id)
-        temporary = path.with_name(f"{path.name}.tmp")
-        try:
-            path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            temporary.touch(0o600)
-            temporary.write_bytes(_with_checksum(json.encode(record)))
-            temporary.replace(path)
-        except OSError as error:
-            raise NotKept(f"failed persisting {id!r}: {error.strerror or error}") from error
-
-    def _delete(self, kind: str, id: str) -> None:
-        if self._root is None:
-            return
-        try:
-            self._path(kind, id).unlink(missing_ok=True)
-        except OSError as error:
-            self._log.error("Cannot delete the file of a registration: {error}", error=error)
+    def _change(self, kind: str, id: str, record: Record | None) -> None:
+        if self._root is not None:
+            content = None if record is None else Content(_with_checksum(json.encode(record)))
+            self._changes[self._path(kind, id)] = content
 
     def _read_all(self, kind: str, record: type[R]) -> list[R]:
         if self._root is None:

@@ -1,7 +1,7 @@
 """
 Validate service definitions from the HTTP API and from configuration files.
 
-Source: Consul's documentation of the agent's HTTP API, service registration; RFC 1035, for names.
+Source: Consul's documentation of the agent's HTTP API, service registration.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import msgspec
 from txconsul.agent.configuration.definition_validation import check_problem, metadata_problem, weight_problem
 from txconsul.agent.local.definition_conversion import as_configured
 from txconsul.agent.local.sidecar import as_service, checks_of, sidecar_of
-from txconsul.endpoints.service_validation import check_service_name, check_tagged_addresses, service_problem
+from txconsul.endpoints.service_validation import check_tagged_addresses, service_problem
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.records.health import CRITICAL, PASSING, WARNING
 from txconsul.records.service import CheckType, NodeService, ServiceAddress, ServiceDefinition
@@ -60,14 +60,17 @@ def vet_runnable(definition: ServiceDefinition) -> None:
     """
     Validate the properties that are required for every service, whatever its source; first for its sidecar.
 
-    @raise InvalidRequest: a name is not valid in DNS, or a tagged address is invalid.
+    @raise InvalidRequest: the name is missing, or a tagged address is invalid.
     """
     service = as_service(definition)
     nested = None if definition.connect is None else definition.connect.sidecar_service
     if not service.service:
         raise InvalidRequest("Service name missing")
+    if nested is not None and nested.id:
+        raise BadRequest("Invalid SidecarService: sidecar service cannot specify an ID as it's managed by the agent")
+    if nested is not None and nested.connect is not None and nested.connect.sidecar_service is not None:
+        raise BadRequest("Invalid SidecarService: sidecar service cannot have a nested sidecar service")
     for registered in (service,) if nested is None else (sidecar_of(service, nested), service):
-        check_service_name(registered.service)
         check_tagged_addresses(registered)
 
 

@@ -11,31 +11,51 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple
 
 import msgspec
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IReactorTime
+from twisted.python.failure import Failure
 
-from txconsul.agent.checks.check_types import kind_of
+from txconsul.agent.checks.check_runner import INTERVAL_SECONDS_MIN
+from txconsul.agent.checks.check_types import kind_of, runs_as
 from txconsul.agent.configuration.definition_validation import check_problem
 from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.agent.local.config_file_definitions import Configured, configured
 from txconsul.agent.local.definition_conversion import as_configured
-from txconsul.agent.local.exposed_checks import ExposedChecks
+from txconsul.agent.local.exposed_checks import ExposedChecks, destination_of
+from txconsul.agent.local.maintenance import maintenance_check, maintenance_id
+from txconsul.agent.local.permissions import Permissions
 from txconsul.agent.local.persistence import CheckState, DefinitionFiles, PersistedCheck, PersistedService
 from txconsul.agent.local.registration_rules import STATUSES, tagged_addresses, vet_runnable, vet_service
 from txconsul.agent.local.running_checks import RunningChecks
-from txconsul.agent.local.sidecar import SUFFIX, as_service, checks_of, free_port, listening_checks, sidecar_of
+from txconsul.agent.local.sidecar import (
+    SUFFIX,
+    as_service,
+    checks_of,
+    free_port,
+    ids_of,
+    listening_checks,
+    sidecar_of,
+    with_sidecars,
+)
 from txconsul.agent.local.state import LocalState
 from txconsul.agent.timers import PeriodicService
-from txconsul.errors import BadRequest, InvalidRequest, NotFound, TxconsulError
+from txconsul.endpoints.agent_context import Stored
+from txconsul.endpoints.service_validation import dns_name_warning
+from txconsul.errors import BadRequest, InvalidRequest, NotFound, TxconsulError, Unavailable
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.goquote import quote
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.health import CRITICAL, HealthCheck
-from txconsul.records.service import CheckType, ConnectProxyConfig, NodeService, ServiceDefinition, Weights
+from txconsul.records.service import (
+    CheckType,
+    ConnectProxyConfig,
+    NodeService,
+    ServiceDefinition,
+    Weights,
+    with_default_port,
+)
+from txconsul.storage.file_writer import WriteFailed
 
-#: The ids of the checks for the maintenance mode of a node, and of a service.
-NODE_MAINTENANCE = "_node_maintenance"
-SERVICE_MAINTENANCE = "_service_maintenance:"
-_NO_REASON = "Maintenance mode is enabled for this {}, but no reason was provided. This is a default message."
 #: Seconds between two searches for services that have been critical for too long (Consul's C{check_reap_interval}).
 REAP_SECONDS = 30.0
 #: The minimum seconds in the critical state before a service is deregistered, whatever its definition has
@@ -43,16 +63,43 @@ REAP_SECONDS = 30.0
 REAP_AFTER_SECONDS_MIN = 60.0
 
 
-class _Definition(NamedTuple):
-    """The definition of a registered check."""
+#: The maximum number of registrations that wait for the disk. More are refused.
+UNSTORED_MAX = 4096
+#: Maximum seconds for which the update of a TTL check waits for the disk. A service that waited longer might miss its
+#: next update.
+STATE_SECONDS = 0.5
 
-    what: CheckType
+
+class _Service(msgspec.Struct, eq=False):
+    """A service as it was registered, without the values of configuration entries."""
+
+    service: NodeService
     token: str
+    configured: bool
+
+
+class _Check(msgspec.Struct, eq=False):
+    """A check as it was registered. C{definition} is None for maintenance mode."""
+
+    check: HealthCheck
+    definition: CheckType | None
+    token: str
+    configured: bool
+
+
+class _Registered(NamedTuple):
+    """Services and checks by their IDs, with None for those that do not exist."""
+
+    services: dict[str, _Service | None]
+    checks: dict[str, _Check | None]
 
 
 class Registrations(PeriodicService):
     """
+    A change takes effect at once. Its result says when it is stored; a registration that cannot be stored is undone.
+
     @ivar node: the node's name.
+    @ivar permissions: decides which token may make a change.
     @param sidecar_ports: the first and the last port for sidecars without a configured port.
     @param exposed_ports: the first and the last port for checks through a proxy.
     @param deregister_sidecars_after: nanoseconds; see L{listening_checks}.
@@ -74,6 +121,7 @@ class Registrations(PeriodicService):
     ) -> None:
         super().__init__(clock, REAP_SECONDS, "Deregistering critical services", now=False)
         self.node = node
+        self.permissions = Permissions(node, local)
         self._local = local
         self._running = running
         self._entries = entries
@@ -84,8 +132,12 @@ class Registrations(PeriodicService):
         self._sidecar_ports = sidecar_ports
         self._deregister_sidecars_after = deregister_sidecars_after
         self._exposure = ExposedChecks(*exposed_ports)
-        self._definitions: dict[str, _Definition] = {}
-        self._before: dict[str, HealthCheck] = {}
+        self._services: dict[str, _Service] = {}
+        self._checks: dict[str, _Check] = {}
+        #: During a registration, what it has replaced so far.
+        self._replaced: _Registered | None = None
+        self._unstored = 0
+        self._loading = self._loaded = False
 
     # ---- start and stop ----
 
@@ -102,61 +154,61 @@ class Registrations(PeriodicService):
 
         @raise TxconsulError: a definition is invalid.
         """
-        read = self._read(services, checks, lambda problem: self._log.warn("{problem}", problem=problem))
-        self._load_services(read)
-        for kept in self._files.services():
-            self._restore_service(kept)
-        self._load_checks(read)
-        for kept_check in self._files.checks():
-            self._restore_check(kept_check)
+        stored = self._files.services()
+        read = self._read(services, checks, stored, lambda problem: self._log.warn("{problem}", problem=problem))
+        self._loading = self._loaded = True
+        try:
+            with self._local.at_once():
+                self._load_services(read)
+                for kept in stored:
+                    self._restore_service(kept)
+                self._load_checks(read)
+                for kept_check in self._files.checks():
+                    self._restore_check(kept_check)
+        finally:
+            self._loading = False
+            self._files.commit_unobserved()
 
     def reload(self, services: Iterable[Mapping[str, Any]], checks: Iterable[Mapping[str, Any]]) -> None:
         """
-        Replace the definitions of the configuration files. Checks keep their last state, and registrations from the
-        HTTP API stay.
+        Replace the definitions of the configuration files. Unchanged checks go on running, changed ones keep their
+        status, and registrations from the HTTP API stay.
 
         @raise TxconsulError: a definition is invalid. Nothing has changed then.
         """
-        read = self._read(services, checks)
-        self._before = self._local.living_checks()
+        read = self._read(services, checks, () if self._loaded else self._files.services())
         try:
             with self._local.at_once():
                 self._replace(read)
         finally:
-            self._before = {}
+            self._files.commit_unobserved()
 
     def _replace(self, read: Configured) -> None:
-        for id in [id for id, check in self._local.checks.items() if check.configured and not check.deleted]:
-            self._remove_check(id)
-        gone = [id for id, service in self._local.services.items() if service.configured and not service.deleted]
+        old_checks = {id: registered for id, registered in self._checks.items() if registered.configured}
+        gone = [id for id, registered in self._services.items() if registered.configured and id not in read.service_ids]
+        # Their ports are free for new sidecars. Their checks may move to another service.
         for id in gone:
-            self._exposure.drop(self._local.services[id].service)
-            self._entries.forget(id)
-            self._local.remove_service(id)
+            self._remove_service_only(id)
         self._load_services(read)
         self._load_checks(read)
+        for id, registered in old_checks.items():
+            if self._checks.get(id) is registered:
+                self._remove_check(id)
         for id in gone:
-            self._follow(id)
-
-    def _follow(self, service_id: str) -> None:
-        """Update the checks from the HTTP API of a changed service, or remove them if it was removed."""
-        owner = self._local.service(service_id)
-        for check in list(self._local.checks_of(service_id)):
-            entry = self._local.checks[check.check_id]
-            if owner is None:
-                self._remove_check(check.check_id)
-            elif (check.service_name, check.service_tags) != (owner.service, owner.tags):
-                now = msgspec.structs.replace(check, service_name=owner.service, service_tags=owner.tags)
-                self._local.add_check(now, self._clock.seconds(), entry.token, entry.configured)
+            self._remove_checks_of(id)
+        for registered in self._checks.values():
+            if not registered.configured and registered.check.service_id in read.service_ids:
+                self._run_check(registered)  # the name or the tags of its service may have changed
 
     def _read(
         self,
         services: Iterable[Mapping[str, Any]],
         checks: Iterable[Mapping[str, Any]],
+        stored: Iterable[PersistedService],
         warn: Callable[[str], object] | None = None,
     ) -> Configured:
-        by_api = {id for id, service in self._local.services.items() if not (service.configured or service.deleted)}
-        by_api.update(kept.service.id for kept in self._files.services())
+        by_api = {id for id, registered in self._services.items() if not registered.configured}
+        by_api.update(kept.service.id for kept in stored)
         return configured(services, checks, by_api, lambda check: self._running.vet(check, configured=True), warn)
 
     def _load_services(self, read: Configured) -> None:
@@ -165,12 +217,9 @@ class Registrations(PeriodicService):
 
     def _load_checks(self, read: Configured) -> None:
         for definition in read.checks:
-            # The type is empty, as in Consul for separate checks in files.
-            self._register_check(definition, definition.token, configured=True, type="")
-
-    def _known(self, id: str) -> HealthCheck | None:
-        """Return a check's current state, or its state before a reload."""
-        return self._local.check(id) or self._before.get(id)
+            # As in Consul, separate checks in files have no type. Aliases need theirs to recognize each other.
+            type = "alias" if runs_as(definition) == "alias" else ""
+            self._register_check(definition, definition.token, configured=True, type=type)
 
     def _restore_service(self, kept: PersistedService) -> None:
         service = kept.service
@@ -183,22 +232,98 @@ class Registrations(PeriodicService):
         if not service.kind and service.proxy.destination_service_id == f"{service.id}{SUFFIX}":
             # Earlier releases stored the sidecar as the destination of its own service.
             service = msgspec.structs.replace(service, proxy=ConnectProxyConfig())
-        service = self._entries.follow(service, kept.token)
-        self._local.add_service(service, kept.token)
-        self._exposure.put(service)
+        self._put_service(_Service(with_default_port(service), kept.token, configured=False))
 
     def _restore_check(self, kept: PersistedCheck) -> None:
-        check = kept.check
-        owner = self._local.service(check.service_id) if check.service_id else None
-        if not check.check_id or self._local.check(check.check_id) is not None or (check.service_id and owner is None):
-            self._files.forget_check(check.check_id)
+        id, service_id = kept.check.check_id, kept.check.service_id
+        if id in self._checks:  # a file defines it now
+            self._files.forget_check(id)
             return
-        try:
-            check = msgspec.structs.replace(check, status=CRITICAL, create_index=0, modify_index=0)
-            self._add_check(check, kept.chk_type, kept.token, configured=False)
-        except TxconsulError as error:
-            self._log.warn("Cannot restore a check check={id}: {error}", id=check.check_id, error=error)
-            self._files.forget_check(check.check_id)
+        if id and (not service_id or service_id in self._services):
+            check = msgspec.structs.replace(kept.check, status=CRITICAL, create_index=0, modify_index=0)
+            try:
+                if kept.chk_type is not None:
+                    self._running.vet(kept.chk_type, configured=False)
+                self._put_check(_Check(check, kept.chk_type, kept.token, configured=False))
+                return
+            except TxconsulError as error:
+                self._log.warn("Cannot restore a check check={id}: {error}", id=id, error=error)
+        self._files.forget_check(id)
+        self._files.forget_state(id)
+
+    # ---- storing ----
+
+    def _change(self, change: Callable[[], object]) -> Stored:
+        """Make a change that is not undone if it cannot be stored."""
+        with self._local.at_once():
+            change()
+        return self._commit()
+
+    def _commit(self) -> Stored:
+        stored = self._files.commit()
+        return None if stored is None else stored.addErrback(_not_stored)
+
+    def _change_or_undo(self, change: Callable[[], object]) -> Stored:
+        """
+        Make a registration, and undo it if it fails or cannot be stored.
+
+        @raise Unavailable: too many registrations wait for the disk.
+        """
+        if self._unstored >= UNSTORED_MAX:
+            raise Unavailable(f"{self._unstored} registrations are waiting for the disk of the data directory")
+        self._replaced = before = _Registered({}, {})
+        with self._local.at_once():
+            try:
+                change()
+            except TxconsulError:
+                self._undo(before, self._current(before))
+                raise
+            finally:
+                self._replaced = None
+        stored = self._commit()
+        if stored is None:
+            return None
+        after = self._current(before)
+        # A client that disconnects cancels this Deferred, but not the one that undoes.
+        result: Deferred[Any] = Deferred()
+
+        def finished(outcome: Failure | None) -> None:
+            self._unstored -= 1
+            try:
+                if outcome is not None:
+                    self._undo(before, after)
+            finally:
+                result.callback(outcome)
+
+        self._unstored += 1
+        stored.addBoth(finished)
+        return result
+
+    def _current(self, like: _Registered) -> _Registered:
+        """Return what is registered now under the same IDs."""
+        return _Registered(
+            {id: self._services.get(id) for id in like.services}, {id: self._checks.get(id) for id in like.checks}
+        )
+
+    def _undo(self, before: _Registered, after: _Registered) -> None:
+        """Restore what a registration has replaced, except what was changed again since."""
+        self._replaced = None
+        services = {id: old for id, old in before.services.items() if self._services.get(id) is after.services[id]}
+        checks = {id: old for id, old in before.checks.items() if self._checks.get(id) is after.checks[id]}
+        with self._local.at_once():
+            for service in services.values():
+                if service is not None:
+                    self._store_service(service)
+            for id, check in checks.items():
+                if check is None or (check.check.service_id and check.check.service_id not in self._services):
+                    self._remove_check(id)
+                else:
+                    self._store_check(check)
+            for id, service in services.items():
+                if service is None:
+                    self._remove_checks_of(id)
+                    self._remove_service_only(id)
+        self._files.commit_unobserved()
 
     # ---- services ----
 
@@ -210,14 +335,14 @@ class Registrations(PeriodicService):
         """Call C{woken} for every change of a service. @return: a function that ends this."""
         return self._local.watch(service_id, woken)
 
-    def register_service(self, definition: ServiceDefinition, token: str, replace_checks: bool) -> None:
+    def register_service(self, definition: ServiceDefinition, token: str, replace_checks: bool) -> Stored:
         """
         Register a service, its checks, and its sidecar.
 
-        @raise TxconsulError: the definition is invalid, or cannot be run or stored.
+        @raise TxconsulError: the definition is invalid, or cannot be run.
         """
         vet_service(definition)
-        self._register(definition, token, replace_checks, configured=False)
+        return self._change_or_undo(lambda: self._register(definition, token, replace_checks, configured=False))
 
     def _register(self, definition: ServiceDefinition, token: str, replace_checks: bool, configured: bool) -> None:
         vet_runnable(definition)
@@ -249,75 +374,75 @@ class Registrations(PeriodicService):
         addresses = tagged_addresses(service)
         weights = service.weights or Weights(passing=1, warning=1)
         service = msgspec.structs.replace(service, tagged_addresses=addresses, weights=weights)
-        if not configured:
-            kept = PersistedService(
-                token=token,
-                service=service,
-                locally_registered_as_sidecar=service.locally_registered_as_sidecar,
-            )
-            self._files.keep_service(kept)
-        else:
-            self._files.forget_service(service.id)
-        old = {check.check_id for check in self._local.checks_of(service.id)}
-        merged = self._entries.follow(service, token)
-        self._local.add_service(merged, token, configured)
-        several = len(checks) > 1
-        ids = [
-            what.check_id or f"service:{service.id}" + (f":{number}" if several else "")
-            for number, what in enumerate(checks, 1)
-        ]
-        # read first, since two checks with the same id must not share their state
-        known = {id: self._known(id) for id in ids}
-        for id, what in zip(ids, checks, strict=True):
-            before = known[id]
+        self._store_service(_Service(service, token, configured))
+        ids = ids_of(service.id, checks)
+        # Of two checks with the same ID, the last one counts.
+        for id, what in dict(zip(ids, checks, strict=True)).items():
             check = HealthCheck(
                 node=self.node,
                 check_id=id,
                 name=what.name or f"Service '{service.service}' check",
                 interval=format_duration(what.interval) if what.interval else "",
                 timeout=format_duration(what.timeout) if what.timeout else "",
-                status=before.status if before is not None else what.status or CRITICAL,
-                output=before.output if before is not None else "",
+                status=what.status or CRITICAL,
                 notes=what.notes,
                 service_id=service.id,
                 type=kind_of(what),
             )
-            self._add_check(check, what, token, configured)
+            self._store_check(_Check(check, what, token, configured))
         if replace_checks:
-            for id in old.difference(ids):
-                self._remove_check(id)
-        if self._exposure.put(merged):
-            self._reroute(merged.proxy.destination_service_id)
+            kept = {*ids, maintenance_id(service.id)}
+            for check in list(self._local.checks_of(service.id)):
+                if check.check_id not in kept:
+                    self._remove_check(check.check_id)
+
+    def _store_service(self, registered: _Service) -> None:
+        service = registered.service
+        before = self._services.get(service.id)
+        if not registered.configured:
+            as_sidecar = service.locally_registered_as_sidecar
+            self._files.keep_service(
+                PersistedService(token=registered.token, service=service, locally_registered_as_sidecar=as_sidecar)
+            )
+        elif before is not None and not before.configured:
+            self._files.forget_service(service.id)
+        self._put_service(registered)
+
+    def _put_service(self, registered: _Service) -> None:
+        id, name = registered.service.id, registered.service.service
+        before = self._services.get(id)
+        if (before is None or before.service.service != name) and (text := dns_name_warning(name)):
+            self._log.warn("{text} service={name}", text=text, name=name)
+        if self._replaced is not None:
+            self._replaced.services.setdefault(id, before)
+        self._services[id] = registered
+        self._run_anew(self._entries.follow(registered.service, registered.token))
 
     def _run_anew(self, service: NodeService) -> None:
-        """The configuration entries for a service have changed."""
-        entry = self._local.services.get(service.id)
-        if entry is not None and not entry.deleted:
-            self._local.add_service(service, entry.token, entry.configured)
-            if self._exposure.put(service):
-                self._reroute(service.proxy.destination_service_id)
+        """Use a service with the values of its configuration entries, and update the checks that depend on it."""
+        registered = self._services.get(service.id)
+        if registered is None:
+            return
+        before = self._local.service(service.id)
+        self._local.add_service(service, registered.token, registered.configured)
+        if before is not None and destination_of(before) != destination_of(service) and self._exposure.drop(before):
+            self._update_checks_of(before.proxy.destination_service_id)
+        if self._exposure.put(service):
+            self._update_checks_of(service.proxy.destination_service_id)
 
-    def _reroute(self, service_id: str) -> None:
-        """Restart a service's checks with their current route: through its proxy, or direct."""
+    def _update_checks_of(self, service_id: str) -> None:
+        """Give a service's checks its current name and tags, and their current route: through its proxy, or direct."""
         for check in list(self._local.checks_of(service_id)):
-            known = self._definitions.get(check.check_id)
-            if known is None:
-                continue
-            what, port = self._exposure.routed(service_id, check.check_id, known.what)
-            if port != check.exposed_port or port:
-                check = msgspec.structs.replace(check, exposed_port=port)
-                configured = self._local.checks[check.check_id].configured
-                self._local.add_check(check, self._clock.seconds(), known.token, configured)
-                self._running.start(check, what, known.token)
+            self._run_check(self._checks[check.check_id])
 
-    def deregister_service(self, id: str) -> None:
+    def deregister_service(self, id: str) -> Stored:
         """
         Deregister a service, its checks and its sidecar.
 
         @raise NotFound: it does not exist.
         """
         self._require_service(id)
-        self._remove_service(id)
+        return self._change(lambda: self._remove_service(id))
 
     def _require_service(self, id: str) -> None:
         if self._local.service(id) is None:
@@ -326,17 +451,24 @@ class Registrations(PeriodicService):
             )
 
     def _remove_service(self, id: str) -> None:
-        for check in list(self._local.checks_of(id)):
+        for service in list(with_sidecars(id, self._local.service)):
+            self._remove_checks_of(service.id)
+            self._remove_service_only(service.id)
+
+    def _remove_checks_of(self, service_id: str) -> None:
+        for check in list(self._local.checks_of(service_id)):
             self._remove_check(check.check_id)
-        removed = self._local.service(id)
+
+    def _remove_service_only(self, id: str) -> None:
+        registered, service = self._services.pop(id, None), self._local.service(id)
+        if registered is None or service is None:
+            return
         self._entries.forget(id)
         self._local.remove_service(id)
-        self._files.forget_service(id)
-        if removed is not None and self._exposure.drop(removed):
-            self._reroute(removed.proxy.destination_service_id)
-        sidecar = self._local.service(f"{id}{SUFFIX}")
-        if sidecar is not None and sidecar.locally_registered_as_sidecar:
-            self._remove_service(sidecar.id)
+        if not registered.configured:
+            self._files.forget_service(id)
+        if self._exposure.drop(service):
+            self._update_checks_of(service.proxy.destination_service_id)
 
     # ---- checks ----
 
@@ -344,11 +476,11 @@ class Registrations(PeriodicService):
         """Return all checks, by id."""
         return self._local.living_checks()
 
-    def register_check(self, definition: CheckDefinition, token: str) -> None:
+    def register_check(self, definition: CheckDefinition, token: str) -> Stored:
         """
         Register a check.
 
-        @raise TxconsulError: the definition is invalid, or cannot be run or stored.
+        @raise TxconsulError: the definition is invalid, or cannot be run.
         """
         if not definition.name:
             raise BadRequest("Missing check name")
@@ -357,7 +489,9 @@ class Registrations(PeriodicService):
         problem = check_problem(as_configured(definition))
         if problem:
             raise BadRequest(f"Invalid check: {problem}")
-        self._register_check(definition, token, configured=False, type=kind_of(definition))
+        return self._change_or_undo(
+            lambda: self._register_check(definition, token, configured=False, type=kind_of(definition))
+        )
 
     def _register_check(self, definition: CheckDefinition, token: str, configured: bool, type: str) -> None:
         if definition.service_id and self._local.service(definition.service_id) is None:
@@ -365,53 +499,75 @@ class Registrations(PeriodicService):
         values = {name: getattr(definition, name) for name in CheckType.__struct_fields__}
         what = CheckType(**values)
         self._running.vet(what, configured)
-        id = definition.id or definition.name
-        before = self._known(id)
         check = HealthCheck(
             node=self.node,
-            check_id=id,
+            check_id=definition.id or definition.name,
             name=definition.name,
             interval=format_duration(definition.interval),
             timeout=format_duration(definition.timeout),
-            status=before.status if before is not None else definition.status or CRITICAL,
-            output=before.output if before is not None else "",
+            status=definition.status or CRITICAL,
             notes=definition.notes,
             service_id=definition.service_id,
             type=type,
         )
-        self._add_check(check, what, token, configured)
+        self._store_check(_Check(check, what, token, configured))
 
-    def _add_check(self, check: HealthCheck, what: CheckType | None, token: str, configured: bool) -> None:
-        """Add a check, and start it if it has a definition."""
+    def _store_check(self, registered: _Check) -> None:
+        id, definition = registered.check.check_id, registered.definition
+        before = self._checks.get(id)
+        if definition is not None and 0 < definition.interval < INTERVAL_SECONDS_MIN * SECOND:
+            self._log.warn(
+                "The interval of a check is below the minimum, and is raised to 1s: check={id} interval={interval}",
+                id=id,
+                interval=format_duration(definition.interval),
+            )
+        check = self._put_check(registered)
+        if not registered.configured:
+            self._files.keep_check(PersistedCheck(check=check, chk_type=definition, token=registered.token))
+        elif before is not None and not before.configured:
+            self._files.forget_check(id)
+
+    def _put_check(self, registered: _Check) -> HealthCheck:
+        id = registered.check.check_id
+        if self._replaced is not None:
+            self._replaced.checks.setdefault(id, self._checks.get(id))
+        check = self._run_check(registered)
+        self._checks[id] = registered
+        return check
+
+    def _run_check(self, registered: _Check) -> HealthCheck:
+        """
+        Add a check to the local state, with the status of the one that it replaces, and run its definition.
+
+        @return: the check as it was added.
+        """
+        check, definition = registered.check, registered.definition
         id = check.check_id
-        if check.service_id:
-            owner = self._local.service(check.service_id)
-            if owner is not None:
-                check = msgspec.structs.replace(check, service_name=owner.service, service_tags=owner.tags)
-        if what is not None:
-            self._running.vet(what, configured)
-        routed, port = (None, 0) if what is None else self._exposure.routed(check.service_id, id, what)
+        before, owner = self._local.check(id), self._local.service(check.service_id)
+        if before is not None and definition is not None:
+            check = msgspec.structs.replace(check, status=before.status, output=before.output)
+        if owner is not None:
+            check = msgspec.structs.replace(check, service_name=owner.service, service_tags=owner.tags)
+        if definition is None:
+            self._running.stop(id)
+            self._local.add_check(check, self._clock.seconds(), registered.token, registered.configured)
+            return check
+        routed, port = self._exposure.routed(check, definition)
         check = msgspec.structs.replace(check, exposed_port=port)
-        if not configured:
-            self._files.keep_check(PersistedCheck(check=check, chk_type=what, token=token))
-        left = None
-        if what is not None and what.ttl > 0:
-            check, left = self._previous_status(check, what.ttl / SECOND)
-            if left is None and not configured and check.status != CRITICAL:
-                self._keep_state(check, what.ttl / SECOND)
-        self._running.stop(id)
-        self._definitions.pop(id, None)
-        self._local.add_check(check, self._clock.seconds(), token, configured)
-        if what is not None and routed is not None:
-            self._definitions[id] = _Definition(what, token)
-            self._running.start(check, routed, token, left)
+        ttl, left = definition.ttl / SECOND, None
+        if ttl > 0 and self._loading:
+            check, left = self._previous_status(check, ttl)
+        self._local.add_check(check, self._clock.seconds(), registered.token, registered.configured)
+        if not self._running.runs(check, routed, registered.token):
+            self._running.start(check, routed, registered.token, left)
+            if ttl > 0 and not self._loading and check.status != CRITICAL:
+                self._keep_state(check, ttl)
+        return check
 
     def _previous_status(self, check: HealthCheck, ttl: float) -> tuple[HealthCheck, float | None]:
         """
         Return a TTL check with its state from before the restart, if that is still valid, and the remaining seconds.
         """
-        if self._known(check.check_id) is not None:
-            return check, None
         state = self._files.state(check.check_id)
         if state is None or state.check_id != check.check_id:
             return check, None
@@ -420,27 +576,31 @@ class Registrations(PeriodicService):
             return check, None
         return msgspec.structs.replace(check, status=state.status, output=state.output), min(left, ttl)
 
-    def deregister_check(self, id: str) -> None:
+    def deregister_check(self, id: str) -> Stored:
         """
         Deregister a check.
 
         @raise NotFound: it does not exist.
         """
         self._require_check(id)
-        self._remove_check(id)
+        return self._change(lambda: self._remove_check(id))
 
     def _remove_check(self, id: str) -> None:
-        check = self._local.check(id)
-        if check is not None:
-            self._exposure.forget(check.service_id, id)
+        registered = self._checks.pop(id, None)
+        if registered is None:
+            return
+        if self._replaced is not None:
+            self._replaced.checks.setdefault(id, registered)
+        self._exposure.forget(id)
         self._running.stop(id)
-        self._definitions.pop(id, None)
         self._local.remove_check(id)
-        self._files.forget_check(id)
+        if not registered.configured:
+            self._files.forget_check(id)
+        self._files.forget_state(id)
 
-    def update_check(self, id: str, status: str, output: str) -> None:
+    def update_check(self, id: str, status: str, output: str) -> Stored:
         """
-        Update the state of a TTL check.
+        Update the state of a TTL check. The result fires after L{STATE_SECONDS} even if the state is not stored yet.
 
         @raise TxconsulError: the check does not exist, or has no TTL.
         """
@@ -453,6 +613,8 @@ class Registrations(PeriodicService):
         check = self._local.check(id)
         if check is not None:
             self._keep_state(check, ttl)
+        stored = self._commit()
+        return None if stored is None else stored.addTimeout(STATE_SECONDS, self._clock, _ignore_timeout)
 
     def _keep_state(self, check: HealthCheck, ttl: float) -> None:
         """Store the state of a TTL check for a restart."""
@@ -466,37 +628,28 @@ class Registrations(PeriodicService):
 
     # ---- maintenance mode ----
 
-    def set_service_maintenance(self, service_id: str, enable: bool, reason: str, token: str) -> None:
+    def set_service_maintenance(self, service_id: str, enable: bool, reason: str, token: str) -> Stored:
         """
         Enable or disable the maintenance mode of a service.
 
         @raise NotFound: the service does not exist.
         """
         self._require_service(service_id)
-        id = f"{SERVICE_MAINTENANCE}{service_id}"
-        self._set_maintenance(id, "service", enable, reason, token, service_id)
+        return self._set_maintenance(service_id, enable, reason, token)
 
-    def set_node_maintenance(self, enable: bool, reason: str, token: str) -> None:
+    def set_node_maintenance(self, enable: bool, reason: str, token: str) -> Stored:
         """Enable or disable the maintenance mode of the node."""
-        self._set_maintenance(NODE_MAINTENANCE, "node", enable, reason, token, "")
+        return self._set_maintenance("", enable, reason, token)
 
-    def _set_maintenance(self, id: str, what: str, enable: bool, reason: str, token: str, service_id: str) -> None:
-        already = self._local.check(id) is not None
-        if enable is already:
-            return
+    def _set_maintenance(self, service_id: str, enable: bool, reason: str, token: str) -> Stored:
+        id = maintenance_id(service_id)
         if not enable:
-            self._remove_check(id)
-            return
-        check = HealthCheck(
-            node=self.node,
-            check_id=id,
-            name=f"{what.title()} Maintenance Mode",
-            notes=reason or _NO_REASON.format(what),
-            service_id=service_id,
-            status=CRITICAL,
-            type="maintenance",
-        )
-        self._add_check(check, None, token, configured=False)
+            return self._change(lambda: self._remove_check(id))
+        registered = self._checks.get(id)
+        if registered is None or registered.definition is not None:
+            registered = _Check(maintenance_check(self.node, service_id, reason), None, token, configured=False)
+        # A repeated request stores the check again, since the first one may still wait for the disk.
+        return self._change_or_undo(lambda: self._store_check(registered))
 
     # ---- critical services ----
 
@@ -505,13 +658,23 @@ class Registrations(PeriodicService):
         now = self._clock.seconds()
         doomed = set()
         for id, entry in self._local.checks.items():
-            what = self._definitions.get(id)
-            if entry.deleted or what is None or entry.critical_since is None or not entry.check.service_id:
+            what = None if entry.deleted else self._checks[id].definition
+            if what is None or entry.critical_since is None or not entry.check.service_id:
                 continue
-            after = what.what.deregister_critical_service_after / SECOND
+            after = what.deregister_critical_service_after / SECOND
             if after > 0 and now - entry.critical_since > max(after, REAP_AFTER_SECONDS_MIN):
                 doomed.add(entry.check.service_id)
         for service_id in doomed:
             if self._local.service(service_id) is not None:
                 self._log.info("A service was critical for too long and is deregistered service={id}", id=service_id)
                 self._remove_service(service_id)
+        self._files.commit_unobserved()
+
+
+def _not_stored(reason: Failure) -> None:
+    reason.trap(WriteFailed)
+    raise WriteFailed(f"failed persisting the change in the data directory: {reason.value}")
+
+
+def _ignore_timeout(outcome: object, seconds: float) -> object:
+    return None if isinstance(outcome, Failure) and outcome.check(CancelledError) else outcome

@@ -6,12 +6,13 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, NamedTuple, Protocol
 
+import msgspec
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from txconsul.agent.checks.alias import LocalAlias, NodeAlias
 from txconsul.agent.checks.check_runner import CheckRunner, Thresholds
-from txconsul.agent.checks.check_types import CheckEnvironment, make, runs_as, runs_programs, vet
+from txconsul.agent.checks.check_types import CheckEnvironment, make, runs_as, runs_programs, timeout_of, vet
 from txconsul.agent.checks.output_limits import captured
 from txconsul.agent.checks.ttl import TTLCheck
 from txconsul.agent.local.state import LocalState
@@ -21,11 +22,22 @@ from txconsul.language.duration import SECOND
 from txconsul.records.health import PASSING, HealthCheck
 from txconsul.records.service import CheckType
 
+#: Seconds after its timeout at which a built-in check is cancelled.
+TIMEOUT_GRACE_SECONDS = 1.0
+
 
 class _Running(Protocol):
     def start(self) -> None: ...
 
     def stop(self) -> None: ...
+
+
+def _behaviour(check: HealthCheck, definition: CheckType, token: str) -> tuple[str, CheckType, str]:
+    """Return all that decides how a check runs. Only an alias of another node uses the token."""
+    relevant = msgspec.structs.replace(
+        definition, check_id="", name="", notes="", status="", deregister_critical_service_after=0
+    )
+    return check.service_id, relevant, token if definition.alias_node else ""
 
 
 class Limits(NamedTuple):
@@ -83,10 +95,15 @@ class RunningChecks:
         self._changed = changed
         self._running: dict[str, _Running] = {}
         self._sizes: dict[str, int] = {}
+        self._behaviours: dict[str, tuple[str, CheckType, str]] = {}
 
     def vet(self, definition: CheckType, configured: bool) -> None:
         """@raise TxconsulError: this kind of check is not allowed or not possible here."""
         vet_check(definition, self._surroundings, self._limits, configured)
+
+    def runs(self, check: HealthCheck, definition: CheckType, token: str) -> bool:
+        """Return whether the check runs already, and L{start} would only reset its timer and its counts."""
+        return self._behaviours.get(check.check_id) == _behaviour(check, definition, token)
 
     def start(self, check: HealthCheck, definition: CheckType, token: str, left: float | None = None) -> None:
         """
@@ -96,6 +113,7 @@ class RunningChecks:
         """
         id = check.check_id
         self.stop(id)
+        self._behaviours[id] = _behaviour(check, definition, token)
         limit = self._limits.output_size_max
         self._sizes[id] = min(limit, definition.output_max_size) if definition.output_max_size > 0 else limit
 
@@ -103,7 +121,7 @@ class RunningChecks:
 
         def notify(status: str, output: str) -> None:
             if kind == "plugin":
-                output = captured(output, self._sizes[id])
+                output = captured(output.encode("utf-8", "replace").decode(), self._sizes[id])
             self._log_change(id, status)
             self._changed(id, status, output)
 
@@ -112,9 +130,7 @@ class RunningChecks:
             self._running[id] = ttl
             ttl.start(left)
             return
-        running = (
-            self._alias(check, definition, token, notify) if kind == "alias" else self._repeated(definition, notify, id)
-        )
+        running = self._alias(definition, token, notify) if kind == "alias" else self._repeated(definition, notify, id)
         self._running[id] = running
         running.start()
 
@@ -127,12 +143,16 @@ class RunningChecks:
         else:
             self._log.warn("Check is now {status}: check={id}", status=status, id=id)
 
-    def _alias(self, check: HealthCheck, definition: CheckType, token: str, notify: Any) -> _Running:
+    def _alias(self, definition: CheckType, token: str, notify: Any) -> _Running:
         service = definition.alias_service
         if definition.alias_node:
             node = definition.alias_node
             return NodeAlias(self._door, self._clock, self._datacenter, node, service, token, notify)
-        return LocalAlias(self._local, self._clock, check.check_id, service, notify)
+        return LocalAlias(self._local, service, self._alias_target, notify)
+
+    def _alias_target(self, id: str) -> str | None:
+        alias = self._running.get(id)
+        return alias.service_id if isinstance(alias, LocalAlias) else None
 
     def _repeated(self, definition: CheckType, notify: Any, id: str) -> _Running:
         critical = definition.failures_before_critical
@@ -140,7 +160,9 @@ class RunningChecks:
             definition.success_before_passing, definition.failures_before_warning or critical, critical
         )
         check = make(definition, self._surroundings, self._sizes[id])
-        return CheckRunner(check, definition.interval / SECOND, thresholds, self._clock, self._rng, notify)
+        # The built-in checks report their own timeout first, with a better text than the runner has.
+        timeout = timeout_of(definition) + (0 if runs_as(definition) == "plugin" else TIMEOUT_GRACE_SECONDS)
+        return CheckRunner(check, definition.interval / SECOND, timeout, thresholds, self._clock, self._rng, notify)
 
     def update(self, id: str, status: str, output: str) -> float | None:
         """
@@ -156,10 +178,11 @@ class RunningChecks:
 
     def stop(self, id: str) -> None:
         """Stop a check."""
+        self._behaviours.pop(id, None)
+        self._sizes.pop(id, None)
         running = self._running.pop(id, None)
         if running is not None:
             running.stop()
-            del self._sizes[id]
 
     def stop_all(self) -> None:
         """Stop all checks."""

@@ -6,11 +6,11 @@ Source: Consul's documentation of sidecar service registration.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 
 import msgspec
 
-from txconsul.errors import BadRequest, InvalidRequest
+from txconsul.errors import InvalidRequest
 from txconsul.records.service import (
     CheckType,
     ConnectProxyConfig,
@@ -29,6 +29,23 @@ def checks_of(definition: ServiceDefinition) -> tuple[CheckType, ...]:
     """Return the checks of a definition: C{check}, then C{checks}."""
     single = () if definition.check == _NO_CHECK else (definition.check,)
     return (*single, *(definition.checks or ()))
+
+
+def ids_of(service_id: str, checks: Sequence[CheckType]) -> list[str]:
+    """Return the IDs of a service's checks. By default, they are named after it, and numbered if there are several."""
+    return [
+        check.check_id or f"service:{service_id}" + (f":{number}" if len(checks) > 1 else "")
+        for number, check in enumerate(checks, 1)
+    ]
+
+
+def with_sidecars(id: str, find: Callable[[str], NodeService | None]) -> Iterator[NodeService]:
+    """Yield a service, and the sidecar that was registered with it. @param find: returns a service by its ID."""
+    service = find(id)
+    while service is not None:
+        yield service
+        sidecar = find(f"{service.id}{SUFFIX}")
+        service = sidecar if sidecar is not None and sidecar.locally_registered_as_sidecar else None
 
 
 def as_service(definition: ServiceDefinition) -> NodeService:
@@ -64,15 +81,7 @@ def _typed(upstream: Upstream) -> Upstream:
 
 
 def sidecar_of(service: NodeService, definition: ServiceDefinition) -> NodeService:
-    """
-    Return the sidecar of a service, with the port of its definition.
-
-    @raise BadRequest: the definition has values that a sidecar cannot have.
-    """
-    if definition.id:
-        raise BadRequest("Invalid SidecarService: sidecar service cannot specify an ID as it's managed by the agent")
-    if definition.connect is not None and definition.connect.sidecar_service is not None:
-        raise BadRequest("Invalid SidecarService: sidecar service cannot have a nested sidecar service")
+    """Return the sidecar of a service, with the port of its definition."""
     sidecar = as_service(definition)
     proxy = sidecar.proxy
     changed: dict[str, object] = {}

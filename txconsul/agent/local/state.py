@@ -256,6 +256,9 @@ class LocalState:
     @contextmanager
     def at_once(self) -> Iterator[None]:
         """Combine several changes, such as those of a reload, to one for watches."""
+        if self._held is not None:
+            yield
+            return
         self._held = {}
         try:
             yield

@@ -1,0 +1,101 @@
+"""A reload or a repeated registration keeps the running state of an unchanged check."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.agent.local_agent import LocalAgent
+from txconsul.agent.local.definition_conversion import from_configuration
+from txconsul.agent.local.running_checks import Limits
+from txconsul.records.health import CRITICAL, PASSING
+from txconsul.records.service import ServiceDefinition
+
+
+class RunningState(ABC):
+    """The tests for each way to define a service again."""
+
+    def setUp(self: Any) -> None:
+        """Start an agent."""
+        self.directory = self.mktemp()
+        self.agent = LocalAgent(self.directory, limits=Limits(scripts_local=True, scripts_remote=True))
+        self.own = self.agent.registrations
+        self.own.load((), ())
+        self.own.startService()
+        self.addCleanup(self.own.stopService)
+
+    @abstractmethod
+    def define(self, service: dict[str, Any]) -> None:
+        """Define the only service."""
+
+    def test_ttlDeadline(self: Any) -> None:
+        """A TTL does not begin again, also if the service or the check's notes change; unless the TTL changes."""
+        for ttl, status in (("10s", CRITICAL), ("11s", PASSING)):
+            self.define({"name": "web", "check": {"id": "c", "ttl": "10s"}})
+            self.own.update_check("c", PASSING, "")
+            self.agent.clock.advance(9)
+            self.define({"name": "web", "tags": ["new"], "check": {"id": "c", "ttl": ttl, "notes": "new"}})
+            check = self.own.checks()["c"]
+            self.assertEqual((check.status, check.notes, check.service_tags), (PASSING, "new", ("new",)))
+            self.agent.clock.advance(1)
+            self.assertEqual(self.own.checks()["c"].status, status)
+
+    def test_storedState(self: Any) -> None:
+        """The stored state stays, with its deadline."""
+        service = {"name": "web", "check": {"id": "c", "ttl": "10m"}}
+        self.define(service)
+        self.own.update_check("c", PASSING, "")
+        self.agent.wall += 500
+        self.define(service)
+        for seconds, status in ((599, PASSING), (599, PASSING), (601, CRITICAL)):
+            restarted = LocalAgent(self.directory)
+            restarted.wall += seconds
+            restarted.registrations.load([service], ())
+            self.assertEqual(restarted.registrations.checks()["c"].status, status)
+
+    def test_failureCount(self: Any) -> None:
+        """Failures in a row are still counted."""
+        check = {"id": "c", "args": ["true"], "interval": "1s", "failures_before_critical": 3}
+        statuses = []
+        for exit_status in (0, 2, 2, 2):
+            self.define({"name": "web", "check": check})
+            self.agent.clock.advance(1)
+            self.agent.programs.started[-1].ended.callback(exit_status)
+            statuses.append(self.own.checks()["c"].status)
+        self.assertEqual(statuses, [PASSING, PASSING, PASSING, CRITICAL])
+
+    def test_maintenance(self: Any) -> None:
+        """A service and its sidecar stay in maintenance mode."""
+        service = {"name": "web", "connect": {"sidecar_service": {}}}
+        self.define(service)
+        for id in self.own.services():
+            self.own.set_service_maintenance(id, True, "", "")
+        before = self.own.checks()
+        self.define(service)
+        self.assertEqual(self.own.checks(), before)
+
+    def test_criticalSince(self: Any) -> None:
+        """The time until a critical service is deregistered does not begin again."""
+        service = {"name": "web", "check": {"ttl": "1s", "deregister_critical_service_after": "80s"}}
+        for _ in range(3):
+            self.define(service)
+            self.agent.clock.advance(30)
+        self.assertEqual(self.own.services(), {})
+
+
+class ReloadTests(RunningState, SynchronousTestCase):
+    """The service is in a configuration file."""
+
+    def define(self, service: dict[str, Any]) -> None:
+        """Reload."""
+        self.own.reload([service], [])
+
+
+class RegistrationTests(RunningState, SynchronousTestCase):
+    """The service is registered by the HTTP API."""
+
+    def define(self, service: dict[str, Any]) -> None:
+        """Register, and replace the checks."""
+        self.own.register_service(from_configuration(ServiceDefinition, service), "", True)

@@ -1,0 +1,127 @@
+"""
+The permissions for changes of an agent's services and checks.
+
+A token must be able to write every service and check that a request changes, by the stored name and by the new name.
+The servers cannot enforce this alone, because anti-entropy deregisters with the agent's own token. The catalog ignores
+the letter case of IDs, so an ID stands for all its spellings here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+import msgspec
+
+from txconsul.agent.local.catalog_diff import SERVERS_SERVICE
+from txconsul.agent.local.maintenance import is_maintenance_id, maintenance_id
+from txconsul.agent.local.sidecar import as_service, checks_of, ids_of, listening_checks, sidecar_of, with_sidecars
+from txconsul.agent.local.state import LocalState
+from txconsul.endpoints.authorizer import Authorizer
+from txconsul.endpoints.write_permissions import require_service_write
+from txconsul.records.agent import CheckDefinition
+from txconsul.records.health import SERF_HEALTH
+from txconsul.records.service import CheckType, NodeService, ServiceDefinition
+
+
+class Permissions:
+    """
+    See L{txconsul.endpoints.agent_context.LocalPermissions}.
+
+    Services and checks that were removed count until the catalog has removed them, too.
+    """
+
+    def __init__(self, node: str, local: LocalState) -> None:
+        self._node = node
+        self._local = local
+
+    def register_service(
+        self,
+        definition: ServiceDefinition,
+        replace_checks: bool,
+        authorizer: Authorizer,
+        resolve: Callable[[str], Authorizer],
+    ) -> None:
+        """A sidecar with a token of its own is registered with that token."""
+        service = as_service(definition)
+        self._require_registration(service, checks_of(definition), replace_checks, authorizer)
+        nested = None if definition.connect is None else definition.connect.sidecar_service
+        if nested is not None:
+            # Every sidecar gets a port, and the IDs of its default checks depend on that.
+            sidecar = msgspec.structs.replace(sidecar_of(service, nested), port=1)
+            checks = listening_checks(sidecar, checks_of(nested))
+            own = resolve(nested.token) if nested.token else authorizer
+            self._require_registration(sidecar, checks, replace_checks, own)
+
+    def _require_registration(
+        self, service: NodeService, checks: tuple[CheckType, ...], replace_checks: bool, authorizer: Authorizer
+    ) -> None:
+        require_service_write(authorizer, service)
+        self._require_services(service.id, authorizer)
+        ids = ids_of(service.id, checks)
+        self._require_reserved(ids, service.id, authorizer)
+        if replace_checks:
+            ids += [check.check_id for check in self._local.checks_of(service.id)]
+        self._require_checks(ids, authorizer)
+
+    def deregister_service(self, id: str, authorizer: Authorizer) -> None:
+        """The service's checks and its sidecar are removed with it."""
+        for service in with_sidecars(id, self._local.service):
+            self._require_services(service.id, authorizer)
+            self._require_checks([check.check_id for check in self._local.checks_of(service.id)], authorizer)
+
+    def register_check(self, definition: CheckDefinition, authorizer: Authorizer) -> None:
+        """The check may replace one of another service, or of the node."""
+        id = definition.id or definition.name
+        self._require_owner(definition.service_id, authorizer)
+        self._require_reserved([id], definition.service_id, authorizer)
+        self._require_checks([id], authorizer)
+
+    def change_check(self, id: str, authorizer: Authorizer) -> None:
+        """Update or deregister a check."""
+        if self._local.check(id) is not None:
+            self._require_checks([id], authorizer)
+
+    def set_maintenance(self, service_id: str, authorizer: Authorizer) -> None:
+        """Maintenance mode is a check."""
+        self._require_owner(service_id, authorizer)
+        self._require_checks([maintenance_id(service_id)], authorizer)
+
+    def _require_services(self, id: str, authorizer: Authorizer) -> None:
+        """Require the permission for the stored services with this ID."""
+        id = id.lower()
+        if id == SERVERS_SERVICE:
+            authorizer.require("write", "service", SERVERS_SERVICE)
+        for stored_id, entry in self._local.services.items():
+            if stored_id.lower() == id:
+                require_service_write(authorizer, entry.service)
+
+    def _require_checks(self, ids: Iterable[str], authorizer: Authorizer) -> None:
+        """Require the permission for the stored checks with these IDs."""
+        if authorizer.decision is None:  # everything is allowed, so TTL updates need no search
+            return
+        lower_ids = {id.lower() for id in ids}
+        for id, entry in self._local.checks.items():
+            if id.lower() not in lower_ids:
+                continue
+            if entry.check.service_id:
+                # A check keeps the name that its service had when the check was registered.
+                owner = None if entry.deleted else self._local.service(entry.check.service_id)
+                authorizer.require("write", "service", entry.check.service_name if owner is None else owner.service)
+            else:
+                authorizer.require("write", "node", self._node)
+
+    def _require_owner(self, service_id: str, authorizer: Authorizer) -> None:
+        """Require the permission for new checks of a service, or of the node if the ID is empty."""
+        if not service_id:
+            authorizer.require("write", "node", self._node)
+        elif self._local.service(service_id) is not None:
+            for stored_id, entry in self._local.services.items():
+                if stored_id.lower() == service_id.lower():
+                    authorizer.require("write", "service", entry.service.service)
+
+    def _require_reserved(self, ids: Iterable[str], service_id: str, authorizer: Authorizer) -> None:
+        """The IDs of the node's health and of others' maintenance mode belong to the node, also while not in use."""
+        own = maintenance_id(service_id).lower()
+        for id in map(str.lower, ids):
+            if id == SERF_HEALTH.lower() or (is_maintenance_id(id) and id != own):
+                authorizer.require("write", "node", self._node)
