@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from txconsul.codec.gohash import hashing
 from txconsul.connect.certificate_parsing import BadCertificate
+from txconsul.connect.envoy_validation import validate_entry
 from txconsul.connect.key_pair_validation import check_key_pair
 from txconsul.endpoints.authorizer import Authorizer
 from txconsul.endpoints.leader_context import LeaderContext
@@ -72,6 +73,7 @@ def apply(
     yield from entry.validating()
     _check_certificate(entry)
     _require_write(entry, authorizer)
+    yield from validate_entry(entry)
     entry = replace(entry, hash=(yield from hashing(entry)))
     present = store.config_entries.get(entry.KIND, entry.entry_name)
     if present is not None:

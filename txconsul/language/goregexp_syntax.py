@@ -152,13 +152,14 @@ class _Flags(NamedTuple):
     swap_greed: bool = False
 
 
-def parse(pattern: str) -> Node:
+def parse(pattern: str, categories: Collection[str] = _CATEGORIES) -> Node:
     """
     Parse a pattern.
 
+    @param categories: the valid names of Unicode classes. Only general categories can be matched.
     @raise BadRegexp: the pattern is not valid in Go, or not supported here.
     """
-    return _Parser(pattern).parse()
+    return _Parser(pattern, categories).parse()
 
 
 def _cases(letter: str) -> Collection[str]:
@@ -185,8 +186,9 @@ _NO_UTF8 = re.compile("[\udc80-\udcff]")
 
 
 class _Parser:
-    def __init__(self, pattern: str) -> None:
+    def __init__(self, pattern: str, categories: Collection[str]) -> None:
         self.text = pattern
+        self.categories = categories
         self.at = 0
         self.depth = 0
         self.groups = 0
@@ -378,7 +380,7 @@ class _Parser:
         name = found[4] or found[3]
         if name == "Any":
             return Members(negated=not negated)
-        if name not in _CATEGORIES:
+        if name not in self.categories:
             raise self._bad("invalid character class range", start, self.at)
         return Members((), name, negated)
 

@@ -1,0 +1,209 @@
+"""
+Finds the values in config entries that Envoy would reject.
+
+Such entries are refused before they reach Raft. They may be stored all the same, by Consul or an earlier release, so
+L{txconsul.xds} uses the same functions to leave these values out. Each function returns the first problem, starting
+with the name of the field, or an empty string.
+
+Source: the validation rules in Envoy's API reference, and its documentation of custom headers.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from txconsul.connect.envoy_regex import regex_problem
+from txconsul.errors import InvalidRequest
+from txconsul.language.goquote import quote
+from txconsul.language.host_port import PORT_MAX
+from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry
+from txconsul.records.config_entry.balancing import HashPolicy
+from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.headers import HTTPHeaderModifiers
+from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
+from txconsul.records.config_entry.intentions import IntentionPermission, ServiceIntentionsConfigEntry
+from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
+from txconsul.records.config_entry.router import ServiceRoute, ServiceRouterConfigEntry
+from txconsul.records.config_entry.splitter import ServiceSplitterConfigEntry
+
+UINT32_MAX = 2**32 - 1
+_HEADER_BYTES_MAX = 16_384
+_PARAMETER_BYTES_MAX = 1024
+
+#: Bytes that are not UTF-8, which protobuf cannot encode.
+_NOT_UTF8 = re.compile("[\ud800-\udfff]")
+_NOT_IN_HEADERS = re.compile(r"[\0\r\n]")
+#: In the value of a header: an escaped percent sign, or a variable such as C{%REQ(x-id):10%}.
+_VARIABLE = re.compile(r"%%|%[A-Z][A-Z0-9_]*(?:\([^)]*\))?(?::[0-9]+)?%")
+
+
+def validate_entry(entry: ConfigEntry) -> Iterator[None]:
+    """
+    Validate a config entry, in steps.
+
+    @raise InvalidRequest: Envoy would reject a value.
+    """
+    for problem in _entry_problems(entry):
+        if problem:
+            raise InvalidRequest(problem)
+        yield
+
+
+def _entry_problems(entry: ConfigEntry) -> Iterator[str]:
+    """One result for each part of an entry."""
+    if isinstance(entry, ServiceIntentionsConfigEntry):
+        for at, source in enumerate(entry.sources or ()):
+            if source is not None and source.permissions:
+                yield from (_within(f"Sources[{at}].", problem) for problem in _permission_problems(source.permissions))
+    elif isinstance(entry, ServiceRouterConfigEntry):
+        for at, route in enumerate(entry.routes or ()):
+            yield from (_within(f"Route[{at}] ", problem) for problem in _route_problems(route))
+            yield _within(f"Route[{at}] ", modifiers_problem(route.destination))
+    elif isinstance(entry, ServiceSplitterConfigEntry):
+        for at, split in enumerate(entry.splits or ()):
+            yield _within(f"Splits[{at}].", modifiers_problem(split))
+    elif isinstance(entry, ServiceResolverConfigEntry):
+        yield from _resolver_problems(entry)
+    elif isinstance(entry, IngressGatewayConfigEntry):
+        for at, listener in enumerate(entry.listeners or ()):
+            yield "" if 0 <= listener.port <= PORT_MAX else f"Listeners[{at}].Port must be at most {PORT_MAX}"
+            for place, service in enumerate(listener.services or ()):
+                yield _within(f"Listeners[{at}].Services[{place}].", modifiers_problem(service))
+    elif isinstance(entry, HTTPRouteConfigEntry):
+        yield from _http_route_problems(entry)
+
+
+def _resolver_problems(entry: ServiceResolverConfigEntry) -> Iterator[str]:
+    balancer = entry.load_balancer
+    if balancer is not None:
+        ring = balancer.ring_hash_config
+        if ring is not None and 0 < ring.maximum_ring_size < ring.minimum_ring_size:
+            yield "LoadBalancer.RingHashConfig.MinimumRingSize must not be greater than MaximumRingSize"
+        for at, policy in enumerate(balancer.hash_policies or ()):
+            yield _within(f"LoadBalancer.HashPolicies[{at}].", hash_policy_problem(policy))
+
+
+def _http_route_problems(entry: HTTPRouteConfigEntry) -> Iterator[str]:
+    for at, rule in enumerate(entry.rules or ()):
+        for place, match in enumerate(rule.matches or ()):
+            conditions: list[Any] = [match.path, *(match.headers or ()), *(match.query or ())]
+            for condition in conditions:
+                if condition.match == "regex":
+                    yield _within(f"Rule[{at}], Match[{place}], regex ", regex_problem(condition.value))
+
+
+# ---- matching requests ----
+
+
+def permissions_problem(permissions: Iterable[IntentionPermission | None] | None) -> str:
+    """The problem with the permissions of an intention."""
+    return _first(_permission_problems(permissions or ()))
+
+
+def _permission_problems(permissions: Iterable[IntentionPermission | None]) -> Iterator[str]:
+    for at, permission in enumerate(permissions):
+        if permission is not None and permission.http is not None:
+            yield from (_within(f"Permissions[{at}].HTTP.", problem) for problem in _match_problems(permission.http))
+
+
+def route_problem(route: ServiceRoute) -> str:
+    """The problem with a route of a router, apart from the headers that it changes."""
+    return _first(_route_problems(route))
+
+
+def _route_problems(route: ServiceRoute) -> Iterator[str]:
+    http, destination = route.match and route.match.http, route.destination
+    if http:
+        yield from _match_problems(http)
+        for at, parameter in enumerate(http.query_param or ()):
+            yield _within(f"QueryParam[{at}].Name ", _name_problem(parameter.name, _PARAMETER_BYTES_MAX))
+            yield _within(f"QueryParam[{at}].", _condition_problem(parameter))
+    if destination:
+        yield _within("PrefixRewrite ", _header_text_problem(destination.prefix_rewrite))
+        if not 0 <= destination.num_retries <= UINT32_MAX:
+            yield "NumRetries is out of range"
+        if not all(0 <= code <= UINT32_MAX for code in destination.retry_on_status_codes or ()):
+            yield "RetryOnStatusCodes has a number that is out of range"
+
+
+def _match_problems(http: Any) -> Iterator[str]:
+    """The conditions that intentions and routers have in common."""
+    yield _within("PathExact ", _text_problem(http.path_exact))
+    yield _within("PathPrefix ", _text_problem(http.path_prefix))
+    yield _within("PathRegex ", regex_problem(http.path_regex))
+    for at, header in enumerate(http.header or ()):
+        if header is not None:
+            yield _within(f"Header[{at}].Name ", _name_problem(header.name, _HEADER_BYTES_MAX))
+            yield _within(f"Header[{at}].", _condition_problem(header))
+    yield _within("Methods ", regex_problem("|".join(http.methods or ())))
+
+
+def _condition_problem(condition: Any) -> str:
+    texts = "".join([getattr(condition, name, "") for name in ("exact", "prefix", "suffix", "contains")])
+    return _within("Regex ", regex_problem(condition.regex)) or _within("Value ", _text_problem(texts))
+
+
+def hash_policy_problem(policy: HashPolicy) -> str:
+    """The problem with a hash policy of a load balancer."""
+    return _within("FieldValue ", _header_text_problem(policy.field_value))
+
+
+# ---- changing headers ----
+
+
+def modifiers_problem(owner: Any) -> str:
+    """The problem with the C{RequestHeaders} and C{ResponseHeaders} of a record, which may be None."""
+    if owner is None:
+        return ""
+    return _within("RequestHeaders: ", _first(_modifier_problems(owner.request_headers))) or _within(
+        "ResponseHeaders: ", _first(_modifier_problems(owner.response_headers))
+    )
+
+
+def _modifier_problems(modifiers: HTTPHeaderModifiers | None) -> Iterator[str]:
+    if modifiers is not None:
+        for headers in (modifiers.add, modifiers.set):
+            yield from (changed_header_problem(name, value) for name, value in (headers or {}).items())
+        yield from map(changed_header_problem, modifiers.remove or ())
+
+
+def changed_header_problem(name: str, value: str = "") -> str:
+    """The problem with a header that is added, set or removed."""
+    problem = _name_problem(name, _HEADER_BYTES_MAX) if name else "is empty"
+    if problem:
+        return f"the name {quote(name)} {problem}"
+    if name.startswith(":") or name.lower() == "host":
+        return f"Envoy does not change the header {quote(name)}"
+    problem = _header_text_problem(value) or _length_problem(value, _HEADER_BYTES_MAX)
+    if not problem and "%" in _VARIABLE.sub("", value):
+        problem = "has a % that is not part of a variable of Envoy; write %% for the sign"
+    return problem and f"the value of {quote(name)} {problem}"
+
+
+# ---- texts ----
+
+
+def _name_problem(name: str, bytes_max: int) -> str:
+    return _header_text_problem(name) or _length_problem(name, bytes_max)
+
+
+def _length_problem(text: str, bytes_max: int) -> str:
+    return f"is longer than {bytes_max} bytes" if len(text.encode()) > bytes_max else ""
+
+
+def _header_text_problem(text: str) -> str:
+    return "has a line break or a null byte" if _NOT_IN_HEADERS.search(text) else _text_problem(text)
+
+
+def _text_problem(text: str) -> str:
+    return "is not valid UTF-8" if _NOT_UTF8.search(text) else ""
+
+
+def _within(where: str, problem: str) -> str:
+    return problem and where + problem
+
+
+def _first(problems: Iterable[str]) -> str:
+    return next(filter(None, problems), "")
