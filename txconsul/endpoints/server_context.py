@@ -194,6 +194,12 @@ class SnapshotArchives(Protocol):
         """
 
 
+#: While ACLs are disabled and C{acl.default_policy} is C{deny}: all requests are permitted, but a connection in the
+#: mesh needs an intention.
+_ONLY_INTENTIONS_DENY = Authorizer()
+_ONLY_INTENTIONS_DENY.default = False
+
+
 class ServerContext:
     """
     What endpoints need of their server.
@@ -290,6 +296,8 @@ class ServerContext:
         self.other_datacenters = other_datacenters
         self.token_resolver = token_resolver
         self.acl = acl or ACLContext()
+        #: Whether C{acl.default_policy} is C{allow}. For intentions it counts also while ACLs are disabled.
+        self.acl_default_allow = True
         self.kv_events: Feed | None = None
         self.key_replications: Callable[[], Sequence[KeyReplicationStatus]] = list
         self._position = position
@@ -309,13 +317,14 @@ class ServerContext:
 
     def authorizer(self, token: str) -> Authorizer:
         """The rights of a token. @raise PermissionDenied: there is no such token."""
-        return ALLOW_ALL if self.token_resolver is None else self.token_resolver.authorizer(token)
+        authorizer = ALLOW_ALL if self.token_resolver is None else self.token_resolver.authorizer(token)
+        return _ONLY_INTENTIONS_DENY if authorizer is ALLOW_ALL and not self.acl_default_allow else authorizer
 
     def authorize(self, context: Context, endpoint: Endpoint) -> Authorizer:
         """What the token of a request permits. @raise PermissionDenied: there is no such token, and it matters."""
-        if self.token_resolver is None or context is ITSELF or not endpoint.checks_token:
+        if context is ITSELF or not endpoint.checks_token:
             return ALLOW_ALL
-        return self.token_resolver.authorizer(context.token)
+        return self.authorizer(context.token)
 
     def answer(self, index: int, value: Any, view: View | None = None, hidden: bool = False) -> Answer:
         """The answer of a read, with what is known of its freshness. Its index is at least 1."""
