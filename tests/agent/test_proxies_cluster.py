@@ -244,17 +244,13 @@ class EnvoysTests(SynchronousTestCase):
             self.assertIn(reason, str(error))
 
     def test_nonsense(self) -> None:
-        """An invalid value is logged, and Envoy keeps its configuration."""
+        """An invalid value is ignored, and the rest of the registration takes effect."""
         envoy, _ = self.call("web-sidecar-proxy")
-        upstream = {"DestinationName": "api", "LocalBindPort": 9001}
-        for config in ({"connect_timeout_ms": "soon"}, {"limits": [1]}):
-            envoy.received.clear()
-            self.register("client1", "web", 8080, Proxy={"Upstreams": [{**upstream, "Config": config}]})
+        for port, config in ((9001, {"connect_timeout_ms": "soon"}), (9002, {"limits": [1]})):
+            upstream = {"DestinationName": "api", "LocalBindPort": port, "Config": config}
+            self.register("client1", "web", 8080, Proxy={"Upstreams": [upstream]})
             self.cluster.advance(2)
-            self.assertEqual(envoy.received, [])
-        self.register("client1", "web", 8080, Proxy={"Upstreams": [upstream]})
-        self.cluster.advance(2)
-        self.assertIn("api:127.0.0.1:9001", envoy.has[LISTENER])
+            self.assertIn(f"api:127.0.0.1:{port}", envoy.has[LISTENER])
 
     def protect(self) -> None:
         """Use a cluster with access control."""

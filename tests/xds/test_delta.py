@@ -121,20 +121,53 @@ class DeltasTests(SynchronousTestCase):
         self.change({"a": 1}, {"x": 3})
         self.assertIn(LISTENER, self.envoy.received)
 
+    def listen_rejecting(self, *invalid: str) -> int:
+        """Receive responses, and reject those that have one of these resources. @return: the number of responses."""
+        count = 0
+        while (response := self.deltas.next()) is not None:
+            count += 1
+            self.assertLess(count, 100)
+            url, resources, _, nonce = pieces(response)
+            if resources.keys() & {*invalid}:
+                self.ask(url, response_nonce=nonce, error_detail={"message": "invalid"})
+            else:
+                self.envoy.hear(response)
+        return count
+
     def test_refusedWithOthers(self) -> None:
-        """
-        One invalid resource rejects its whole response: the next configuration sends the others again, and repeats
-        removals.
-        """
+        """One invalid resource rejects its whole response. The others, and the removals, arrive all the same."""
         self.change({"a": 1}, {"x": 1, "y": 1})
-        self.deltas.change(configuration({"a": 1}, {"x": 2, "z": 2}))
-        _, found, gone, nonce = pieces(self.deltas.next())
-        self.assertEqual(([*found], gone), (["x:1.2.3.4:5", "z:1.2.3.4:5"], ["y:1.2.3.4:5"]))
-        self.ask(LISTENER, response_nonce=nonce, error_detail={"message": "z is bad"})
+        names = {f"n{number}": 1 for number in range(200)}
+        self.deltas.change(configuration({"a": 1, **names}, {"x": 2, "z": 2}))
+        self.assertLess(self.listen_rejecting("z:1.2.3.4:5", "n77"), 40)
+        del names["n77"]
+        self.assertEqual(self.envoy.has, in_full(configuration({"a": 1, **names}, {"x": 2})))
+
+    def test_refusedIntentions(self) -> None:
+        """A listener whose new intentions are rejected does not stay open with the old ones. Others stay."""
+        self.change({"a": 1}, {"x": 1, "y": 1})
+        self.deltas.change(configuration({"a": 1}, {"x": 2, "y": 2}), {"x:1.2.3.4:5"})
+        self.listen_rejecting("x:1.2.3.4:5", "y:1.2.3.4:5")
+        self.assertEqual([*self.envoy.has[LISTENER]], ["y:1.2.3.4:5"])
+        self.change({"a": 1}, {"x": 3, "y": 3})
+        self.assertEqual(len(self.envoy.has[LISTENER]), 2)
+
+    def test_refusedAfterChange(self) -> None:
+        """The rejection of a version does not count for a later one."""
+        self.deltas.change(configuration({"a": 1}, {"x": 2}), {"x:1.2.3.4:5"})
+        nonce = pieces(self.deltas.next())[3]
+        self.deltas.change(configuration({"a": 1}, {"x": 3}), {"x:1.2.3.4:5"})
+        self.ask(LISTENER, response_nonce=nonce, error_detail={"code": 3})
         listen(self.envoy, self.deltas)
-        self.deltas.change(configuration({"a": 1}, {"x": 2}))
-        _, found, gone, _ = pieces(self.deltas.next())
-        self.assertEqual(([*found], gone), (["x:1.2.3.4:5"], ["y:1.2.3.4:5", "z:1.2.3.4:5"]))
+        self.assertEqual(self.envoy.has, in_full(configuration({"a": 1}, {"x": 3})))
+
+    def test_intentionsDoNotWait(self) -> None:
+        """While Envoy has not accepted a cluster, such as one whose name it cannot resolve, it gets new intentions."""
+        self.change({"a": 1}, {"x": 1, "y": 1})
+        self.deltas.change(configuration({"a": 1, "b": 1}, {"x": 2, "y": 2}), {"x:1.2.3.4:5"})
+        self.assertEqual(pieces(self.deltas.next())[0], CLUSTER)
+        self.assertEqual([*pieces(self.deltas.next())[1]], ["x:1.2.3.4:5"])
+        self.assertIsNone(self.deltas.next())
 
     def test_refusedBackAgain(self) -> None:
         """Envoy may have accepted a part of a rejected response, so the earlier resources are sent again."""

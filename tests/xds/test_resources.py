@@ -216,8 +216,12 @@ class ResourcesTests(SynchronousTestCase):
         ejected = {"consecutive_5xx": 3, "enforcing_consecutive_5xx": 0, "interval": {"seconds": 10}}
         self.assertEqual(cluster["outlier_detection"], ejected)
         for wrong in ({"max_connections": "many"}, {"max_connections": -1}):
-            with self.assertRaises(InvalidRequest):
-                configuration(known(reach(compiled("db"), config={"limits": wrong})))
+            inputs = known(reach(compiled("db"), config={"limits": {**wrong, "max_pending_requests": 7}}))
+            self.assertEqual(
+                generated(inputs)[CLUSTER][DB]["circuit_breakers"]["thresholds"], [{"max_pending_requests": 7}]
+            )
+            (problem,) = configuration(inputs).problems
+            self.assertIn("upstream db: limits.max_connections is ignored", problem)
 
     def test_exposed(self) -> None:
         """An exposed path is available to all clients on its own port, and nothing else there."""

@@ -31,6 +31,11 @@ class BadSpiffeID(InvalidRequest):
     """The text is not a SPIFFE id of the mesh."""
 
 
+def escape_name(name: str) -> str:
+    """Return a name as it is written in an id."""
+    return quote(name, safe=_SAFE, errors="surrogateescape")
+
+
 class SpiffeID(msgspec.Struct, frozen=True):
     """
     An identity. Its text is the id as a URI.
@@ -45,7 +50,7 @@ class SpiffeID(msgspec.Struct, frozen=True):
 
     def path(self) -> str:
         """The path after the trust domain."""
-        names = {name: quote(value, safe=_SAFE, errors="surrogateescape") for name, value in asdict(self).items()}
+        names = {name: escape_name(value) for name, value in asdict(self).items()}
         return self.form.format_map(names)
 
     def __str__(self) -> str:

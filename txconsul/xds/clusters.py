@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from txconsul.connect.envoy_validation import UINT32_MAX
 from txconsul.connect.spiffe import ServiceID
-from txconsul.language.duration import parse_duration
 from txconsul.language.host_port import PORT_MAX
 from txconsul.records.config_entry.balancing import LoadBalancer
 from txconsul.records.discovery_chain import DiscoveryGraphNode, DiscoveryResolver, DiscoveryTarget
@@ -18,7 +18,8 @@ from txconsul.records.service import ConnectProxyConfig, ExposePath, PeeringServ
 from txconsul.xds.config_snapshot import ConfigSnapshot, PeeredService, UpstreamTarget
 from txconsul.xds.endpoints import address, instances, is_ip, nanoseconds, waits, where
 from txconsul.xds.envoy_protobuf import encoded, typed
-from txconsul.xds.proxy_config import settings
+from txconsul.xds.omitted import Omitted, Resource, omitted_on_error
+from txconsul.xds.proxy_config import UpstreamSettings, proxy_settings, upstream_settings
 from txconsul.xds.tls import common_tls, trust_in
 
 #: The cluster of the proxy's local program.
@@ -52,7 +53,7 @@ def _tls_to_peer(inputs: ConfigSnapshot, peered: PeeredService, meta: PeeringSer
 # ---- clusters ----
 
 
-def own_clusters(proxy: ConnectProxyConfig) -> Iterator[tuple[str, bytes]]:
+def own_clusters(proxy: ConnectProxyConfig) -> Iterator[Resource]:
     """The clusters for the program of a sidecar proxy, by name."""
     yield LOCAL, _local(proxy)
     for path in proxy.expose.paths or ():
@@ -61,7 +62,7 @@ def own_clusters(proxy: ConnectProxyConfig) -> Iterator[tuple[str, bytes]]:
             yield name, _program(name, address(_THIS_HOST, path.local_path_port), path.protocol, proxy)
 
 
-def clusters(inputs: ConfigSnapshot) -> Iterator[tuple[str, bytes]]:
+def clusters(inputs: ConfigSnapshot) -> Iterator[Resource]:
     """The clusters for upstreams, by name."""
     for reached in inputs.reached:
         for node in (reached.chain.nodes or {}).values():
@@ -79,15 +80,15 @@ def peered_name(peered: PeeredService) -> str:
     return f"{upstream.destination_name}.default.{upstream.destination_peer}.external.{peered.trust.trust_domain}"
 
 
+@omitted_on_error
 def _of_peer(inputs: ConfigSnapshot, peered: PeeredService, meta: PeeringServiceMeta) -> bytes:
-    config, name = settings(peered.upstream.config), peered_name(peered)
+    config, name = upstream_settings(peered.upstream.config), peered_name(peered)
     limits = _limits(config)
     limits["outlier_detection"].setdefault("max_ejection_percent", {"value": 100})  # all gateways may be ejected
-    milliseconds = int(config.get("connect_timeout_ms") or 0)
     return encoded(
         "Cluster",
         name=name,
-        connect_timeout=waits(milliseconds * 10**6),
+        connect_timeout=waits(config.connect_timeout),
         common_lb_config={"healthy_panic_threshold": {}},
         transport_socket=_tls_to_peer(inputs, peered, meta),
         **where(name, peered.instances, is_far=True),
@@ -101,18 +102,19 @@ def behind(path: ExposePath, proxy: ConnectProxyConfig) -> str:
     return LOCAL if path.local_path_port == proxy.local_service_port else f"exposed_cluster_{path.local_path_port}"
 
 
-def _local(proxy: ConnectProxyConfig) -> bytes:
+def _local(proxy: ConnectProxyConfig) -> bytes | Omitted:
     if proxy.local_service_socket_path:
         place: dict[str, Any] = {"pipe": {"path": proxy.local_service_socket_path}}
     else:
         place = address(proxy.local_service_address or _THIS_HOST, proxy.local_service_port)
-    return _program(LOCAL, place, str(settings(proxy.config).get("protocol") or ""), proxy)
+    return _program(LOCAL, place, proxy_settings(proxy.config).protocol, proxy)
 
 
+@omitted_on_error
 def _program(name: str, place: dict[str, Any], protocol: str, proxy: ConnectProxyConfig) -> bytes:
     """The cluster for a program on the proxy's machine."""
-    config = settings(proxy.config)
-    milliseconds, most = int(config.get("local_connect_timeout_ms") or 0), config.get("max_inbound_connections")
+    config = proxy_settings(proxy.config)
+    most = config.max_inbound_connections
     socket = place.get("socket_address")
     if socket and not 0 <= socket["port_value"] <= PORT_MAX:
         raise ValueError(f"there is no port {socket['port_value']}")
@@ -120,9 +122,9 @@ def _program(name: str, place: dict[str, Any], protocol: str, proxy: ConnectProx
         "Cluster",
         name=name,
         type="STATIC" if socket is None or is_ip(socket["address"]) else "STRICT_DNS",
-        connect_timeout=waits(milliseconds * 10**6),
+        connect_timeout=waits(config.local_connect_timeout),
         load_assignment={"cluster_name": name, "endpoints": [{"lb_endpoints": [{"endpoint": {"address": place}}]}]},
-        circuit_breakers={"thresholds": [{"max_connections": {"value": int(most)}}]} if most else None,
+        circuit_breakers={"thresholds": [{"max_connections": {"value": most}}]} if most else None,
         **_spoken(protocol),
     )
 
@@ -144,83 +146,66 @@ def _parts(reached: UpstreamTarget, resolver: DiscoveryResolver) -> list[tuple[s
     return [(f"failover-target~{number}~{name}", target) for number, target in enumerate(targets)]
 
 
-def _of_node(inputs: ConfigSnapshot, reached: UpstreamTarget, node: DiscoveryGraphNode) -> Iterator[tuple[str, bytes]]:
+def _of_node(inputs: ConfigSnapshot, reached: UpstreamTarget, node: DiscoveryGraphNode) -> Iterator[Resource]:
     """One cluster, or with failover targets an aggregate cluster and its parts."""
     resolver = node.resolver
     assert resolver is not None
-    name, wait = end_of(reached, resolver.target), waits(resolver.connect_timeout)
     parts = _parts(reached, resolver)
     if len(parts) > 1:
-        clusters = [cluster for cluster, _ in parts]
-        together = {"name": "envoy.clusters.aggregate", "typed_config": typed("AggregateCluster", clusters=clusters)}
-        yield (
-            name,
-            encoded(
-                "Cluster",
-                name=name,
-                alt_stat_name=name,
-                connect_timeout=wait,
-                lb_policy="CLUSTER_PROVIDED",
-                cluster_type=together,
-            ),
-        )
+        name = end_of(reached, resolver.target)
+        yield name, _aggregate(name, [cluster for cluster, _ in parts], resolver.connect_timeout)
     for cluster, target in parts:
-        peered = reached.peered.get(target)
-        meta = None if peered is None else peered.meta
-        yield (
-            cluster,
-            encoded(
-                "Cluster",
-                name=cluster,
-                alt_stat_name=cluster,
-                connect_timeout=wait,
-                common_lb_config={"healthy_panic_threshold": {}},
-                transport_socket=_tls_to(inputs, reached.targets[target])
-                if peered is None or meta is None
-                else _tls_to_peer(inputs, peered, meta),
-                **where(cluster, reached.instances.get(target, ()), is_far=_is_far(inputs, reached, target)),
-                **_limits(settings(reached.upstream.config)),
-                **balanced(node.load_balancer),
-                **_spoken(reached.chain.protocol),
-            ),
-        )
+        yield cluster, _of_target(inputs, reached, node, cluster, target)
 
 
-def _limits(config: dict[str, Any]) -> dict[str, Any]:
+@omitted_on_error
+def _aggregate(name: str, clusters: list[str], connect_timeout: int) -> bytes:
+    together = {"name": "envoy.clusters.aggregate", "typed_config": typed("AggregateCluster", clusters=clusters)}
+    return encoded(
+        "Cluster",
+        name=name,
+        alt_stat_name=name,
+        connect_timeout=waits(connect_timeout),
+        lb_policy="CLUSTER_PROVIDED",
+        cluster_type=together,
+    )
+
+
+@omitted_on_error
+def _of_target(
+    inputs: ConfigSnapshot, reached: UpstreamTarget, node: DiscoveryGraphNode, name: str, target: str
+) -> bytes:
+    assert node.resolver is not None
+    peered = reached.peered.get(target)
+    meta = None if peered is None else peered.meta
+    return encoded(
+        "Cluster",
+        name=name,
+        alt_stat_name=name,
+        connect_timeout=waits(node.resolver.connect_timeout),
+        common_lb_config={"healthy_panic_threshold": {}},
+        transport_socket=_tls_to(inputs, reached.targets[target])
+        if peered is None or meta is None
+        else _tls_to_peer(inputs, peered, meta),
+        **where(name, reached.instances.get(target, ()), is_far=_is_far(inputs, reached, target)),
+        **_limits(upstream_settings(reached.upstream.config)),
+        **balanced(node.load_balancer),
+        **_spoken(reached.chain.protocol),
+    )
+
+
+def _limits(config: UpstreamSettings) -> dict[str, Any]:
     """Circuit breakers and outlier detection."""
-    limits, watched = _block(config, "limits"), _block(config, "passive_health_check")
-    given = {
-        "max_connections": limits.get("maxconnections"),
-        "max_pending_requests": limits.get("maxpendingrequests"),
-        "max_requests": limits.get("maxconcurrentrequests"),
-    }
-    threshold = {name: {"value": int(value)} for name, value in given.items() if value is not None}
-    counts = {
-        "consecutive_5xx": watched.get("maxfailures") or None,
-        "enforcing_consecutive_5xx": _percent(watched.get("enforcingconsecutive5xx")),
-        "max_ejection_percent": _percent(watched.get("maxejectionpercent")),
-    }
-    ejected: dict[str, Any] = {name: {"value": int(value)} for name, value in counts.items() if value is not None}
-    for name in ("interval", "base_ejection_time"):
-        value = watched.get(name.replace("_", "")) or 0
-        time = parse_duration(value) if isinstance(value, str) else int(value)
-        if time > 0:
-            ejected[name] = nanoseconds(time)
-    breakers = {"thresholds": [threshold]} if threshold else None
-    return {"outlier_detection": ejected, "circuit_breakers": breakers}
-
-
-def _percent(value: Any) -> int | None:
-    return None if value is None else min(int(value), 100)
-
-
-def _block(config: dict[str, Any], name: str) -> dict[str, Any]:
-    """A block of an upstream's configuration. Its keys may be in any spelling."""
-    return {key.lower().replace("_", ""): value for key, value in (config.get(name) or {}).items()}
+    threshold = {name: {"value": value} for name, value in config.limits.items()}
+    ejection = {name: {"value": value} for name, value in config.ejection_counts.items()}
+    ejection |= {name: nanoseconds(time) for name, time in config.ejection_times.items()}
+    return {"outlier_detection": ejection, "circuit_breakers": {"thresholds": [threshold]} if threshold else None}
 
 
 #: Envoy's limits: the minimum number of choices for least_request, and the maximum ring size.
 _CHOICES_MIN, _RING_MAX = 2, 8_388_608
+#: Envoy's default for the minimum ring size.
+_RING_DEFAULT = 1024
 _POLICIES = {
     "least_request": "LEAST_REQUEST",
     "maglev": "MAGLEV",
@@ -236,13 +221,14 @@ def balanced(balancer: LoadBalancer | None) -> dict[str, Any]:
         return {}
     found: dict[str, Any] = {"lb_policy": _POLICIES[balancer.policy]}
     if balancer.least_request_config is not None:
-        choices = max(balancer.least_request_config.choice_count, _CHOICES_MIN)
+        choices = min(max(balancer.least_request_config.choice_count, _CHOICES_MIN), UINT32_MAX)
         found["least_request_lb_config"] = {"choice_count": {"value": choices}}
     ring = balancer.ring_hash_config
     if ring is not None:
+        maximum = min(ring.maximum_ring_size or _RING_MAX, _RING_MAX)
         found["ring_hash_lb_config"] = {
-            "minimum_ring_size": {"value": min(ring.minimum_ring_size, _RING_MAX)},
-            "maximum_ring_size": {"value": min(ring.maximum_ring_size, _RING_MAX)},
+            "minimum_ring_size": {"value": min(ring.minimum_ring_size or _RING_DEFAULT, maximum)},
+            "maximum_ring_size": {"value": maximum},
         }
     return found
 
@@ -250,7 +236,7 @@ def balanced(balancer: LoadBalancer | None) -> dict[str, Any]:
 # ---- endpoints ----
 
 
-def endpoints(inputs: ConfigSnapshot) -> Iterator[tuple[str, bytes]]:
+def endpoints(inputs: ConfigSnapshot) -> Iterator[Resource]:
     """The instances of each cluster that does not contain them itself, by its name."""
     for reached in inputs.reached:
         for node in (reached.chain.nodes or {}).values():

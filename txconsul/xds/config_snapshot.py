@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
 
 from txconsul.records.base import Record
 from txconsul.records.catalog import CheckServiceNode
@@ -16,7 +15,7 @@ from txconsul.records.gateway_service import GatewayService
 from txconsul.records.intention import Intention
 from txconsul.records.peering import PeerTrust
 from txconsul.records.service import NodeService, PeeringServiceMeta, Upstream
-from txconsul.xds.proxy_config import is_on, settings
+from txconsul.xds.proxy_config import settings
 
 HTTP_LIKE = frozenset({"http", "http2", "grpc"})
 
@@ -141,28 +140,6 @@ class ConfigSnapshot(Record, frozen=True):
     def tls_outgoing(self) -> MeshDirectionalTLSConfig | None:
         """The TLS limits for outgoing connections."""
         return self.mesh.tls.outgoing if self.mesh.tls else None
-
-
-def host_of(service: NodeService) -> str:
-    """The address on which a proxy listens."""
-    return str(settings(service.proxy.config).get("bind_address") or service.address or "0.0.0.0")
-
-
-def places_of(service: NodeService) -> dict[str, tuple[str, int]]:
-    """The addresses on which a gateway listens, by name, without duplicates."""
-    config = settings(service.proxy.config)
-
-    def gateway_setting(name: str) -> Any:
-        return config.get(f"envoy_gateway_{name}", config.get(f"envoy_mesh_gateway_{name}"))
-
-    found = {} if is_on(gateway_setting("no_default_bind")) else {"default": (host_of(service), service.port)}
-    if is_on(gateway_setting("bind_tagged_addresses")):
-        found |= {name: (address.address, address.port) for name, address in (service.tagged_addresses or {}).items()}
-    for name, address in (gateway_setting("bind_addresses") or {}).items():
-        place = settings(address)
-        found[name] = (str(place.get("address", "")), int(place.get("port", 0)))
-    names = {found[name]: name for name in sorted(found, reverse=True)}
-    return {name: place for place, name in sorted(names.items(), key=lambda item: item[1])}
 
 
 def upstream_name(upstream: Upstream) -> str:

@@ -5,8 +5,11 @@ A pure core: it receives requests and resources, and returns the responses. A re
 changed or when Envoy subscribes to it again. A cluster is followed by its endpoints, and a listener by its routes,
 because Envoy drops them together. Listeners wait until Envoy has accepted their clusters.
 
-Envoy refuses a whole response if one resource is invalid. Then all resources of the response count as not sent: they
-are sent again with the next configuration, or when Envoy subscribes to them.
+Envoy may reject a whole response if one resource is invalid. Then its resources are sent again in two halves, until the
+invalid one is alone. That one is sent again with the next configuration, or when Envoy subscribes to it.
+
+Listeners that apply intentions must never be out of date. Their changes do not wait for clusters. If Envoy rejects one,
+it would keep the earlier version, so the listener is removed.
 
 Source: Envoy's "xDS REST and gRPC protocol", incremental xDS.
 """
@@ -14,7 +17,7 @@ Source: Envoy's "xDS REST and gRPC protocol", incremental xDS.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Any, NamedTuple
 
 from txconsul.errors import BadRequest
@@ -51,8 +54,9 @@ class _Kind:
     @ivar names: its subscriptions; C{*} stands for all.
     @ivar known: the versions that it has, by name.
     @ivar pending: the nonce of the unanswered response, or empty.
-    @ivar sent: the names in the latest response.
-    @ivar refused: the names in refused responses, which are not sent again until the configuration changes.
+    @ivar sent: the names in the latest response, removed ones first.
+    @ivar retries: the names of rejected responses, in groups to send one after the other, starting with the last.
+    @ivar refused: the resources that Envoy rejected, which are not sent again until the configuration changes.
     @ivar is_answered: whether there was a response.
     """
 
@@ -60,7 +64,8 @@ class _Kind:
         self.names = names
         self.known = known
         self.pending = ""
-        self.sent: set[str] = set()
+        self.sent: list[str] = []
+        self.retries: list[list[str]] = []
         self.refused: set[str] = set()
         self.is_answered = False
 
@@ -80,10 +85,13 @@ class _Kind:
             self.known.pop(name, None)
             self.refused.discard(name)
 
-    def refuse(self) -> None:
-        """Envoy refused the latest response."""
-        self.known |= dict.fromkeys(self.sent, _UNKNOWN)
-        self.refused |= self.sent
+    def next_batch(self, names: list[str]) -> list[str]:
+        """Of the names that must be sent, return those for the next response."""
+        while self.retries:
+            retried = {*self.retries.pop()}
+            if batch := [name for name in names if name in retried]:
+                return batch
+        return names
 
 
 class Deltas:
@@ -92,10 +100,12 @@ class Deltas:
     def __init__(self) -> None:
         self._kinds: dict[str, _Kind] = {}
         self._there: dict[str, dict[str, _Piece]] = {}
+        self._authorizing: Collection[str] = ()
         self._nonce = 0
 
-    def change(self, resources: Resources) -> None:
-        """Set its present configuration."""
+    def change(self, resources: Resources, authorizing: Collection[str] = ()) -> None:
+        """Set its present configuration. @param authorizing: the names of the listeners that apply intentions."""
+        self._authorizing = authorizing
         self._there = {
             url: {name: _Piece(hashlib.blake2b(data, digest_size=8).hexdigest(), data) for name, data in some.items()}
             for url, some in resources.items()
@@ -124,18 +134,35 @@ class Deltas:
         if kind.pending and request.response_nonce == kind.pending:
             kind.pending = ""
             if is_refusal:
-                kind.refuse()
+                self._rejected(url, kind)
         kind.unsubscribe(request.resource_names_unsubscribe)
         kind.subscribe(wanted)
         if len(kind.names) + len(kind.known) > 2 * NAMES_MAX:
             raise BadRequest(f"more than {NAMES_MAX} resources")
         return str(request.error_detail.message) or "no reason given" if is_refusal else ""
 
+    def _rejected(self, url: str, kind: _Kind) -> None:
+        """Envoy rejected the latest response."""
+        versions = {name: kind.known.get(name) for name in kind.sent}
+        kind.known |= dict.fromkeys(kind.sent, _UNKNOWN)
+        if len(kind.sent) > 1:
+            half = len(kind.sent) // 2
+            kind.retries += [kind.sent[half:], kind.sent[:half]]
+            return
+        for name, version in versions.items():
+            present = self._there.get(url, {}).get(name)
+            if present is not None and version not in (None, present.version):
+                continue  # it has changed meanwhile
+            if present is not None and url == LISTENER and name in self._authorizing:
+                del self._there[url][name]
+            else:
+                kind.refused.add(name)
+
     def next(self) -> bytes | None:
         """The next C{DeltaDiscoveryResponse}; None if Envoy is up to date, or has to answer first."""
         for url in _ORDER if self._there else ():
             if url == LISTENER and (self._awaits(CLUSTER) or self._awaits(ENDPOINT)):
-                return None
+                return self._changes(LISTENER, removing=True, urgent=True)
             message = self._changes(url, removing=url == LISTENER)
             if message is not None:
                 return message
@@ -145,7 +172,8 @@ class Deltas:
         """Whether there is an unanswered response. Envoy accepts a cluster only when it has its endpoints as well."""
         return url in self._kinds and bool(self._kinds[url].pending)
 
-    def _changes(self, url: str, *, removing: bool) -> bytes | None:
+    def _changes(self, url: str, *, removing: bool, urgent: bool = False) -> bytes | None:
+        """@param urgent: only removals, and changes of listeners that apply intentions."""
         kind = self._kinds.get(url)
         if kind is None or kind.pending:
             return None
@@ -162,16 +190,22 @@ class Deltas:
         if takes_all and removing:
             gone += sorted(kind.known.keys() - there.keys() - kind.names)
         gone = [name for name in gone if name not in kind.refused]
+        due = [*gone, *changed]
+        if urgent:
+            due = [*gone, *(name for name in changed if name in self._authorizing and name in kind.known)]
+        due = kind.next_batch(due)
         # It also waits for the first answer to a wildcard, even if there are no resources.
-        if not changed and not gone and (kind.is_answered or not takes_all):
+        if not due and (urgent or kind.is_answered or not takes_all):
             return None
+        gone = [name for name in due if name not in changed]
+        changed = {name: changed[name] for name in due if name in changed}
         for name in gone:
             if name in kind.names:
                 kind.known[name] = _ABSENT
             else:
                 del kind.known[name]
         kind.known |= {name: piece.version for name, piece in changed.items()}
-        kind.sent = {*changed, *gone}
+        kind.sent = due
         kind.is_answered = True
         self._forget_within(url, changed)
         self._nonce += 1

@@ -18,16 +18,20 @@ from txconsul.language.host_port import PORT_MAX
 from txconsul.records.catalog import CheckServiceNode
 from txconsul.records.health import CRITICAL, WARNING
 from txconsul.xds.envoy_protobuf import encoded
+from txconsul.xds.omitted import omitted_on_error
+from txconsul.xds.proxy_config import DURATION_MAX
 
 _CONNECT_SECONDS = 5
 #: How often a host name is resolved.
 _LOOKUP_SECONDS = 10
+#: The highest weight in a valid registration. Envoy rejects a cluster whose weights add up to more than 32 bits.
+_WEIGHT_MAX = 65_535
 ADS = {"ads": {}, "resource_api_version": "V3"}
 
 
 def nanoseconds(time: int) -> dict[str, int]:
     """Convert a duration. @param time: in ns; negative values become 0."""
-    seconds, nanos = divmod(max(time, 0), SECOND)
+    seconds, nanos = divmod(min(max(time, 0), DURATION_MAX), SECOND)
     return {"seconds": seconds, "nanos": nanos}
 
 
@@ -59,6 +63,7 @@ def where(
     }
 
 
+@omitted_on_error
 def instances(name: str, nodes: Sequence[CheckServiceNode], *, is_far: bool = False) -> bytes | None:
     """Envoy's C{ClusterLoadAssignment} of a cluster; None if the cluster itself contains its instances."""
     if _named(nodes, is_far=is_far):
@@ -123,5 +128,5 @@ def endpoint(instance: CheckServiceNode, *, is_far: bool) -> dict[str, Any]:
     return {
         "endpoint": {"address": address(*_place(instance, is_far=is_far))},
         "health_status": "UNHEALTHY" if CRITICAL in statuses or weight < 1 else "HEALTHY",
-        "load_balancing_weight": {"value": max(1, weight)},
+        "load_balancing_weight": {"value": min(max(1, weight), _WEIGHT_MAX)},
     }

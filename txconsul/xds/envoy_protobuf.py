@@ -97,7 +97,7 @@ UpgradeConfig: 1 upgrade_type
 Router
 GrpcStats: 3 stats_for_all_methods BoolValue
 GrpcBridge
-RouteConfiguration: 1 name, 2 virtual_hosts VirtualHost*
+RouteConfiguration: 1 name, 2 virtual_hosts VirtualHost*, 7 validate_clusters BoolValue
 VirtualHost: 1 name, 2 domains *, 3 routes Route*, 7 request_headers_to_add HeaderValueOption*, \
 10 response_headers_to_add HeaderValueOption*, 11 response_headers_to_remove *, 13 request_headers_to_remove *
 Route: 1 match RouteMatch, 2 route RouteAction, 9 request_headers_to_add HeaderValueOption*, \

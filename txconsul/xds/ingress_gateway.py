@@ -9,35 +9,61 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from txconsul.xds.config_snapshot import ConfigSnapshot, IngressPort, host_of
+from msgspec.structs import replace
+
+from txconsul.xds.bind_addresses import gateway_addresses
+from txconsul.xds.config_snapshot import ConfigSnapshot, IngressPort
 from txconsul.xds.endpoints import address
 from txconsul.xds.envoy_protobuf import encoded
 from txconsul.xds.listeners import listener, routed, way_to
-from txconsul.xds.routes import changed_headers, routes_to
-from txconsul.xds.unsupported_listeners import OUTBOUND, Closed, why_entrance_closed
+from txconsul.xds.omitted import Omitted, Resource, omitted_on_error
+from txconsul.xds.routes import changed_headers, routes_to, upstream_routes
+from txconsul.xds.unsupported_listeners import OUTBOUND, why_entrance_closed
 
 
-def listeners(inputs: ConfigSnapshot) -> Iterator[tuple[str, bytes | Closed]]:
-    """The listeners of all ports, by name."""
-    host = host_of(inputs.service)
+def listeners(inputs: ConfigSnapshot) -> Iterator[Resource]:
+    """The listeners of all ports at each of the gateway's addresses, by name. The ports are those of its entry."""
+    hosts: dict[str, None] = {}
+    for name, host_port in gateway_addresses(inputs.service).items():
+        if isinstance(host_port, Omitted):
+            yield name, host_port
+        else:
+            hosts[host_port[0]] = None
     for entrance in inputs.entrances:
-        port, protocol = entrance.listener.port, entrance.listener.protocol
         why = why_entrance_closed(entrance)
         if why:
-            yield f"port {port}", Closed(why)
-        elif protocol == "tcp":
-            yield from (way_to(reached) for _, reached in entrance.services)
+            yield f"port {entrance.listener.port}", Omitted(why)
         else:
-            name, leads = f"{protocol}:{host}:{port}", routed(str(port), f"ingress_upstream_{port}", protocol)
-            yield name, listener(name, address(host, port), [{"filters": [leads]}], OUTBOUND)
+            for host in hosts:
+                yield from _listeners_at(host, entrance)
 
 
-def routes(inputs: ConfigSnapshot) -> Iterator[tuple[str, bytes]]:
+def _listeners_at(host: str, entrance: IngressPort) -> Iterator[Resource]:
+    port, protocol = entrance.listener.port, entrance.listener.protocol
+    name = f"{protocol}:{host}:{port}"
+    if not host:  # an upstream would take this for the default address
+        yield name, Omitted("the address is empty")
+    elif protocol == "tcp":
+        for _, reached in entrance.services:
+            yield way_to(replace(reached, upstream=replace(reached.upstream, local_bind_address=host)))
+    else:
+        leads = routed(str(port), f"ingress_upstream_{port}", protocol)
+        yield name, listener(name, address(host, port), [{"filters": [leads]}], OUTBOUND)
+
+
+def routes(inputs: ConfigSnapshot) -> Iterator[Resource]:
     """The routes of each HTTP port, by its number."""
     for entrance in inputs.entrances:
         if entrance.listener.protocol != "tcp":
-            name = str(entrance.listener.port)
-            yield name, encoded("RouteConfiguration", name=name, virtual_hosts=[*_hosts(entrance)])
+            yield str(entrance.listener.port), _route_configuration(entrance)
+        else:
+            for _, reached in entrance.services:
+                yield from upstream_routes(reached)
+
+
+@omitted_on_error
+def _route_configuration(entrance: IngressPort) -> bytes:
+    return encoded("RouteConfiguration", name=str(entrance.listener.port), virtual_hosts=[*_hosts(entrance)])
 
 
 def _hosts(entrance: IngressPort) -> Iterator[dict[str, Any]]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from txconsul.language.host_port import PORT_MAX
@@ -16,24 +16,20 @@ from txconsul.records.certificate_requests import IndexedCARoots, IssuedCert
 from txconsul.records.config_entry.mesh import MeshHTTPConfig, RequestNormalizationMeshConfig
 from txconsul.records.intention import Intention
 from txconsul.records.peering import PeerTrust
-from txconsul.records.service import ExposePath, Upstream
+from txconsul.records.service import ExposePath
+from txconsul.xds.bind_addresses import default_host, public_address, shown_address, upstream_address
 from txconsul.xds.clusters import LOCAL, behind, end_of, peered_name
-from txconsul.xds.config_snapshot import (
-    HTTP_LIKE,
-    ConfigSnapshot,
-    PeeredService,
-    UpstreamTarget,
-    host_of,
-    upstream_name,
-)
+from txconsul.xds.config_snapshot import HTTP_LIKE, ConfigSnapshot, PeeredService, UpstreamTarget, upstream_name
 from txconsul.xds.endpoints import ADS, address, is_ip, nanoseconds
 from txconsul.xds.envoy_protobuf import encoded, typed
-from txconsul.xds.proxy_config import settings
+from txconsul.xds.omitted import Omitted, Resource, omitted_on_error
+from txconsul.xds.proxy_config import proxy_settings
 from txconsul.xds.rbac import rules
 from txconsul.xds.tls import bundle, common_tls, trust_in
-from txconsul.xds.unsupported_listeners import INBOUND, OUTBOUND, Closed, why_closed
+from txconsul.xds.unsupported_listeners import INBOUND, OUTBOUND, why_closed
 
-_PUBLIC = "public_listener"
+#: The beginning of the name of a sidecar's listener for the mesh.
+PUBLIC = "public_listener"
 _ODD = re.compile("[^a-zA-Z0-9]+")
 #: A cluster that never exists.
 _NOWHERE = "nowhere"
@@ -70,44 +66,53 @@ _FOR_GRPC = (
 )
 
 
-def listeners(inputs: ConfigSnapshot) -> Iterator[tuple[str, bytes | Closed]]:
+def listeners(inputs: ConfigSnapshot) -> Iterator[Resource]:
     """The listeners of a sidecar proxy, by name."""
     proxy = inputs.service.proxy
     if inputs.service.port:
         yield _public(inputs)
     for path in proxy.expose.paths or ():
-        yield _exposed(inputs, path)
+        name = f"exposed_path_{_ODD.sub('', path.path)}:{default_host(inputs.service)}:{path.listener_port}"
+        yield name, _exposed(inputs, name, path)
     for reached in inputs.reached:
         name, made = way_to(reached)
         why = why_closed(proxy, OUTBOUND, reached.chain.protocol)
-        yield name, Closed(why) if why else made
+        yield name, Omitted(why) if why else made
     for peered in inputs.peered:
         if peered.meta is not None:
-            name, made = _way_to_peer(peered, peered.meta.protocol)
+            name = f"{upstream_name(peered.upstream)}:{shown_address(peered.upstream)}"
             why = why_closed(proxy, OUTBOUND, peered.meta.protocol)
-            yield name, Closed(why) if why else made
+            yield name, Omitted(why) if why else _peer_listener(name, peered, peered.meta.protocol)
 
 
 # ---- inbound ----
 
 
-def _public(inputs: ConfigSnapshot) -> tuple[str, bytes | Closed]:
-    config = settings(inputs.service.proxy.config)
-    host, port = host_of(inputs.service), int(config.get("bind_port") or inputs.service.port)
-    action: dict[str, Any] = {"cluster": LOCAL}
-    for key, name in (("local_request_timeout_ms", "timeout"), ("local_idle_timeout_ms", "idle_timeout")):
-        if key in config:
-            action[name] = nanoseconds(int(config[key]) * 10**6)
-    name, protocol = f"{_PUBLIC}:{host}:{port}", str(config.get("protocol") or "tcp")
-    why = why_closed(inputs.service.proxy, INBOUND, protocol)
+def _public(inputs: ConfigSnapshot) -> Resource:
+    host_port = public_address(inputs.service)
+    if isinstance(host_port, Omitted):
+        return PUBLIC, host_port
+    host, port = host_port
+    name = f"{PUBLIC}:{host}:{port}"
+    return name, _public_listener(inputs, name, address(host, port))
+
+
+@omitted_on_error
+def _public_listener(inputs: ConfigSnapshot, name: str, where: dict[str, Any]) -> bytes | Omitted:
+    config = proxy_settings(inputs.service.proxy.config)
+    why = why_closed(inputs.service.proxy, INBOUND, config.protocol)
     if why:
-        return name, Closed(why)
-    chain = guarded(inputs, inputs.leaf, inputs.intentions, protocol, action, _PUBLIC)
-    most = int(config.get("max_inbound_connections") or 0)
-    if most:
-        limit = {"stat_prefix": "inbound_connection_limit", "max_connections": {"value": most}}
+        return Omitted(why)
+    timeouts = {"timeout": config.local_request_timeout, "idle_timeout": config.local_idle_timeout}
+    action = {"cluster": LOCAL, **{key: nanoseconds(time) for key, time in timeouts.items() if time is not None}}
+    chain = guarded(inputs, inputs.leaf, inputs.intentions, config.protocol, action, PUBLIC)
+    if config.max_inbound_connections:
+        limit = {
+            "stat_prefix": "inbound_connection_limit",
+            "max_connections": {"value": config.max_inbound_connections},
+        }
         chain["filters"].insert(0, _filter("network.connection_limit", "ConnectionLimit", **limit))
-    return name, listener(name, address(host, port), [chain], INBOUND)
+    return listener(name, where, [chain], INBOUND)
 
 
 def guarded(
@@ -154,10 +159,10 @@ def guarded(
 def believed(inputs: ConfigSnapshot) -> list[PeerTrust]:
     """
     The peers whose trust domain is unique. A peer with the trust domain of this cluster or of another peer could
-    impersonate their services.
+    impersonate their services. Peers that have not sent their roots yet are left out, too.
     """
     claims = Counter([inputs.roots.trust_domain, *(peer.trust_domain for peer in inputs.peers)])
-    return [peer for peer in inputs.peers if claims[peer.trust_domain] == 1]
+    return [peer for peer in inputs.peers if claims[peer.trust_domain] == 1 and peer.trust_domain and peer.root_pems]
 
 
 def _trust(roots: IndexedCARoots, peers: Sequence[PeerTrust]) -> dict[str, Any]:
@@ -171,19 +176,27 @@ def _trust(roots: IndexedCARoots, peers: Sequence[PeerTrust]) -> dict[str, Any]:
     return {"custom_validator_config": {"name": "envoy.tls.cert_validator.spiffe", "typed_config": validator}}
 
 
-def _exposed(inputs: ConfigSnapshot, path: ExposePath) -> tuple[str, bytes | Closed]:
+@omitted_on_error
+def _exposed(inputs: ConfigSnapshot, name: str, path: ExposePath) -> bytes | Omitted:
     """A listener for one path of the program that any client may request, such as a health check."""
-    host, port = host_of(inputs.service), path.listener_port
-    name = f"exposed_path_{_ODD.sub('', path.path)}:{host}:{port}"
     route = {"match": {"path": path.path}, "route": {"cluster": behind(path, inputs.service.proxy)}}
     served = _filter(
         "network.http_connection_manager",
         "HttpConnectionManager",
         stat_prefix=name.partition(":")[0],
-        route_config={"name": name, "virtual_hosts": [{"name": name, "domains": ["*"], "routes": [route]}]},
+        route_config=_single_route(name, route),
         http_filters=[_ROUTER],
     )
-    return name, listener(name, address(host, port), [{"filters": [served]}], INBOUND)
+    return listener(name, address(default_host(inputs.service), path.listener_port), [{"filters": [served]}], INBOUND)
+
+
+def _single_route(name: str, route: dict[str, Any]) -> dict[str, Any]:
+    """
+    Envoy's C{RouteConfiguration} within a listener. By default Envoy would reject the listener, with its intentions,
+    if it does not have the route's cluster.
+    """
+    host = {"name": name, "domains": ["*"], "routes": [route]}
+    return {"name": name, "virtual_hosts": [host], "validate_clusters": {"value": False}}
 
 
 def listener(
@@ -193,7 +206,7 @@ def listener(
     direction: str = "UNSPECIFIED",
     *,
     by_name: bool = False,
-) -> bytes | Closed:
+) -> bytes | Omitted:
     """
     Envoy's C{Listener}. A listener with an invalid address stays closed, because Envoy would refuse the others with it.
 
@@ -201,9 +214,9 @@ def listener(
     """
     socket = where.get("socket_address")
     if socket and not is_ip(socket["address"]):
-        return Closed(f"{socket['address']} is no IP address")
+        return Omitted(f"{socket['address']} is no IP address")
     if socket and not 0 < socket["port_value"] <= PORT_MAX:
-        return Closed(f"there is no port {socket['port_value']}")
+        return Omitted(f"there is no port {socket['port_value']}")
     inspector = {"name": "envoy.filters.listener.tls_inspector", "typed_config": typed("TlsInspector")}
     return encoded(
         "Listener",
@@ -215,17 +228,25 @@ def listener(
     )
 
 
+def usable_server_names(names: Iterable[str]) -> list[str]:
+    """The server names that can select a filter chain. Envoy rejects wildcards, and names that differ only in case."""
+    first: dict[str, str] = {}
+    for name in names:
+        if "*" not in name:
+            first.setdefault(name.lower(), name)
+    return [*first.values()]
+
+
 def _served(
     mesh: MeshHTTPConfig, allowed: dict[str, Any], protocol: str, action: dict[str, Any], prefix: str
 ) -> dict[str, Any]:
     """The HTTP filters for a program, with the client's certificate in a header; as in Consul, not for gRPC."""
     rules = (mesh.incoming and mesh.incoming.request_normalization) or RequestNormalizationMeshConfig()
-    host = {"name": prefix, "domains": ["*"], "routes": [{"match": {"prefix": "/"}, "route": action}]}
     return _filter(
         "network.http_connection_manager",
         "HttpConnectionManager",
         stat_prefix=prefix,
-        route_config={"name": prefix, "virtual_hosts": [host]},
+        route_config=_single_route(prefix, {"match": {"prefix": "/"}, "route": action}),
         http_filters=_http_filters(protocol, _filter("http.rbac", "HttpRBAC", rules=allowed)),
         **({} if protocol == "grpc" or mesh.sanitize_x_forwarded_client_cert else _WHO),
         upgrade_configs=_UPGRADES,
@@ -243,24 +264,29 @@ def _http_filters(protocol: str, *first: dict[str, Any]) -> list[dict[str, Any]]
 # ---- outbound ----
 
 
-def way_to(reached: UpstreamTarget) -> tuple[str, bytes | Closed]:
+def way_to(reached: UpstreamTarget) -> Resource:
     """The listener for an upstream, with its name."""
-    shown, where = _place(reached.upstream)
-    name, chain = f"{reached.name}:{shown}", reached.chain
+    name = f"{reached.name}:{shown_address(reached.upstream)}"
+    return name, _upstream_listener(name, reached)
+
+
+@omitted_on_error
+def _upstream_listener(name: str, reached: UpstreamTarget) -> bytes | Omitted:
+    chain = reached.chain
     prefix = f"upstream.{chain.service_name}.{chain.namespace}.{chain.partition}.{chain.datacenter}"
     if chain.protocol in HTTP_LIKE:
         leads = routed(reached.name, prefix, chain.protocol)
     else:
         resolver = (chain.nodes or {})[chain.start_node].resolver
-        assert resolver is not None, "bytes can only go to one place"
+        if resolver is None:
+            return Omitted(f"the protocol {chain.protocol} cannot be routed or split")
         leads = passed_on(prefix, end_of(reached, resolver.target))
-    return name, listener(name, where, [{"filters": [leads]}], OUTBOUND)
+    return listener(name, upstream_address(reached.upstream), [{"filters": [leads]}], OUTBOUND)
 
 
-def _way_to_peer(peered: PeeredService, protocol: str) -> tuple[str, bytes | Closed]:
+@omitted_on_error
+def _peer_listener(name: str, peered: PeeredService, protocol: str) -> bytes | Omitted:
     upstream, cluster = peered.upstream, peered_name(peered)
-    shown, where = _place(upstream)
-    name = upstream_name(upstream)
     prefix = f"upstream_peered.{upstream.destination_name}.default.{upstream.destination_peer}"
     if protocol in HTTP_LIKE:
         route = {"match": {"prefix": "/"}, "route": {"cluster": cluster}}
@@ -268,13 +294,13 @@ def _way_to_peer(peered: PeeredService, protocol: str) -> tuple[str, bytes | Clo
             "network.http_connection_manager",
             "HttpConnectionManager",
             stat_prefix=prefix,
-            route_config={"name": name, "virtual_hosts": [{"name": name, "domains": ["*"], "routes": [route]}]},
+            route_config=_single_route(upstream_name(upstream), route),
             http_filters=_http_filters(protocol),
             upgrade_configs=_UPGRADES,
         )
     else:
         leads = passed_on(prefix, cluster)
-    return f"{name}:{shown}", listener(f"{name}:{shown}", where, [{"filters": [leads]}], OUTBOUND)
+    return listener(name, upstream_address(upstream), [{"filters": [leads]}], OUTBOUND)
 
 
 def passed_on(prefix: str, cluster: str = _NOWHERE) -> dict[str, Any]:
@@ -297,13 +323,3 @@ def routed(name: str, prefix: str, protocol: str) -> dict[str, Any]:
         http_filters=_http_filters(protocol),
         upgrade_configs=_UPGRADES,
     )
-
-
-def _place(upstream: Upstream) -> tuple[str, dict[str, Any]]:
-    path = upstream.local_bind_socket_path
-    if path:
-        mode = int(upstream.local_bind_socket_mode or "0", 8)
-        return path, {"pipe": {"path": path, "mode": mode}}
-    host = upstream.local_bind_address or "127.0.0.1"
-    port = upstream.local_bind_port
-    return f"{host}:{port}", address(host, port)

@@ -12,11 +12,12 @@ from typing import Any
 
 from txconsul.connect.sni import exported_name, name_within
 from txconsul.records.catalog import CheckServiceNode
-from txconsul.xds.config_snapshot import ConfigSnapshot, places_of
+from txconsul.xds.bind_addresses import HostPort, gateway_addresses
+from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.endpoints import address, instances, waits, where
 from txconsul.xds.envoy_protobuf import encoded
-from txconsul.xds.listeners import listener, passed_on, passed_on_by_name
-from txconsul.xds.unsupported_listeners import Closed
+from txconsul.xds.listeners import listener, passed_on, passed_on_by_name, usable_server_names
+from txconsul.xds.omitted import Omitted, Resource, omitted_on_error
 
 
 def _far(inputs: ConfigSnapshot) -> dict[str, str]:
@@ -33,14 +34,19 @@ def _reached(inputs: ConfigSnapshot) -> Iterator[tuple[str, tuple[CheckServiceNo
         yield name, inputs.gateways[datacenter], True
 
 
-def clusters(inputs: ConfigSnapshot) -> Iterator[tuple[str, bytes]]:
+def clusters(inputs: ConfigSnapshot) -> Iterator[Resource]:
     """The clusters for the datacenter's own services and for other datacenters' gateways."""
     for name, some, is_far in _reached(inputs):
-        found = where(name, some, is_far=is_far, all_names=inputs.looks_up_all_names)
-        yield name, encoded("Cluster", name=name, connect_timeout=waits(), outlier_detection={}, **found)
+        yield name, _cluster(name, some, is_far, inputs.looks_up_all_names)
 
 
-def endpoints(inputs: ConfigSnapshot) -> Iterator[tuple[str, bytes]]:
+@omitted_on_error
+def _cluster(name: str, nodes: tuple[CheckServiceNode, ...], is_far: bool, all_names: bool) -> bytes:
+    discovery = where(name, nodes, is_far=is_far, all_names=all_names)
+    return encoded("Cluster", name=name, connect_timeout=waits(), outlier_detection={}, **discovery)
+
+
+def endpoints(inputs: ConfigSnapshot) -> Iterator[Resource]:
     """The instances of each cluster, except those that Envoy resolves by DNS."""
     for name, some, is_far in _reached(inputs):
         found = instances(name, some, is_far=is_far)
@@ -48,30 +54,32 @@ def endpoints(inputs: ConfigSnapshot) -> Iterator[tuple[str, bytes]]:
             yield name, found
 
 
-def listeners(inputs: ConfigSnapshot) -> Iterator[tuple[str, bytes | Closed]]:
-    """One listener for each address. Exported services have their own server names."""
+def listeners(inputs: ConfigSnapshot) -> Iterator[Resource]:
+    """One listener for each address."""
+    for what, host_port in gateway_addresses(inputs.service).items():
+        if isinstance(host_port, Omitted):
+            yield what, host_port
+        else:
+            name = f"{what}:{host_port[0]}:{host_port[1]}"
+            yield name, _listener(inputs, name, what, host_port)
+
+
+@omitted_on_error
+def _listener(inputs: ConfigSnapshot, name: str, what: str, host_port: HostPort) -> bytes | Omitted:
+    """Exported services have their own server names."""
     trust = inputs.roots.trust_domain
-    for what, (host, port) in places_of(inputs.service).items():
-        chains: list[dict[str, Any]] = [
-            {
-                "filter_chain_match": {"server_names": [f"*.{name}"]},
-                "filters": [passed_on(f"mesh_gateway_remote.{what}.{datacenter}", name)],
-            }
-            for datacenter, name in _far(inputs).items()
-        ]
-        chains += [
-            {
-                "filter_chain_match": {"server_names": [exported_name(trust, peer.name, service)]},
-                "filters": [
-                    passed_on(
-                        f"mesh_gateway_local_peered.{service}.default.default.{inputs.datacenter}",
-                        name_within(trust, inputs.datacenter, service),
-                    )
-                ],
-            }
-            for peer in inputs.peers
-            for service in peer.services
-        ]
-        chains.append({"filters": passed_on_by_name(f"mesh_gateway_local.{what}")})
-        name = f"{what}:{host}:{port}"
-        yield name, listener(name, address(host, port), chains, by_name=True)
+    chains: list[dict[str, Any]] = [
+        {
+            "filter_chain_match": {"server_names": [f"*.{cluster}"]},
+            "filters": [passed_on(f"mesh_gateway_remote.{what}.{datacenter}", cluster)],
+        }
+        for datacenter, cluster in _far(inputs).items()
+    ]
+    exported = {exported_name(trust, peer.name, service): service for peer in inputs.peers for service in peer.services}
+    for server_name in usable_server_names(exported):
+        service = exported[server_name]
+        prefix = f"mesh_gateway_local_peered.{service}.default.default.{inputs.datacenter}"
+        leads = passed_on(prefix, name_within(trust, inputs.datacenter, service))
+        chains.append({"filter_chain_match": {"server_names": [server_name]}, "filters": [leads]})
+    chains.append({"filters": passed_on_by_name(f"mesh_gateway_local.{what}")})
+    return listener(name, address(*host_port), chains, by_name=True)

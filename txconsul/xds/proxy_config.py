@@ -1,13 +1,55 @@
 """
 The free-form settings of proxies and upstreams: C{Config} in their registrations.
 
-As in Consul, the names are case-insensitive, and C{"8443"} and C{"true"} count as 8443 and true.
+As in Consul, the names are case-insensitive, and C{"8443"} and C{"true"} count as 8443 and true. Any value can be
+registered. An invalid one is reported and has no effect; those for addresses are in L{txconsul.xds.bind_addresses}.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple, TypeVar
+
+from txconsul.connect.envoy_validation import UINT32_MAX
+from txconsul.language.duration import parse_duration
+
+T = TypeVar("T")
+
+_PROTOCOLS = ("tcp", "http", "http2", "grpc")
+_MILLISECOND = 10**6
+#: The longest duration, in ns: about 146 years. Envoy rejects those that come near the limit of 64 bits.
+DURATION_MAX = 2**62
+
+
+class ProxySettings(NamedTuple):
+    """
+    The settings of a sidecar proxy. Timeouts are in ns; None and 0 stand for the default where the type allows them.
+
+    @ivar problems: the settings that are ignored, for the log.
+    """
+
+    protocol: str
+    local_connect_timeout: int
+    local_request_timeout: int | None
+    local_idle_timeout: int | None
+    max_inbound_connections: int
+    problems: list[str]
+
+
+class UpstreamSettings(NamedTuple):
+    """
+    The settings of an upstream, likewise.
+
+    @ivar limits: the thresholds of circuit breakers, by Envoy's names.
+    @ivar ejection_counts: the numbers for outlier detection, by Envoy's names; C{ejection_times}: its durations.
+    """
+
+    protocol: str
+    connect_timeout: int
+    limits: dict[str, int]
+    ejection_counts: dict[str, int]
+    ejection_times: dict[str, int]
+    problems: list[str]
 
 
 def settings(config: Mapping[str, Any] | None) -> dict[str, Any]:
@@ -16,6 +58,128 @@ def settings(config: Mapping[str, Any] | None) -> dict[str, Any]:
     return {**found, **{name: value for name, value in (config or {}).items() if name in found}}
 
 
-def is_on(value: Any) -> bool:
-    """Whether a setting is true, as a value or as text."""
-    return value.lower() in ("1", "t", "true") if isinstance(value, str) else bool(value)
+def proxy_settings(config: Mapping[str, Any] | None) -> ProxySettings:
+    """Read the C{Config} of a sidecar proxy."""
+    reader = _Reader(settings(config), [])
+    return ProxySettings(
+        reader.read("protocol", _protocol) or "tcp",
+        reader.read("local_connect_timeout_ms", _milliseconds) or 0,
+        reader.read("local_request_timeout_ms", _milliseconds),
+        reader.read("local_idle_timeout_ms", _milliseconds),
+        reader.read("max_inbound_connections", _count) or 0,
+        reader.problems,
+    )
+
+
+def upstream_settings(config: Mapping[str, Any] | None) -> UpstreamSettings:
+    """Read the C{Config} of an upstream."""
+    reader = _Reader(settings(config), [])
+    limits, health = reader.block("limits"), reader.block("passive_health_check")
+    thresholds = {
+        "max_connections": limits.read("max_connections", _count),
+        "max_pending_requests": limits.read("max_pending_requests", _count),
+        "max_requests": limits.read("max_concurrent_requests", _count),
+    }
+    counts = {
+        "consecutive_5xx": health.read("max_failures", _count) or None,
+        "enforcing_consecutive_5xx": health.read("enforcing_consecutive_5xx", _percent),
+        "max_ejection_percent": health.read("max_ejection_percent", _percent),
+    }
+    times = {name: health.read(name, _duration) or None for name in ("interval", "base_ejection_time")}
+    return UpstreamSettings(
+        reader.read("protocol", _protocol) or "",
+        reader.read("connect_timeout_ms", _milliseconds) or 0,
+        _given(thresholds),
+        _given(counts),
+        _given(times),
+        reader.problems,
+    )
+
+
+def _given(values: Mapping[str, int | None]) -> dict[str, int]:
+    return {name: value for name, value in values.items() if value is not None}
+
+
+class _Reader:
+    """Reads the settings of one map, and collects the problems."""
+
+    def __init__(self, values: Mapping[str, Any], problems: list[str], prefix: str = "") -> None:
+        self.problems = problems
+        self._values = values
+        self._prefix = prefix
+
+    def read(self, name: str, convert: Callable[[Any], T]) -> T | None:
+        """Return a setting; None if it is not set, or invalid. @param convert: raises L{ValueError}."""
+        value = self._values.get(name.replace("_", "") if self._prefix else name)
+        if value is None or value == "":
+            return None
+        try:
+            return convert(value)
+        except ValueError as error:
+            self.problems.append(f"{self._prefix}{name} is ignored: {error}")
+            return None
+
+    def block(self, name: str) -> _Reader:
+        """Return the reader of a nested map. Its keys may be written with or without underscores."""
+        values = {key.replace("_", ""): value for key, value in (self.read(name, read_block) or {}).items()}
+        return _Reader(values, self.problems, f"{name}.")
+
+
+# ---- values: each function raises ValueError for an invalid one ----
+
+
+def read_block(value: Any) -> dict[str, Any]:
+    """Return a nested map with keys in lower case."""
+    return settings(read_map(value))
+
+
+def read_map(value: Any) -> dict[str, Any]:
+    """Return a nested map. HCL makes a list of maps from blocks."""
+    parts = value if isinstance(value, list | tuple) else [value]
+    if not all(isinstance(part, Mapping) for part in parts):
+        raise ValueError(f"{value!r:.60} is not a map")
+    return {str(key): item for part in parts for key, item in part.items()}
+
+
+def read_boolean(value: Any) -> bool:
+    """Return a boolean, which may be given as text or as a number."""
+    if value is None or isinstance(value, int | float):
+        return bool(value)
+    if isinstance(value, str) and value.lower() in ("1", "t", "true", "", "0", "f", "false"):
+        return value.lower() in ("1", "t", "true")
+    raise ValueError(f"{value!r:.60} is neither true nor false")
+
+
+def read_integer(value: Any) -> int:
+    """Return a whole number, which may be given as text."""
+    try:
+        return int(value)
+    except (OverflowError, TypeError, ValueError):
+        raise ValueError(f"{value!r:.60} is not a number") from None
+
+
+def _count(value: Any) -> int:
+    number = read_integer(value)
+    if not 0 <= number <= UINT32_MAX:
+        raise ValueError(f"{value!r:.60} is out of range")
+    return number
+
+
+def _percent(value: Any) -> int:
+    return min(_count(value), 100)
+
+
+def _milliseconds(value: Any) -> int:
+    return _duration(read_integer(value) * _MILLISECOND)
+
+
+def _duration(value: Any) -> int:
+    """Return ns, from a number of them or a text such as C{10s}. Negative values become 0."""
+    time = parse_duration(value) if isinstance(value, str) else read_integer(value)
+    return min(max(time, 0), DURATION_MAX)
+
+
+def _protocol(value: Any) -> str:
+    if not isinstance(value, str) or value.lower() not in _PROTOCOLS:
+        raise ValueError(f"{value!r:.60} is not one of {', '.join(_PROTOCOLS)}")
+    return value.lower()

@@ -13,6 +13,8 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from txconsul.connect.envoy_validation import permissions_problem
+from txconsul.connect.spiffe import escape_name
 from txconsul.records.config_entry.intentions import IntentionPermission
 from txconsul.records.intention import Intention
 from txconsul.xds.http_matchers import matched_header, matched_methods, matched_path
@@ -49,8 +51,9 @@ def rules(
         principal = _principal(name, [] if name != _EVERYBODY else seen, domains[peer])
         seen.append(name)
         about = [permission for permission in intention.permissions or () if permission is not None]
-        if not about or not is_http or needs_token(intention):
-            action = "deny" if about or needs_token(intention) else intention.action
+        is_unusable = bool(why_denied(intention))
+        if not about or not is_http or is_unusable:
+            action = "deny" if about or is_unusable else intention.action
             if action == wanted:
                 plain.append(principal)
             continue
@@ -63,13 +66,12 @@ def rules(
     return {"action": wanted.upper(), "policies": policies}
 
 
-def needs_token(intention: Intention) -> bool:
-    """
-    Whether the source must present a token (JWT). Verification by Envoy is not supported, so all requests are denied.
-    """
-    return intention.jwt is not None or any(
-        permission is not None and permission.jwt for permission in intention.permissions or ()
-    )
+def why_denied(intention: Intention) -> str:
+    """Why Envoy cannot apply an intention, so that its source is denied entirely; empty if it can."""
+    permissions = [permission for permission in intention.permissions or () if permission is not None]
+    if intention.jwt is not None or any(permission.jwt for permission in permissions):
+        return "JWT is not supported"
+    return permissions_problem(permissions)
 
 
 def _principal(name: str, others: Sequence[str], trust: str) -> dict[str, Any]:
@@ -79,7 +81,7 @@ def _principal(name: str, others: Sequence[str], trust: str) -> dict[str, Any]:
 
 
 def _named(name: str, trust: str) -> dict[str, Any]:
-    service = "[^/]+" if name == _EVERYBODY else re.escape(name)
+    service = "[^/]+" if name == _EVERYBODY else re.escape(escape_name(name))
     regex = f"^spiffe://{re.escape(trust)}/ns/default/dc/[^/]+/svc/{service}$"
     return {"authenticated": {"principal_name": {"safe_regex": {"regex": regex}}}}
 

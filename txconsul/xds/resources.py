@@ -5,68 +5,83 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from txconsul.errors import InvalidRequest
+from txconsul.connect.envoy_validation import hash_policy_problem, modifiers_problem, route_problem
+from txconsul.records.config_entry.balancing import LoadBalancer
+from txconsul.records.discovery_chain import CompiledDiscoveryChain
 from txconsul.records.service import Upstream
 from txconsul.xds import ingress_gateway, mesh_gateway, terminating_gateway
 from txconsul.xds.clusters import clusters, endpoints, own_clusters
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.delta import Resources
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
+from txconsul.xds.listeners import PUBLIC
 from txconsul.xds.listeners import listeners as sidecar_listeners
-from txconsul.xds.proxy_config import settings
-from txconsul.xds.rbac import needs_token
+from txconsul.xds.omitted import Omitted, Resource
+from txconsul.xds.proxy_config import proxy_settings, settings, upstream_settings
+from txconsul.xds.rbac import why_denied
 from txconsul.xds.routes import routes
-from txconsul.xds.unsupported_listeners import Closed
 
 
 class Configuration(NamedTuple):
     """
     The resources computed from the proxy's state.
 
+    @ivar authorizing: the names of the listeners that apply intentions.
     @ivar closed: the listeners that stay closed, with the reasons; for the log.
-    @ivar missing: other settings that are not supported, and services without permission; for the log.
+    @ivar missing: the settings that are not supported; for the log.
+    @ivar problems: invalid values, with what is left out because of them; for the log.
     """
 
     resources: Resources
+    authorizing: frozenset[str]
     closed: list[str]
     missing: list[str]
+    problems: list[str]
 
 
 def configuration(inputs: ConfigSnapshot) -> Configuration:
-    """
-    Compute the resources, by type and name.
+    """Compute the resources, by type and name. An invalid value costs the setting or resource that has it."""
+    kind = inputs.service.kind
+    resources: dict[str, dict[str, bytes]] = {url: {} for url in _PARTS[kind]}
+    closed, problems = [], [*_invalid_values(inputs)]
+    for url, part in _PARTS[kind].items():
+        for name, resource in part(inputs):
+            if not isinstance(resource, Omitted):
+                resources[url][name] = resource
+            elif url == LISTENER:
+                closed.append(f"{name}: {resource.why}")
+            else:
+                problems.append(f"{url.rpartition('.')[2]} {name} is left out: {resource.why}")
+    authorizing = [
+        name for name in resources[LISTENER] if kind == "terminating-gateway" or name.startswith(f"{PUBLIC}:")
+    ]
+    return Configuration(resources, frozenset(authorizing), closed, _missing(inputs), problems)
 
-    @raise InvalidRequest: a configured value is not valid for Envoy.
-    """
-    try:
-        parts = _PARTS[inputs.service.kind]
-        made = {url: dict(part(inputs)) for url, part in parts.items()}
-        listeners = dict(_LISTENERS[inputs.service.kind](inputs))
-        missing = _missing(inputs)
-    except (AttributeError, KeyError, TypeError, ValueError) as error:
-        raise InvalidRequest(f"invalid value: {error}") from None
-    made[LISTENER] = {name: listener for name, listener in listeners.items() if not isinstance(listener, Closed)}
-    closed = [f"{name}: {listener.why}" for name, listener in listeners.items() if isinstance(listener, Closed)]
-    return Configuration(made, closed, missing)
 
-
-def _sidecar_clusters(inputs: ConfigSnapshot) -> Iterator[tuple[str, bytes]]:
+def _sidecar_clusters(inputs: ConfigSnapshot) -> Iterator[Resource]:
     yield from own_clusters(inputs.service.proxy)
     yield from clusters(inputs)
 
 
 #: By kind of proxy and type of resource.
-_PARTS: dict[str, dict[str, Callable[[ConfigSnapshot], Iterator[tuple[str, bytes]]]]] = {
-    "connect-proxy": {CLUSTER: _sidecar_clusters, ENDPOINT: endpoints, ROUTE: routes},
-    "ingress-gateway": {CLUSTER: clusters, ENDPOINT: endpoints, ROUTE: ingress_gateway.routes},
-    "mesh-gateway": {CLUSTER: mesh_gateway.clusters, ENDPOINT: mesh_gateway.endpoints},
-    "terminating-gateway": {CLUSTER: terminating_gateway.clusters, ENDPOINT: terminating_gateway.endpoints},
-}
-_LISTENERS: dict[str, Callable[[ConfigSnapshot], Iterator[tuple[str, bytes | Closed]]]] = {
-    "connect-proxy": sidecar_listeners,
-    "ingress-gateway": ingress_gateway.listeners,
-    "mesh-gateway": mesh_gateway.listeners,
-    "terminating-gateway": terminating_gateway.listeners,
+_PARTS: dict[str, dict[str, Callable[[ConfigSnapshot], Iterator[Resource]]]] = {
+    "connect-proxy": {CLUSTER: _sidecar_clusters, ENDPOINT: endpoints, ROUTE: routes, LISTENER: sidecar_listeners},
+    "ingress-gateway": {
+        CLUSTER: clusters,
+        ENDPOINT: endpoints,
+        ROUTE: ingress_gateway.routes,
+        LISTENER: ingress_gateway.listeners,
+    },
+    "mesh-gateway": {
+        CLUSTER: mesh_gateway.clusters,
+        ENDPOINT: mesh_gateway.endpoints,
+        LISTENER: mesh_gateway.listeners,
+    },
+    "terminating-gateway": {
+        CLUSTER: terminating_gateway.clusters,
+        ENDPOINT: terminating_gateway.endpoints,
+        LISTENER: terminating_gateway.listeners,
+    },
 }
 
 
@@ -91,14 +106,45 @@ def _missing(inputs: ConfigSnapshot) -> list[str]:
         else:
             names = [name for name in settings(upstream.config) if _is_piece(name)]
             found += [f"upstream {upstream.destination_name}: {name}" for name in names]
-    found += [f"service {name}, for which the token needs service:write" for name in inputs.refused]
-    intentions = [*inputs.intentions, *(intention for linked in inputs.linked for intention in linked.intentions)]
-    found += [
-        f"JWT of the intention {intention.source_name} => {intention.destination_name}, which denies all requests"
-        for intention in intentions
-        if needs_token(intention)
-    ]
-    return found
+    return found + [f"service {name}, for which the token needs service:write" for name in inputs.refused]
+
+
+def _invalid_values(inputs: ConfigSnapshot) -> Iterator[str]:
+    """The values that the resources leave out."""
+    if inputs.service.kind == "connect-proxy":
+        yield from (f"Config.{problem}" for problem in proxy_settings(inputs.service.proxy.config).problems)
+    for upstream in [target.upstream for target in inputs.reached] + [peered.upstream for peered in inputs.peered]:
+        for problem in upstream_settings(upstream.config).problems:
+            yield f"upstream {upstream.destination_name}: {problem}"
+    for target in inputs.reached:
+        yield from (f"upstream {target.name}: {problem}" for problem in _chain_problems(target.chain))
+    for service in [service for port in inputs.entrances for service, _ in port.services]:
+        if problem := modifiers_problem(service):
+            yield f"service {service.name}: a header is not changed: {problem}"
+    for linked in inputs.linked:
+        for problem in _balancer_problems(linked.resolver.load_balancer):
+            yield f"service {linked.link.service.name}: {problem}"
+    for intention in [*inputs.intentions, *(intention for linked in inputs.linked for intention in linked.intentions)]:
+        if problem := why_denied(intention):
+            yield f"the intention {intention.source_name} => {intention.destination_name} denies everything: {problem}"
+
+
+def _chain_problems(chain: CompiledDiscoveryChain) -> Iterator[str]:
+    for node in (chain.nodes or {}).values():
+        definitions = [route.definition for route in node.routes or () if route.definition is not None]
+        for at, definition in enumerate(definitions):
+            if problem := route_problem(definition):
+                yield f"Route[{at}] is left out: {problem}"
+        for owner in [route.destination for route in definitions] + [split.definition for split in node.splits or ()]:
+            if problem := modifiers_problem(owner):
+                yield f"a header is not changed: {problem}"
+        yield from _balancer_problems(node.load_balancer)
+
+
+def _balancer_problems(balancer: LoadBalancer | None) -> Iterator[str]:
+    for policy in (balancer and balancer.hash_policies) or ():
+        if problem := hash_policy_problem(policy):
+            yield f"a hash policy is left out: {problem}"
 
 
 def _is_piece(name: str) -> bool:

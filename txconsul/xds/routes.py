@@ -6,10 +6,10 @@ Source: Consul's documentation of the discovery chain; Envoy's API reference.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from typing import Any
 
+from txconsul.connect.envoy_validation import changed_header_problem, hash_policy_problem, route_problem
 from txconsul.records.config_entry.balancing import HashPolicy, LoadBalancer
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
 from txconsul.records.config_entry.router import ServiceRouteDestination, ServiceRouteMatch
@@ -19,28 +19,38 @@ from txconsul.xds.config_snapshot import HTTP_LIKE, ConfigSnapshot, UpstreamTarg
 from txconsul.xds.endpoints import nanoseconds
 from txconsul.xds.envoy_protobuf import encoded
 from txconsul.xds.http_matchers import matched_header, matched_methods, matched_text
+from txconsul.xds.omitted import Resource, omitted_on_error
 
 #: The total weight, in hundredths of a percent.
 _WHOLE = 10_000
-#: Characters that are invalid in headers: Envoy would refuse all routes.
-_NO_HEADER = re.compile(r"[\0\r\n]")
 _ANYTHING = {"prefix": "/"}
 
 
-def routes(inputs: ConfigSnapshot) -> Iterator[tuple[str, bytes]]:
+def routes(inputs: ConfigSnapshot) -> Iterator[Resource]:
     """The routes to each HTTP upstream, by its name."""
     for reached in inputs.reached:
-        if reached.chain.protocol in HTTP_LIKE:
-            host = {"name": reached.name, "domains": ["*"], "routes": routes_to(reached)}
-            yield reached.name, encoded("RouteConfiguration", name=reached.name, virtual_hosts=[host])
+        yield from upstream_routes(reached)
+
+
+def upstream_routes(reached: UpstreamTarget) -> Iterator[Resource]:
+    """The routes to one upstream, if it has an HTTP protocol."""
+    if reached.chain.protocol in HTTP_LIKE:
+        yield reached.name, _route_configuration(reached)
+
+
+@omitted_on_error
+def _route_configuration(reached: UpstreamTarget) -> bytes:
+    host = {"name": reached.name, "domains": ["*"], "routes": routes_to(reached)}
+    return encoded("RouteConfiguration", name=reached.name, virtual_hosts=[host])
 
 
 def routes_to(reached: UpstreamTarget) -> list[dict[str, Any]]:
-    """Envoy's C{Route}s to an HTTP service."""
+    """Envoy's C{Route}s to an HTTP service, without those that Envoy would reject."""
     nodes = reached.chain.nodes or {}
     start = nodes[reached.chain.start_node]
     if start.routes is not None:
-        return [_route(reached, route, nodes[route.next_node]) for route in start.routes]
+        valid = [route for route in start.routes if route.definition is None or not route_problem(route.definition)]
+        return [_route(reached, route, nodes[route.next_node]) for route in valid]
     action = _action(reached, start)
     if start.resolver is not None and start.resolver.request_timeout:
         action["timeout"] = nanoseconds(start.resolver.request_timeout)
@@ -99,7 +109,7 @@ def _treated(destination: ServiceRouteDestination) -> dict[str, Any]:
 
 
 def changed_headers(request: HTTPHeaderModifiers | None, response: HTTPHeaderModifiers | None) -> dict[str, Any]:
-    """Header modifications, for the messages of Envoy that have them."""
+    """Header modifications, for the messages of Envoy that have them, without those that Envoy would reject."""
     found: dict[str, Any] = {}
     for what, changes in (("request", request), ("response", response)):
         if changes is None:
@@ -109,10 +119,10 @@ def changed_headers(request: HTTPHeaderModifiers | None, response: HTTPHeaderMod
             {"header": {"key": key, "value": value}, "append_action": action}
             for action, headers in given.items()
             for key, value in (headers or {}).items()
-            if key and not _NO_HEADER.search(key + value)
+            if not changed_header_problem(key, value)
         ]
         found[f"{what}_headers_to_remove"] = [
-            header for header in changes.remove or () if header and not _NO_HEADER.search(header)
+            header for header in changes.remove or () if not changed_header_problem(header)
         ]
     return found
 
@@ -145,7 +155,8 @@ def hashed(balancer: LoadBalancer | None) -> dict[str, Any]:
     """The hash policies, which send equal requests to the same instance."""
     if balancer is None or not balancer.is_by_hash:
         return {}
-    policies = [policy for policy in balancer.hash_policies or () if policy.source_ip or policy.field_value]
+    given = [policy for policy in balancer.hash_policies or () if policy.source_ip or policy.field_value]
+    policies = [policy for policy in given if not hash_policy_problem(policy)]
     return {"hash_policy": [{**_hash(policy), "terminal": policy.terminal} for policy in policies]}
 
 

@@ -11,36 +11,39 @@ from collections.abc import Iterator
 from typing import Any
 
 from txconsul.connect.sni import name_within
+from txconsul.xds.bind_addresses import HostPort, gateway_addresses
 from txconsul.xds.clusters import balanced
-from txconsul.xds.config_snapshot import ConfigSnapshot, LinkedService, places_of
+from txconsul.xds.config_snapshot import ConfigSnapshot, LinkedService
 from txconsul.xds.endpoints import address, instances, waits, where
 from txconsul.xds.envoy_protobuf import encoded, typed
-from txconsul.xds.listeners import guarded, listener, passed_on
+from txconsul.xds.listeners import guarded, listener, passed_on, usable_server_names
+from txconsul.xds.omitted import Omitted, Resource, omitted_on_error
 from txconsul.xds.routes import hashed
-from txconsul.xds.unsupported_listeners import Closed
 
 
 def _name(inputs: ConfigSnapshot, linked: LinkedService, subset: str) -> str:
     return name_within(inputs.roots.trust_domain, inputs.datacenter, linked.link.service.name, subset)
 
 
-def clusters(inputs: ConfigSnapshot) -> Iterator[tuple[str, bytes]]:
+def clusters(inputs: ConfigSnapshot) -> Iterator[Resource]:
     """The clusters for each service and its subsets, by server name (SNI)."""
     for linked in inputs.linked:
-        for subset, nodes in linked.instances.items():
-            name = _name(inputs, linked, subset)
-            yield (
-                name,
-                encoded(
-                    "Cluster",
-                    name=name,
-                    connect_timeout=waits(linked.resolver.connect_timeout),
-                    outlier_detection={},
-                    transport_socket=_tls(linked),
-                    **balanced(linked.resolver.load_balancer),
-                    **where(name, nodes, all_names=inputs.looks_up_all_names),
-                ),
-            )
+        for subset in linked.instances:
+            yield _name(inputs, linked, subset), _cluster(inputs, linked, subset)
+
+
+@omitted_on_error
+def _cluster(inputs: ConfigSnapshot, linked: LinkedService, subset: str) -> bytes:
+    name = _name(inputs, linked, subset)
+    return encoded(
+        "Cluster",
+        name=name,
+        connect_timeout=waits(linked.resolver.connect_timeout),
+        outlier_detection={},
+        transport_socket=_tls(linked),
+        **balanced(linked.resolver.load_balancer),
+        **where(name, linked.instances[subset], all_names=inputs.looks_up_all_names),
+    )
 
 
 def _tls(linked: LinkedService) -> dict[str, Any] | None:
@@ -57,7 +60,7 @@ def _tls(linked: LinkedService) -> dict[str, Any] | None:
     return {"name": "tls", "typed_config": typed("UpstreamTlsContext", common_tls_context=context, sni=link.sni)}
 
 
-def endpoints(inputs: ConfigSnapshot) -> Iterator[tuple[str, bytes]]:
+def endpoints(inputs: ConfigSnapshot) -> Iterator[Resource]:
     """The instances of each cluster, except those that Envoy resolves by DNS."""
     for linked in inputs.linked:
         for subset, nodes in linked.instances.items():
@@ -67,22 +70,38 @@ def endpoints(inputs: ConfigSnapshot) -> Iterator[tuple[str, bytes]]:
                 yield name, found
 
 
-def listeners(inputs: ConfigSnapshot) -> Iterator[tuple[str, bytes | Closed]]:
+def listeners(inputs: ConfigSnapshot) -> Iterator[Resource]:
     """
     One listener for each address. The server name (SNI) selects the service; connections without a known one are
     closed.
     """
-    found = {
-        _name(inputs, linked, instance): _chain(inputs, linked, instance)
+    by_name = {
+        _name(inputs, linked, subset): _chain(inputs, linked, subset)
         for linked in inputs.linked
-        for instance in linked.instances
+        for subset in linked.instances
     }
-    for what, (host, port) in places_of(inputs.service).items():
-        chains = [*(found[key] for key in sorted(found)), {"filters": [passed_on(f"terminating_gateway.{what}")]}]
-        name = f"{what}:{host}:{port}"
-        yield name, listener(name, address(host, port), chains, "INBOUND", by_name=True)
+    usable, chains = {*usable_server_names(sorted(by_name))}, []
+    for name in sorted(by_name):
+        chain = by_name[name] if name in usable else Omitted("Envoy would reject this server name")
+        if isinstance(chain, Omitted):
+            yield name, chain
+        else:
+            chains.append(chain)
+    for what, host_port in gateway_addresses(inputs.service).items():
+        if isinstance(host_port, Omitted):
+            yield what, host_port
+        else:
+            name = f"{what}:{host_port[0]}:{host_port[1]}"
+            yield name, _listener(name, what, host_port, chains)
 
 
+@omitted_on_error
+def _listener(name: str, what: str, host_port: HostPort, chains: list[dict[str, Any]]) -> bytes | Omitted:
+    unknown = {"filters": [passed_on(f"terminating_gateway.{what}")]}
+    return listener(name, address(*host_port), [*chains, unknown], "INBOUND", by_name=True)
+
+
+@omitted_on_error
 def _chain(inputs: ConfigSnapshot, linked: LinkedService, subset: str) -> dict[str, Any]:
     name, service = _name(inputs, linked, subset), linked.link.service.name
     action = {"cluster": name, **hashed(linked.resolver.load_balancer)}

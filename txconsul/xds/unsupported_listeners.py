@@ -7,8 +7,6 @@ Source: Consul's documentation of Envoy extensions, of escape hatches and of C{i
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 from txconsul.records.config_entry.ingress_gateway import GatewayTLSConfig, IngressListener
 from txconsul.records.service import ConnectProxyConfig, EnvoyExtension
 from txconsul.xds.config_snapshot import HTTP_LIKE, IngressPort
@@ -22,12 +20,6 @@ _FILTERS = frozenset({"builtin/ext-authz", "builtin/lua", "builtin/wasm"})
 _OF_REQUESTS = frozenset({"builtin/lua"})
 #: A custom listener from the user, which may have its own filters and TLS settings.
 OWN_LISTENER = "envoy_public_listener_json"
-
-
-class Closed(NamedTuple):
-    """Represents a listener that is not opened. @ivar why: for the log."""
-
-    why: str
 
 
 def why_closed(proxy: ConnectProxyConfig, direction: str, protocol: str) -> str:
@@ -47,8 +39,8 @@ def _is_needed(extension: EnvoyExtension, direction: str, protocol: str) -> bool
     if extension.name not in _FILTERS or (extension.name in _OF_REQUESTS and protocol not in HTTP_LIKE):
         return False
     arguments = settings(extension.arguments)
-    chosen = str(arguments.get("listenertype") or arguments.get("listener") or INBOUND)
-    return chosen.upper() == direction
+    chosen = str(arguments.get("listenertype") or arguments.get("listener") or INBOUND).upper()
+    return chosen == direction or chosen not in (INBOUND, OUTBOUND)
 
 
 def asks_for_tls(gateway: GatewayTLSConfig, listener: IngressListener) -> bool:

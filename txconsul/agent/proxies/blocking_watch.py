@@ -9,8 +9,8 @@ from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
-from twisted.python.failure import Failure
 
+from txconsul.agent.timers import in_background
 from txconsul.endpoints.method_registry import Answer
 from txconsul.errors import PermissionDenied, TxconsulError
 
@@ -23,61 +23,64 @@ Ask = Callable[[int], Any]
 
 class BlockingWatch:
     """
-    The result of one query.
+    The result of one query, which is repeated after every kind of failure.
 
-    @ivar value: None before the first response.
+    @ivar value: the latest result; None before the first response, and while the token has no permission.
+    @ivar error: why the latest attempt failed; None if it did not.
     """
 
     _log = Logger("txconsul.agent")
 
-    def __init__(
-        self,
-        ask: Ask,
-        changed: Callable[[], object],
-        refused: Callable[[PermissionDenied], object],
-        clock: IReactorTime,
-    ) -> None:
-        """
-        @param changed: called when the value has changed.
-        @param refused: called if the token has no permission. The query is then not repeated.
-        """
+    def __init__(self, ask: Ask, changed: Callable[[], object], clock: IReactorTime) -> None:
+        """@param changed: called when the value has changed, and when the query starts or ceases to fail."""
         self.value: Any = None
+        self.error: TxconsulError | None = None
         self._ask = ask
         self._changed = changed
-        self._refused = refused
         self._clock = clock
-        self._asking = Deferred.fromCoroutine(self._go_on())
-        self._asking.addErrback(self._ended)
+        self._is_stopped = False
+        self._asking: Deferred[None] = in_background(
+            self._go_on(), self._log, "A query for a proxy's configuration stopped"
+        )
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether the query has neither a result nor an error yet."""
+        return self.value is None and self.error is None
 
     def stop(self) -> None:
         """Stop the query."""
+        self._is_stopped = True
         self._asking.cancel()
 
-    def _ended(self, reason: Failure) -> None:
-        if reason.check(PermissionDenied):
-            self._refused(reason.value)  # type: ignore[arg-type]  # it was just looked at
-        elif not reason.check(CancelledError):
-            self._log.failure("A query for a proxy's configuration stopped", reason)
-
     async def _go_on(self) -> None:
-        index, reported = 0, ""
-        while True:
+        index = 0
+        while not self._is_stopped:
             try:
                 answer: Answer = await maybeDeferred(self._ask, index)
-            except PermissionDenied:
-                raise
-            except TxconsulError as error:
-                if str(error) != reported:
-                    reported = str(error)
-                    self._log.warn(
-                        "A query for a proxy's configuration failed and is repeated: {error}", error=reported
-                    )
+            except Exception as error:
+                if self._is_stopped:
+                    raise CancelledError() from None
+                self._failed(error)
+                index = 0  # so that the next success is not delayed until the data changes
                 await deferLater(self._clock, PAUSE_SECONDS)
                 continue
-            reported = ""
             is_new, index = answer.index != index, answer.index
-            if answer.value != self.value:
-                self.value = answer.value
+            if self.error is not None or answer.value != self.value:
+                self.value, self.error = answer.value, None
                 self._changed()
             elif not is_new:
                 await deferLater(self._clock, PAUSE_SECONDS)
+
+    def _failed(self, error: Exception) -> None:
+        """Keep the first error of an outage, so that it is reported once. A refusal is not part of an outage."""
+        is_refusal = isinstance(error, PermissionDenied)
+        if self.error is not None and is_refusal == isinstance(self.error, PermissionDenied):
+            return
+        if not isinstance(error, TxconsulError):
+            self._log.failure("A query for a proxy's configuration failed")
+            error = TxconsulError(repr(error))
+        self.error = error
+        if is_refusal:
+            self.value = None
+        self._changed()

@@ -1,10 +1,15 @@
-"""Collect the data for a proxy's configuration: its certificate, its intentions, and the instances of its upstreams."""
+"""
+Collect the data for a proxy's configuration: its certificate, its intentions, and the instances of its upstreams.
+
+Only the roots, the proxy's certificate, its intentions and the C{mesh} entry are required. Any other query without a
+result costs what depends on it, such as one upstream, so that it cannot hold back a change of the intentions.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterable
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import asdict, replace
 from twisted.internet.defer import maybeDeferred
@@ -14,9 +19,10 @@ from twisted.internet.task import deferLater
 from txconsul.agent.proxies.blocking_watch import Ask, BlockingWatch
 from txconsul.connect.sni import name_within
 from txconsul.endpoints.agent_context import Leaves, LocalServices
+from txconsul.endpoints.authorizer import Authorizer
 from txconsul.endpoints.method_registry import Answer
 from txconsul.endpoints.peering import PeeringDisabled
-from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
+from txconsul.errors import PermissionDenied, TxconsulError, Unavailable
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.records.catalog_requests import DCSpecificRequest, ServiceSpecificRequest
@@ -43,11 +49,12 @@ from txconsul.xds.config_snapshot import (
     LinkedService,
     PeeredService,
     UpstreamTarget,
-    host_of,
 )
-from txconsul.xds.proxy_config import settings
+from txconsul.xds.proxy_config import upstream_settings
 from txconsul.xds.resources import is_served
 from txconsul.xds.unsupported_listeners import asks_for_tls
+
+T = TypeVar("T")
 
 #: Maximum duration of one blocking query, in seconds.
 _WAIT_SECONDS = 600
@@ -60,6 +67,7 @@ class ProxySources(NamedTuple):
     The parts of the agent that a proxy's data comes from.
 
     @ivar door: handles the queries, with a cache.
+    @ivar authorizer: returns the permissions of a token; see L{txconsul.endpoints.authorizer.TokenResolver}.
     @ivar default_allow: whether services may connect to each other if no intention applies.
     """
 
@@ -69,31 +77,26 @@ class ProxySources(NamedTuple):
     datacenter: str
     default_allow: bool
     clock: IReactorTime
+    authorizer: Callable[[str], Authorizer] = lambda token: Authorizer()
 
 
 class ProxyState:
     """The data of one proxy. Each query is repeated as a blocking query, for as long as its result is used."""
 
-    def __init__(
-        self,
-        token: str,
-        sources: ProxySources,
-        changed: Callable[[], object],
-        refused: Callable[[TxconsulError], object],
-    ) -> None:
+    def __init__(self, token: str, sources: ProxySources, changed: Callable[[], object]) -> None:
         """
         @param token: for the queries.
-        @param changed: called when a result has changed.
-        @param refused: called when the token has no permission for a query.
+        @param changed: called when a result has changed, or a query has failed.
         """
         self._token = token
         self._context = Context(token=token, source="proxy")
         self._sources = sources
         self._changed = changed
-        self._refused = refused
-        self._kept: dict[Hashable, BlockingWatch] = {}
-        self._wanted: set[Hashable] = set()
-        self._kinds: dict[str, Callable[[NodeService], ConfigSnapshot | None]] = {
+        self._authorizer: Authorizer
+        self._watches: dict[Hashable, BlockingWatch] = {}
+        #: The queries that the latest snapshot used, with their names for the log.
+        self._used: dict[Hashable, str] = {}
+        self._kinds: dict[str, Callable[[ConfigSnapshot], ConfigSnapshot]] = {
             "connect-proxy": self._sidecar,
             "ingress-gateway": self._ingress,
             "mesh-gateway": self._mesh,
@@ -104,35 +107,57 @@ class ProxyState:
         """Whether this is a kind of proxy."""
         return kind in self._kinds
 
-    def inputs(self, service: NodeService) -> ConfigSnapshot | None:
+    def snapshot(self, service: NodeService, authorizer: Authorizer) -> ConfigSnapshot | None:
         """
-        Return all data for a registration; None while something is missing.
+        Return the data for a registration, and start the queries for it; None while required data is missing.
 
-        @raise InvalidRequest: a value in the proxy's configuration is invalid.
+        @param authorizer: the present permissions of the token.
+        @raise PermissionDenied: the token may not read required data.
         """
-        self._wanted = set()
-        try:
-            found = self._kinds[service.kind](service)
-        except (AttributeError, TypeError, ValueError) as error:
-            raise InvalidRequest(f"a value is invalid: {error}") from None
-        for key in [*self._kept]:
-            if key not in self._wanted:
-                self._kept.pop(key).stop()
-        return found
+        self._used, self._authorizer = {}, authorizer
+        required = self._required(service)
+        if required is None:
+            return None
+        snapshot = self._kinds[service.kind](required)
+        for key in self._watches.keys() - self._used.keys():
+            self._watches.pop(key).stop()
+        return snapshot
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether a query for the latest snapshot has neither a result nor an error yet."""
+        return any(self._watches[key].is_pending for key in self._used)
+
+    def failures(self) -> dict[str, str]:
+        """The errors of the queries for the latest snapshot, by the names of the queries."""
+        watches = {name: self._watches[key] for key, name in self._used.items()}
+        return {name: str(watch.error) for name, watch in watches.items() if watch.error is not None}
+
+    def stop_waiting(self) -> None:
+        """Count the pending queries as failed. They go on."""
+        for key in self._used:
+            if self._watches[key].is_pending:
+                self._watches[key].error = Unavailable("no response yet")
 
     def stop(self) -> None:
         """Stop all queries."""
-        for query in self._kept.values():
+        for query in self._watches.values():
             query.stop()
-        self._kept.clear()
+        self._watches.clear()
+        self._used = {}
 
-    def _known(self, key: Hashable, ask: Ask) -> Any:
-        """Return the result of a query, which is started if needed; None before the first response."""
-        self._wanted.add(key)
-        kept = self._kept.get(key)
-        if kept is None:
-            kept = self._kept[key] = BlockingWatch(ask, self._changed, self._refused, self._sources.clock)
-        return kept.value
+    def _known(self, name: str, ask: Ask, request: Hashable = None) -> Any:
+        """
+        Return the result of a query, which is started if needed; None if there is none.
+
+        @param request: tells apart the queries with one name.
+        """
+        key = name, request
+        self._used[key] = name
+        watch = self._watches.get(key)
+        if watch is None:
+            watch = self._watches[key] = BlockingWatch(ask, self._changed, self._sources.clock)
+        return watch.value
 
     def _read(self, method: str, request: Any, index: int) -> Any:
         options = QueryOptions(
@@ -145,117 +170,88 @@ class ProxyState:
 
     # ---- kinds of proxies ----
 
-    def _sidecar(self, service: NodeService) -> ConfigSnapshot | None:
-        name = service.proxy.destination_service_name
-        leaf, roots, intentions = self._leaf(name), self._roots(), self._intentions(name)
-        upstreams = [
-            upstream if upstream.mesh_gateway.mode else replace(upstream, mesh_gateway=service.proxy.mesh_gateway)
-            for upstream in service.proxy.upstreams or ()
-            if is_served(upstream)
-        ]
-        reached = _all([self._reached(upstream) for upstream in upstreams if not upstream.destination_peer])
-        peers = self._peers()
-        if leaf is None or roots is None or intentions is None or reached is None or peers is None:
-            return None
-        peered = _all([self._peered(upstream, peers) for upstream in upstreams if upstream.destination_peer])
-        if peered is None:
-            return None
-        return self._about(
-            service,
-            leaf=leaf,
-            roots=roots,
-            intentions=tuple(intentions[0]),
-            reached=reached,
-            peers=tuple(peers),
-            peered=peered,
-        )
-
-    def _ingress(self, service: NodeService) -> ConfigSnapshot | None:
-        leaf, roots = self._leaf(service.service), self._roots()
-        known = self._entry(IngressGatewayConfigEntry.KIND, service.service)
-        if leaf is None or roots is None or known is None:
-            return None
-        entry: IngressGatewayConfigEntry = known[0] or IngressGatewayConfigEntry()
-        found = _all([self._entrance(service, entry, listener) for listener in entry.listeners or ()])
-        if found is None:
-            return None
-        reached = tuple([reached for entrance in found for _, reached in entrance.services])
-        return self._about(service, leaf=leaf, roots=roots, entrances=found, reached=reached)
-
-    def _terminating(self, service: NodeService) -> ConfigSnapshot | None:
-        roots, links = self._roots(), self._links(service)
-        leaves = None if links is None else _all([self._permitted_leaf(link.service.name) for link in links])
-        if roots is None or links is None or leaves is None:
-            return None
-        served = [(link, leaf) for link, leaf in zip(links, leaves, strict=True) if leaf.cert_pem]
-        linked = _all([self._linked(link, leaf) for link, leaf in served])
-        refused = tuple([link.service.name for link, leaf in zip(links, leaves, strict=True) if not leaf.cert_pem])
-        return None if linked is None else self._about(service, roots=roots, linked=linked, refused=refused)
-
-    def _mesh(self, service: NodeService) -> ConfigSnapshot | None:
-        here, roots, gateways, peers = self._sources.datacenter, self._roots(), self._gateways(), self._peers()
-        names = self._known("services", partial(self._read, "Catalog.ListServices", DCSpecificRequest(datacenter=here)))
-        resolvers: list[ServiceResolverConfigEntry] | None = self._known(
-            "resolvers",
-            partial(
-                self._read,
-                "ConfigEntry.List",
-                ConfigEntryQuery(datacenter=here, kind=ServiceResolverConfigEntry.KIND),
-            ),
-        )
-        if roots is None or gateways is None or peers is None or names is None or resolvers is None:
-            return None
-        subsets = {resolver.name: resolver.subsets or {} for resolver in resolvers}
-        found = {
-            name_within(roots.trust_domain, here, name, subset): self._instances(name, chosen, here)
-            for name in sorted(names)
-            for subset, chosen in {"": ServiceResolverSubset(), **subsets.get(name, {})}.items()
-        }
-        if None in found.values():
-            return None
-        behind = {name: some for name, some in found.items() if some}
-        return self._about(service, roots=roots, behind=behind, gateways=gateways, peers=tuple(peers))
-
-    def _about(self, service: NodeService, **known: Any) -> ConfigSnapshot | None:
-        sources, mesh = self._sources, self._entry(MeshConfigEntry.KIND, "mesh")
-        if mesh is None:
+    def _required(self, service: NodeService) -> ConfigSnapshot | None:
+        """Return a snapshot with only the required data."""
+        name = service_name_of(service)
+        roots, mesh = self._roots(), self._entry(MeshConfigEntry.KIND, "mesh")
+        leaf = self._leaf(name) if service.kind in ("connect-proxy", "ingress-gateway") else IssuedCert()
+        intentions = self._intentions(name) if service.kind == "connect-proxy" else [()]
+        for key in self._used:
+            error = self._watches[key].error
+            if isinstance(error, PermissionDenied):
+                raise error
+        if roots is None or mesh is None or leaf is None or intentions is None:
             return None
         return ConfigSnapshot(
             service=service,
-            default_allow=sources.default_allow,
-            datacenter=sources.datacenter,
+            roots=roots,
+            default_allow=self._sources.default_allow,
+            datacenter=self._sources.datacenter,
+            leaf=leaf,
             mesh=mesh[0] or MeshConfigEntry(),
-            **known,
+            intentions=tuple(intentions[0]),
         )
+
+    def _sidecar(self, required: ConfigSnapshot) -> ConfigSnapshot:
+        proxy = required.service.proxy
+        upstreams = [
+            upstream if upstream.mesh_gateway.mode else replace(upstream, mesh_gateway=proxy.mesh_gateway)
+            for upstream in proxy.upstreams or ()
+            if is_served(upstream)
+        ]
+        return replace(
+            required,
+            reached=_available(self._reached(upstream) for upstream in upstreams if not upstream.destination_peer),
+            peers=self._peers(),
+            peered=tuple([self._peered(upstream) for upstream in upstreams if upstream.destination_peer]),
+        )
+
+    def _ingress(self, required: ConfigSnapshot) -> ConfigSnapshot:
+        service = required.service
+        (stored,) = self._entry(IngressGatewayConfigEntry.KIND, service.service) or (None,)
+        entry: IngressGatewayConfigEntry = stored or IngressGatewayConfigEntry()
+        ports = tuple([self._entrance(service, entry, listener) for listener in entry.listeners or ()])
+        reached = tuple([reached for port in ports for _, reached in port.services])
+        return replace(required, entrances=ports, reached=reached)
+
+    def _terminating(self, required: ConfigSnapshot) -> ConfigSnapshot:
+        links = self._links(required.service)
+        # The agent keeps a certificate until it expires, also if the token has lost its permission.
+        permitted = [link for link in links if self._authorizer.may("write", "service", link.service.name)]
+        refused = {link.service.name for link in links} - {link.service.name for link in permitted}
+        return replace(required, linked=_available(map(self._linked, permitted)), refused=tuple(sorted(refused)))
+
+    def _mesh(self, required: ConfigSnapshot) -> ConfigSnapshot:
+        here = self._sources.datacenter
+        names = self._known(
+            "the list of services", partial(self._read, "Catalog.ListServices", DCSpecificRequest(datacenter=here))
+        )
+        request = ConfigEntryQuery(datacenter=here, kind=ServiceResolverConfigEntry.KIND)
+        resolvers = self._known("the list of resolvers", partial(self._read, "ConfigEntry.List", request))
+        subsets = {resolver.name: resolver.subsets or {} for resolver in resolvers or ()}
+        instances = {
+            name_within(required.roots.trust_domain, here, name, subset): self._instances(name, chosen, here)
+            for name in sorted(names or ())
+            for subset, chosen in {"": ServiceResolverSubset(), **subsets.get(name, {})}.items()
+        }
+        behind = {name: some for name, some in instances.items() if some}
+        return replace(required, behind=behind, gateways=self._gateways(), peers=self._peers())
 
     # ---- parts ----
 
     def _leaf(self, name: str) -> Any:
-        leaves = self._sources.leaves
-        return self._known(("leaf", name), lambda index: leaves.of_service(name, self._token, index, _WAIT_SECONDS))
-
-    def _permitted_leaf(self, name: str) -> Any:
-        """Return the same, or an empty certificate while the token has no permission for this service."""
-        get_leaf: Callable[..., Any] = self._sources.leaves.of_service
-
-        async def ask(index: int) -> Answer:
-            try:
-                answer: Answer = await maybeDeferred(get_leaf, name, self._token, index, _WAIT_SECONDS)
-            except PermissionDenied:
-                return Answer(0, IssuedCert())
-            return answer
-
-        return self._known(("leaf", name), ask)
+        leaves, token = self._sources.leaves, self._token
+        return self._known(f"the certificate of {name}", lambda i: leaves.of_service(name, token, i, _WAIT_SECONDS))
 
     def _roots(self) -> Any:
         request = DCSpecificRequest(datacenter=self._sources.datacenter)
-        return self._known("roots", partial(self._read, "ConnectCA.Roots", request))
+        return self._known("the CA's roots", partial(self._read, "ConnectCA.Roots", request))
 
     def _intentions(self, name: str) -> Any:
         """Return a list that contains the list of intentions."""
         match = IntentionQueryMatch(entries=(IntentionMatchEntry(name=name),), type="destination")
         request = IntentionQueryRequest(datacenter=self._sources.datacenter, match=match)
-        return self._known(("intentions", name), partial(self._read, "Intention.Match", request))
+        return self._known(f"the intentions of {name}", partial(self._read, "Intention.Match", request))
 
     def _entry(self, kind: str, name: str) -> Any:
         """Return a tuple with the entry, or with None if it does not exist."""
@@ -265,9 +261,9 @@ class ProxyState:
             answer: Answer = await maybeDeferred(self._read, "ConfigEntry.Get", request, index)
             return replace(answer, value=(answer.value,))
 
-        return self._known(("entry", kind, name), ask)
+        return self._known(f"the {kind} entry {name}", ask)
 
-    def _peers(self) -> list[PeerTrust] | None:
+    def _peers(self) -> tuple[PeerTrust, ...]:
         """
         Return all cluster peers. There are none if peering is disabled, or if the server is Consul's, which does not
         support this query.
@@ -288,70 +284,57 @@ class ProxyState:
                 raise
             return answer
 
-        found: list[PeerTrust] | None = self._known("peers", ask)
-        return found
+        return tuple(self._known("the cluster peers", ask) or ())
 
-    def _peered(self, upstream: Upstream, peers: list[PeerTrust]) -> PeeredService | None:
+    def _peered(self, upstream: Upstream) -> PeeredService:
         """Return the service of a peer."""
+        name, peer_name = upstream.destination_name, upstream.destination_peer
         request = ServiceSpecificRequest(
-            datacenter=self._sources.datacenter,
-            service_name=upstream.destination_name,
-            peer_name=upstream.destination_peer,
-            connect=True,
+            datacenter=self._sources.datacenter, service_name=name, peer_name=peer_name, connect=True
         )
-        instances = self._known(("instances", request), partial(self._read, "Health.ServiceNodes", request))
-        name = upstream.destination_peer.lower()
-        trust = next((peer for peer in peers if peer.name.lower() == name), PeerTrust())
-        return None if instances is None else PeeredService(upstream=upstream, instances=instances, trust=trust)
+        ask = partial(self._read, "Health.ServiceNodes", request)
+        instances = self._known(f"the instances of {name} of the peer {peer_name}", ask, request)
+        trust = next((peer for peer in self._peers() if peer.name.lower() == peer_name.lower()), PeerTrust())
+        return PeeredService(upstream=upstream, instances=instances or (), trust=trust)
 
     def _gateways(self) -> Any:
         """Return the mesh gateways of all datacenters, by datacenter."""
         request = DCSpecificRequest(datacenter=self._sources.datacenter)
-        return self._known("gateways", partial(self._read, "FederationState.ListMeshGateways", request))
+        return self._known("the mesh gateways", partial(self._read, "FederationState.ListMeshGateways", request)) or {}
 
-    def _links(self, service: NodeService) -> list[GatewayService] | None:
-        request = ServiceSpecificRequest(datacenter=self._sources.datacenter, service_name=service.service)
-        found: list[GatewayService] | None = self._known(
-            ("links", service.service), partial(self._read, "Catalog.GatewayServices", request)
-        )
-        return found
+    def _links(self, gateway: NodeService) -> list[GatewayService]:
+        request = ServiceSpecificRequest(datacenter=self._sources.datacenter, service_name=gateway.service)
+        ask = partial(self._read, "Catalog.GatewayServices", request)
+        return self._known(f"the services of {gateway.service}", ask) or []
 
     def _chain(self, upstream: Upstream) -> CompiledDiscoveryChain | None:
-        datacenter, config = self._sources.datacenter, settings(upstream.config)
+        datacenter, config = self._sources.datacenter, upstream_settings(upstream.config)
         request = DiscoveryChainRequest(
             datacenter=datacenter,
             name=upstream.destination_name,
             evaluate_in_datacenter=upstream.datacenter or datacenter,
-            override_protocol=str(config.get("protocol") or ""),
-            override_connect_timeout=int(config.get("connect_timeout_ms") or 0) * 10**6,
+            override_protocol=config.protocol,
+            override_connect_timeout=config.connect_timeout,
             override_mesh_gateway=upstream.mesh_gateway,
         )
-        found = self._known(("chain", request), partial(self._read, "DiscoveryChain.Get", request))
-        return None if found is None else found[0]
+        ask = partial(self._read, "DiscoveryChain.Get", request)
+        result = self._known(f"the discovery chain of {upstream.destination_name}", ask, request)
+        return None if result is None else result[0]
 
     def _reached(self, upstream: Upstream) -> UpstreamTarget | None:
+        """Return an upstream; None without its discovery chain. Targets whose instances are unknown have none."""
         chain = self._chain(upstream)
         if chain is None:
             return None
-        targets = chain.targets or {}
-        peers = self._peers() if any(target.peer for target in targets.values()) else []
-        if peers is None:
-            return None
         peered: dict[str, PeeredService] = {}
         instances: dict[str, Any] = {}
-        for id, target in targets.items():
+        for id, target in (chain.targets or {}).items():
             if target.peer:
-                service = Upstream(destination_name=target.service, destination_peer=target.peer)
-                found = self._peered(service, peers)
-                if found is None:
-                    return None
-                peered[id] = found
+                peered[id] = self._peered(Upstream(destination_name=target.service, destination_peer=target.peer))
+                # A service that the peer does not export has no metadata, and cannot be verified.
+                instances[id] = peered[id].instances if peered[id].meta else ()
             else:
                 instances[id] = self._way_to(target)
-        if None in instances.values():
-            return None
-        # A service that the peer does not export has no metadata, and cannot be verified.
-        instances |= {id: service.instances if service.meta else () for id, service in peered.items()}
         return UpstreamTarget(upstream=upstream, chain=chain, instances=instances, peered=peered)
 
     def _way_to(self, target: DiscoveryTarget) -> Any:
@@ -359,8 +342,7 @@ class ProxyState:
         here, mode = self._sources.datacenter, target.mesh_gateway.mode
         if target.datacenter == here or mode not in ("local", "remote"):
             return self._instances(target.service, target.subset, target.datacenter)
-        gateways = self._gateways()
-        return None if gateways is None else gateways.get(here if mode == "local" else target.datacenter, ())
+        return self._gateways().get(here if mode == "local" else target.datacenter, ())
 
     def _instances(self, name: str, subset: ServiceResolverSubset, datacenter: str, *, connect: bool = True) -> Any:
         request = ServiceSpecificRequest(
@@ -370,68 +352,54 @@ class ProxyState:
             must_be_passing=subset.only_passing,
             options=QueryOptions(filter=subset.filter),
         )
-        return self._known(("instances", request), partial(self._read, "Health.ServiceNodes", request))
+        ask = partial(self._read, "Health.ServiceNodes", request)
+        return self._known(f"the instances of {name} in {datacenter}", ask, request) or ()
 
     def _entrance(
         self, gateway: NodeService, entry: IngressGatewayConfigEntry, listener: IngressListener
-    ) -> IngressPort | None:
+    ) -> IngressPort:
         """Return the services behind one port."""
         services = listener.services or ()
         if any(service.name == ANY_SERVICE for service in services):
-            links = self._links(gateway)
-            if links is None:
-                return None
-            all_names = [link.service.name for link in links if link.port == listener.port]
+            all_names = [link.service.name for link in self._links(gateway) if link.port == listener.port]
             named = {service.name: service for service in services}
             services = tuple([named.get(name) or replace(named[ANY_SERVICE], name=name) for name in all_names])
-        reached = _all(
-            [
-                self._reached(
-                    Upstream(
-                        destination_name=service.name,
-                        local_bind_address=host_of(gateway),
-                        local_bind_port=listener.port,
-                        config=_limits(service, entry.defaults or IngressServiceConfig()),
-                    )
-                )
-                for service in services
-            ]
-        )
-        if reached is None:
-            return None
-        return IngressPort(
-            listener=listener,
-            services=tuple(zip(services, reached, strict=True)),
-            is_secure=asks_for_tls(entry.tls, listener),
-        )
+        targets = []
+        for service in services:
+            limits = _limits(service, entry.defaults or IngressServiceConfig())
+            reached = self._reached(
+                Upstream(destination_name=service.name, local_bind_port=listener.port, config=limits)
+            )
+            if reached is not None:
+                targets.append((service, reached))
+        return IngressPort(listener=listener, services=tuple(targets), is_secure=asks_for_tls(entry.tls, listener))
 
-    def _linked(self, link: GatewayService, leaf: IssuedCert) -> LinkedService | None:
-        """Return one service behind a terminating gateway."""
+    def _linked(self, link: GatewayService) -> LinkedService | None:
+        """Return one service behind a terminating gateway; None without the data that protects it."""
         name, here = link.service.name, self._sources.datacenter
-        intentions, chain = self._intentions(name), self._chain(Upstream(destination_name=name))
-        known = self._entry(ServiceResolverConfigEntry.KIND, name)
-        if intentions is None or chain is None or known is None:
+        leaf, intentions = self._leaf(name), self._intentions(name)
+        chain, entry = self._chain(Upstream(destination_name=name)), self._entry(ServiceResolverConfigEntry.KIND, name)
+        if leaf is None or intentions is None or chain is None or entry is None:
             return None
-        resolver: ServiceResolverConfigEntry = known[0] or ServiceResolverConfigEntry()
+        resolver: ServiceResolverConfigEntry = entry[0] or ServiceResolverConfigEntry()
         subsets = {"": ServiceResolverSubset(), **(resolver.subsets or {})}
-        instances = {
-            subset_name: self._instances(name, subset, here, connect=False) for subset_name, subset in subsets.items()
-        }
-        if None in instances.values():
-            return None
         return LinkedService(
             link=link,
             leaf=leaf,
             intentions=tuple(intentions[0]),
             protocol=chain.protocol,
             resolver=resolver,
-            instances=instances,
+            instances={key: self._instances(name, subset, here, connect=False) for key, subset in subsets.items()},
         )
 
 
-def _all(found: list[Any]) -> tuple[Any, ...] | None:
-    """Return a tuple of the results; None if one is missing."""
-    return None if None in found else tuple(found)
+def service_name_of(proxy: NodeService) -> str:
+    """Return the service that a proxy stands for: the destination of a sidecar, or the gateway itself."""
+    return proxy.proxy.destination_service_name if proxy.kind == "connect-proxy" else proxy.service
+
+
+def _available(results: Iterable[T | None]) -> tuple[T, ...]:
+    return tuple([result for result in results if result is not None])
 
 
 def _limits(service: IngressService, defaults: IngressServiceConfig) -> dict[str, Any]:

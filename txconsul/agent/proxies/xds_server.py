@@ -6,6 +6,7 @@ Source: Envoy's "xDS REST and gRPC protocol"; Consul's documentation of its gRPC
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from math import inf
 from typing import Any
@@ -21,13 +22,17 @@ from txconsul.metrics.metrics import Metrics
 from txconsul.rpc.grpc_metrics import GRPCMetrics
 from txconsul.rpc.grpc_server import DEFAULT_KEEPALIVE, GRPCServer, Keepalive, Stream
 from txconsul.rpc.throttled_log import ThrottledLog
-from txconsul.xds.delta import Deltas, Resources
+from txconsul.xds.delta import Deltas
 from txconsul.xds.envoy_protobuf import read
+from txconsul.xds.resources import Configuration
 
 #: The method by which Envoy subscribes to all types of resources.
 _STREAM = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources"
 #: Maximum size of a request. It lists the resources that Envoy already has.
 _REQUEST_BYTES_MAX = 4 << 20
+#: Envoy's latest reasons for rejections are remembered, so that each is logged once.
+_REJECTIONS_KEPT = 32
+_REASON_CHARACTERS_MAX = 4096
 
 
 class XDSServer(Factory):
@@ -101,12 +106,14 @@ class _Envoy:
         self._deltas = Deltas()
         self._following: XDSStream | None = None
         self._id = ""
+        self._rejections: deque[str] = deque(maxlen=_REJECTIONS_KEPT)
 
     def received(self, message: bytes) -> None:
         """Handle the next message."""
         request = read("DeltaDiscoveryRequest", message)
-        problem = self._deltas.requested(request)
-        if problem:
+        problem = self._deltas.requested(request)[:_REASON_CHARACTERS_MAX]
+        if problem and problem not in self._rejections:
+            self._rejections.append(problem)
             self._log.warn("Envoy rejected its configuration proxy={id}: {error}", id=self._id, error=problem)
         if self._following is None:
             self._id = request.node.id
@@ -121,11 +128,11 @@ class _Envoy:
         self._log.warn("Envoy gets no configuration proxy={id}: {error}", id=self._id, error=error)
         self._stream.fail(error)
 
-    def _send(self, resources: Resources) -> None:
+    def _send(self, config: Configuration) -> None:
         if self._began is not None:
             self._metrics.started.add((self._metrics.seconds() - self._began) * 1000)
             self._began = None
-        self._deltas.change(resources)
+        self._deltas.change(config.resources, config.authorizing)
         self._stream.wake()
 
     def next(self) -> bytes | None:

@@ -3,18 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
-from twisted.logger import Logger
+from twisted.logger import Logger, LogLevel
 
-from txconsul.agent.proxies.proxy_state import ProxySources, ProxyState
+from txconsul.agent.proxies.proxy_state import ProxySources, ProxyState, service_name_of
 from txconsul.agent.timers import cancel
-from txconsul.errors import InvalidRequest, TxconsulError
-from txconsul.xds.delta import Resources
-from txconsul.xds.resources import configuration
+from txconsul.endpoints.authorizer import Authorizer, TokenUnresolved
+from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
+from txconsul.records.service import NodeService
+from txconsul.xds.resources import Configuration, configuration
 
 #: Seconds in which changes are collected before they are sent, since several often come together.
 GATHER_SECONDS = 0.1
+#: The longest time in seconds that an update waits for the first results of queries that are not required. Without
+#: this, Envoy would lose an upstream for a moment whenever its queries are new, as after a restart of the agent.
+PENDING_SECONDS = 2.0
+#: Seconds between two checks of the token.
+AUTHORIZE_SECONDS = 5.0
+
+#: The level, the problem, and its details.
+_LogLine = tuple[Any, str, str]
 
 
 class UpdateRate:
@@ -39,7 +49,7 @@ class UpdateRate:
 
 
 class XDSStream:
-    """One connected proxy."""
+    """One connected proxy. Its token needs C{service:write} for as long as it is connected."""
 
     _log = Logger("txconsul.agent")
 
@@ -49,7 +59,7 @@ class XDSStream:
         token: str,
         sources: ProxySources,
         rate: UpdateRate,
-        configured: Callable[[Resources], object],
+        configured: Callable[[Configuration], object],
         refused: Callable[[TxconsulError], object],
     ) -> None:
         """
@@ -60,63 +70,128 @@ class XDSStream:
         @param refused: called if the proxy cannot get a configuration.
         """
         self._id = id
+        self._token = token
         self._sources = sources
         self._rate = rate
         self._configured = configured
         self._refused = refused
-        self._knowledge = ProxyState(token, sources, self._changed, self._denied)
-        self._closed: list[str] = []
-        self._missing: list[str] = []
-        self._refusal: TxconsulError | None = None
+        self._state = ProxyState(token, sources, self._changed)
+        self._authorizer: Authorizer | None = None
+        self._service: NodeService | None = None
+        self._is_stopped = False
+        #: What the log says about the present problems.
+        self._logged: set[_LogLine] = set()
+        self._logged_failures: set[str] = set()
         self._gathering: IDelayedCall | None = None
+        self._waiting: IDelayedCall | None = None
         self._unwatch = sources.local.watch(id, self._changed)
-        self._changed()
+        self._authorizing = sources.clock.callLater(0, self._resolve_token)
 
     def stop(self) -> None:
         """Envoy has disconnected."""
+        self._is_stopped = True
         self._unwatch()
-        cancel(self._gathering)
-        self._knowledge.stop()
+        for timer in (self._gathering, self._waiting, self._authorizing):
+            cancel(timer)
+        self._state.stop()
+
+    # ---- permissions ----
+
+    def _resolve_token(self) -> None:
+        """Get the token's present permissions. While they cannot be known, the earlier ones count."""
+        if self._is_stopped:
+            return
+        cancel(self._authorizing)
+        self._authorizing = self._sources.clock.callLater(AUTHORIZE_SECONDS, self._resolve_token)
+        try:
+            authorizer = self._sources.authorizer(self._token)
+        except TokenUnresolved as unresolved:
+            unresolved.known.addCallbacks(
+                lambda _: self._resolve_token(), lambda reason: self._unresolved(reason.value)
+            )
+        except TxconsulError as error:
+            self._unresolved(error)
+        else:
+            before, self._authorizer = self._authorizer, authorizer
+            if before is None or before.decision is not authorizer.decision:
+                self._changed()
+
+    def _unresolved(self, error: BaseException) -> None:
+        if isinstance(error, PermissionDenied) and not self._is_stopped:
+            self._authorizer = None
+            self._refused(error)
+
+    def _authorize(self, authorizer: Authorizer, service: NodeService | None) -> None:
+        """@raise PermissionDenied: the token may not write the proxy's service; any service, if that is unknown."""
+        if service is not None:
+            authorizer.require("write", "service", service_name_of(service))
+        elif authorizer.decision is not None and not authorizer.decision.may_some("write", "service"):
+            authorizer.require("write", "service", self._id)
+
+    # ---- updates ----
 
     def _changed(self) -> None:
-        if self._gathering is None:
-            self._gathering = self._sources.clock.callLater(self._rate.reserve(), self._look)
+        if self._gathering is None and not self._is_stopped:
+            self._gathering = self._sources.clock.callLater(self._rate.reserve(), self._update)
 
-    def _look(self) -> None:
-        """Start missing queries, and send the configuration if it is complete."""
+    def _update(self) -> None:
+        """Start missing queries, and send the configuration if the required data is there."""
+        self._resolve_token()
         self._gathering = None
-        if self._refusal is not None:
-            self._refused(self._refusal)
-            return
-        service = self._sources.local.services().get(self._id)
-        if service is None:
-            self._log.warn("Envoy waits until its proxy is registered at this agent proxy={id}", id=self._id)
-            return
-        if not self._knowledge.serves(service.kind):
-            self._refused(InvalidRequest(f"{service.kind or 'an ordinary service'} cannot be configured by xDS"))
-            return
-        try:
-            inputs = self._knowledge.inputs(service)
-            if inputs is None:
-                return
-            found = configuration(inputs)
-        except InvalidRequest as error:
-            self._log.error("Envoy keeps its earlier configuration proxy={id}: {error}", id=self._id, error=error)
-            return
-        self._configured(found.resources)
-        if found.closed != self._closed:
-            self._closed = found.closed
-            for port in found.closed:
-                self._log.error("Envoy cannot listen on a port proxy={id}: {what}", id=self._id, what=port)
-        if found.missing != self._missing:
-            self._missing = found.missing
-            if found.missing:
-                self._log.warn(
-                    "Envoy's configuration is incomplete proxy={id} missing={names}",
-                    id=self._id,
-                    names=", ".join(found.missing),
-                )
+        if self._authorizer is not None and not self._is_stopped:
+            try:
+                self._configure(self._authorizer)
+            except (InvalidRequest, PermissionDenied) as error:
+                self._refused(error)
 
-    def _denied(self, error: TxconsulError) -> None:
-        self._refusal = error
-        self._changed()
+    def _configure(self, authorizer: Authorizer) -> None:
+        # Envoy goes on listening after a deregistration, so it still needs the changes of its intentions.
+        service = self._service = self._sources.local.services().get(self._id, self._service)
+        self._authorize(authorizer, service)
+        if service is None:
+            self._log_once([(LogLevel.warn, "Envoy waits", "its proxy is not registered at this agent")])
+            return
+        if not self._state.serves(service.kind):
+            raise InvalidRequest(f"{service.kind or 'an ordinary service'} cannot be configured by xDS")
+        snapshot = self._state.snapshot(service, authorizer)
+        self._log_failures()
+        if snapshot is not None and self._state.is_pending:
+            if self._waiting is None:
+                self._waiting = self._sources.clock.callLater(PENDING_SECONDS, self._changed)
+            if self._waiting.active():
+                return
+            self._state.stop_waiting()
+            self._log_failures()
+        cancel(self._waiting)
+        self._waiting = None
+        if snapshot is not None:
+            config = configuration(snapshot)
+            self._configured(config)
+            self._log_problems(config)
+
+    # ---- the log ----
+
+    def _log_failures(self) -> None:
+        failures = self._state.failures()
+        for query in sorted(failures.keys() - self._logged_failures):
+            self._log.warn(
+                "A query for {query} failed and is repeated proxy={id}: {error}",
+                query=query,
+                id=self._id,
+                error=failures[query],
+            )
+        self._logged_failures = {*failures}
+
+    def _log_problems(self, config: Configuration) -> None:
+        lines = [(LogLevel.error, "Envoy cannot listen on a port", what) for what in config.closed]
+        lines += [(LogLevel.error, "Envoy's configuration has an invalid value", what) for what in config.problems]
+        lines += [(LogLevel.warn, "Envoy's configuration is incomplete", what) for what in config.missing]
+        self._log_once(lines)
+
+    def _log_once(self, lines: list[_LogLine]) -> None:
+        """Log the present problems, except those that were logged and have lasted since."""
+        for line in dict.fromkeys(lines):
+            if line not in self._logged:
+                level, problem, detail = line
+                self._log.emit(level, "{problem} proxy={id}: {detail}", problem=problem, id=self._id, detail=detail)
+        self._logged = {*lines}

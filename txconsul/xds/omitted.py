@@ -1,0 +1,33 @@
+"""Limits a failure to one resource of a proxy's configuration, so that the others are still updated."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import wraps
+from typing import NamedTuple, ParamSpec, TypeVar
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class Omitted(NamedTuple):
+    """Stands for a resource, or a part of one, that Envoy does not get. @ivar why: for the log."""
+
+    why: str
+
+
+#: The name of a resource, and its message.
+Resource = tuple[str, bytes | Omitted]
+
+
+def omitted_on_error(build: Callable[P, T]) -> Callable[P, T | Omitted]:
+    """Decorate a function that builds a resource from configured values, which may be invalid in any way."""
+
+    @wraps(build)
+    def guarded(*arguments: P.args, **keywords: P.kwargs) -> T | Omitted:
+        try:
+            return build(*arguments, **keywords)
+        except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError) as error:
+            return Omitted(f"invalid value: {error}")
+
+    return guarded
