@@ -20,6 +20,7 @@ from txconsul.endpoints.authorizer import Authorizer
 from txconsul.endpoints.leader_context import LeaderContext
 from txconsul.endpoints.long_reads import Steps
 from txconsul.endpoints.method_registry import NoCommit, Rule, read, write
+from txconsul.endpoints.write_permissions import WritePermissions
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.records.catalog_requests import DCSpecificRequest
 from txconsul.records.command import Command
@@ -75,6 +76,8 @@ def apply(
     _require_write(entry, authorizer)
     yield from validate_entry(entry)
     entry = replace(entry, hash=(yield from hashing(entry)))
+    # after the last step, since the stored entry may change between steps
+    WritePermissions(store, leader.pending, authorizer).require_config_entry(type(entry), entry.entry_name)
     present = store.config_entries.get(entry.KIND, entry.entry_name)
     if present is not None:
         indexes = {"create_index": present.create_index, "modify_index": present.modify_index}
@@ -103,6 +106,7 @@ def delete(
     """Delete an entry. Returns false if C{?cas} prevented that."""
     entry = request.entry.normalized()
     _require_write(entry, authorizer)
+    WritePermissions(store, leader.pending, authorizer).require_config_entry(type(entry), entry.entry_name)
     if store.config_entries.get(entry.KIND, entry.entry_name) is None:
         return NoCommit(ConfigEntryDeleteResponse(deleted=True))
     op = "delete-cas" if request.op == "delete-cas" else "delete"
