@@ -9,9 +9,11 @@ Source: Consul's documentation of the ACL HTTP API.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any, NamedTuple
 
+from txconsul.endpoints import long_reads
 from txconsul.endpoints.acl_context import enabled, with_tokens
 from txconsul.endpoints.acl_validation import failed
 from txconsul.endpoints.authorizer import Authorizer
@@ -54,7 +56,7 @@ class ACLObject(NamedTuple):
     tables: tuple[str, ...]
     requests: tuple[type[Record], type[Record], type[Record]]
     find: Callable[[Store, str], tuple[int, Any]]
-    rows: Callable[[Store, Any], tuple[int, list[Any]]]
+    rows: Callable[[Store, Any], tuple[int, Iterable[Any]]]
     command: tuple[Command, type[Record]]
     redirect: Directed = with_tokens
     by_name: Callable[[Store, str], tuple[int, Any]] | None = None
@@ -146,8 +148,12 @@ AUTH_METHOD = ACLObject(
 
 def stubs(stub: type[Record], found: list[Any]) -> list[Any]:
     """What a list shows of objects."""
-    names = stub.__struct_fields__
-    return [stub(**{name: getattr(record, name) for name in names}) for record in found]
+    return [stub_of(stub, record) for record in found]
+
+
+def stub_of(stub: type[Record], record: Any) -> Any:
+    """What a list shows of an object."""
+    return stub(**{name: getattr(record, name) for name in stub.__struct_fields__})
 
 
 def _declare(kind: ACLObject) -> None:
@@ -180,11 +186,12 @@ def _declare(kind: ACLObject) -> None:
     reply = Rows(kind.plural, kind.stub or kind.record, kind is not BINDING_RULE)
 
     @read(f"{method}List", list_request, watch, redirect=kind.redirect, reply=reply)
-    def read_all(store: Store, request: Any, authorizer: Authorizer) -> tuple[int, list[Any]]:
+    def read_all(store: Store, request: Any, authorizer: Authorizer) -> long_reads.Rows:
         """All, or those that the request selects."""
         authorizer.require("read", "acl")
         index, found = kind.rows(store, request)
-        return index, found if kind.stub is None else stubs(kind.stub, found)
+        listed = found if kind.stub is None else map(partial(stub_of, kind.stub), found)
+        return index, (yield from long_reads.gather(listed))
 
     @write(
         f"{method}Delete",

@@ -9,6 +9,7 @@ them.
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Iterator
+from heapq import merge
 from itertools import islice
 from operator import itemgetter
 from typing import Any, TypeVar
@@ -25,6 +26,8 @@ R = TypeVar("R")
 
 #: Rows in one step.
 STEP_ROWS = 100
+#: Rows that are sorted in one step.
+_SORTED_ROWS = 1000
 
 #: Long work, with the type of its result.
 Steps = Generator[None, None, R]
@@ -39,6 +42,16 @@ def in_steps(rows: Iterable[R]) -> Iterator[list[R]]:
         yield some
 
 
+def gather(rows: Iterable[R]) -> Steps[list[R]]:
+    """A list of rows that are made as they are needed."""
+    gathered: list[R] = []
+    for some in in_steps(rows):
+        gathered += some
+        if len(some) == STEP_ROWS:
+            yield
+    return gathered
+
+
 def make(convert: Callable[[Any], R], rows: Iterable[Any]) -> Steps[list[R]]:
     """The result of a function for each row."""
     if isinstance(rows, list) and len(rows) <= STEP_ROWS:
@@ -48,6 +61,17 @@ def make(convert: Callable[[Any], R], rows: Iterable[Any]) -> Steps[list[R]]:
         found += map(convert, some)
         yield
     return found
+
+
+def ordered(rows: list[R], key: Callable[[R], Any]) -> Steps[list[R]]:
+    """As C{sorted}."""
+    if len(rows) <= _SORTED_ROWS:
+        return sorted(rows, key=key)
+    runs = []
+    for start in range(0, len(rows), _SORTED_ROWS):
+        runs.append(sorted(rows[start : start + _SORTED_ROWS], key=key))
+        yield
+    return (yield from gather(merge(*runs, key=key)))
 
 
 def by_id(services: Range[NodeService]) -> Steps[dict[str, NodeService]]:
@@ -116,9 +140,5 @@ def nearest(
     distance = distance_of(store, request.source, request.datacenter) if request.source.node else None
     if distance is None:
         return found
-    places: list[tuple[float, int]] = []
-    for some in in_steps(found):
-        places += [(distance(node(row)), len(places) + at) for at, row in enumerate(some)]
-        yield
-    places.sort()
-    return [found[at] for _, at in places]
+    measured = yield from make(lambda row: (distance(node(row)), row), found)
+    return [row for _, row in (yield from ordered(measured, itemgetter(0)))]

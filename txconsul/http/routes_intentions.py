@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
+from txconsul.codec.json_pieces import each
 from txconsul.endpoints.method_registry import Answer
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
@@ -161,7 +162,7 @@ def _shown(intention: Intention) -> Intention:
 
 def render_intentions(api: API, call: Call, answer: Answer) -> Response:
     """A list of them, with its headers."""
-    return json_value(api.settings, [_shown(intention) for intention in answer.value], call.pretty, meta_head(answer))
+    return json_value(api.settings, each(_shown, answer.value), call.pretty, meta_head(answer))
 
 
 def _render_one(api: API, call: Call, answer: Answer) -> Response:

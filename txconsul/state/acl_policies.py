@@ -6,6 +6,8 @@ Source: Consul's documentation of the ACL system and its HTTP API. The error tex
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
+
 from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest
@@ -50,16 +52,16 @@ class ACLPolicies:
         """@return: C{(index, policies)}, sorted by name."""
         return self._tables.index("acl-policies") or 1, sorted(self._acl.policies.rows.values(), key=_name)
 
-    def roles(self, policy: str = "") -> tuple[int, list[ACLRole]]:
+    def roles(self, policy: str = "") -> tuple[int, Iterator[ACLRole]]:
         """
         @param policy: the id of a linked policy; empty for all roles.
-        @return: C{(index, roles)}, sorted by name.
+        @return: C{(index, roles)}, sorted by name. They are made as they are needed, from the present state.
         @raise InvalidRequest: the id is not a UUID.
         """
         rows = self._acl.roles.rows
         keys = self._acl.roles_by_policy.keys(uuid_key(policy, "failed acl role lookup")) if policy else rows
-        found = [self._with_names(rows[key]) for key in keys]
-        return self._tables.index("acl-roles") or 1, sorted(found, key=_name)
+        roles, policies = sorted([rows[key] for key in keys], key=_name), self._acl.policies.rows.copy()
+        return self._tables.index("acl-roles") or 1, (_with_names(role, policies) for role in roles)
 
     def role(self, id: str) -> tuple[int, ACLRole | None]:
         """
@@ -74,11 +76,8 @@ class ACLPolicies:
 
     def _role(self, key: str) -> tuple[int, ACLRole | None]:
         role = self._acl.roles.rows.get(key)
-        return self._tables.index("acl-roles") or 1, None if role is None else self._with_names(role)
-
-    def _with_names(self, role: ACLRole) -> ACLRole:
-        policies = current(role.policies, self._acl.policies.rows)
-        return role if policies is role.policies else replace(role, policies=policies)
+        shown = None if role is None else _with_names(role, self._acl.policies.rows)
+        return self._tables.index("acl-roles") or 1, shown
 
     # ---- writing ----
 
@@ -148,7 +147,7 @@ class ACLPolicies:
             links, _ = resolved("Role", role.policies, "policy", policies, allow_missing=request.allow_missing_links)
             check_identities("Role", role)
             role = replace(role, policies=links, templated_policies=completed(role))
-            found.append(self._with_names(self._tables.write(index, self._acl.roles, key, role)))
+            found.append(_with_names(self._tables.write(index, self._acl.roles, key, role), self._acl.policies.rows))
         return tuple(found)
 
     def delete_roles(self, index: int, request: ACLRoleBatchDeleteRequest) -> None:
@@ -166,3 +165,8 @@ class ACLPolicies:
 
 def _name(item: ACLPolicy | ACLRole) -> str:
     return item.name.lower()
+
+
+def _with_names(role: ACLRole, all_policies: Mapping[str, ACLPolicy]) -> ACLRole:
+    policies = current(role.policies, all_policies)
+    return role if policies is role.policies else replace(role, policies=policies)

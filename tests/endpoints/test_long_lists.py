@@ -1,0 +1,30 @@
+"""Long lists are made in steps, and show the state of their first step."""
+
+from __future__ import annotations
+
+from random import Random
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.driver import finish
+from txconsul.endpoints.long_reads import gather, ordered
+
+
+class StepTests(SynchronousTestCase):
+    """L{ordered} and L{gather}."""
+
+    def test_ordered(self) -> None:
+        """As C{sorted}, rows with equal keys keep their order. Only a long list needs steps."""
+        for count, steps in ((0, 0), (1000, 0), (3500, 39)):
+            random = Random(count)
+            rows = [(random.randrange(50), random.random()) for _ in range(count)]
+            self.assertEqual(finish(ordered(rows, lambda row: row[0])), sorted(rows, key=lambda row: row[0]))
+            self.assertEqual(len([*ordered(rows, lambda row: row[0])]), steps)
+
+    def test_gather(self) -> None:
+        """A step takes only some rows."""
+        rows = iter(range(250))
+        steps = gather(rows)
+        next(steps)
+        self.assertEqual(next(rows), 100)
+        self.assertEqual(finish(steps), [*range(100), *range(101, 250)])
