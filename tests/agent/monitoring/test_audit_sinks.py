@@ -13,8 +13,9 @@ from twisted.internet.task import Clock
 from twisted.logger import LogEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.waiting import DEADLINE_SECONDS
 from txconsul.agent.configuration.audit import AuditSink
-from txconsul.agent.monitoring import audit_sinks, syslog
+from txconsul.agent.monitoring import syslog
 from txconsul.agent.monitoring.audit_sinks import (
     BYTES_KEPT,
     FLUSH_BYTES,
@@ -23,6 +24,7 @@ from txconsul.agent.monitoring.audit_sinks import (
     AuditSinks,
     opener,
 )
+from txconsul.net import unix_sender
 
 
 def sink(path: str, *, rotate_bytes: int = 0, archives: int = 0) -> AuditSink:
@@ -127,15 +129,11 @@ class SyslogTests(Case):
         self.sinks.write(b"".join(events))
         self.clock.advance(FLUSH_SECONDS)
         self.assertEqual([event["reason"] for event in self.logged], ["syslog does not run"])
-        listening = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+        listening = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        listening.settimeout(DEADLINE_SECONDS)
         listening.bind(path)
         self.addCleanup(listening.close)
-        self.clock.advance(syslog.RETRY_SECONDS)
-        found = []
-        while self.clock.getDelayedCalls() or len(found) < len(events):
-            try:
-                found.append(listening.recv(9999))
-            except BlockingIOError:
-                self.clock.advance(audit_sinks.BUSY_SECONDS)
+        self.clock.advance(unix_sender.RETRY_SECONDS)
+        found = [listening.recv(9999) for _ in events]
         self.assertRegex(found[0], rb"^<133>.* consul-audit\[\d+\]: 0$")
         self.assertEqual([line.rpartition(b" ")[2] + b"\n" for line in found], events)

@@ -2,13 +2,27 @@
 
 from __future__ import annotations
 
+import socket
+import tempfile
 from math import nan
+from types import SimpleNamespace
 from typing import Any
 
 from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.monitoring.metric_sinks import DATAGRAM_BYTES, dogstatsd_lines, packets, statsd_lines
+from tests.waiting import DEADLINE_SECONDS
+from txconsul.agent.monitoring.metric_sinks import (
+    BATCH_PACKETS,
+    BATCH_SECONDS,
+    DATAGRAM_BYTES,
+    MetricSink,
+    dogstatsd_lines,
+    host_and_port,
+    packets,
+    sinks_for,
+    statsd_lines,
+)
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.metrics.prefix_filter import PrefixRules
 from txconsul.testing import MemoryCluster
@@ -141,6 +155,67 @@ class SinkTests(SynchronousTestCase):
         self.cluster.advance(15)
         self.assertEqual(len(connections), 2)
         self.assertIn(b"consul.server.isLeader:1.000000|g\n", statsite.got)
+
+
+class AddressTests(SynchronousTestCase):
+    """The forms of addresses, and intervals with very many lines."""
+
+    def setUp(self) -> None:
+        """An interval with 5,000 counters."""
+        self.cluster = MemoryCluster(0)
+        metrics = Metrics(keep_values=True)
+        for number in range(5000):
+            metrics.counter(f"n{number}").add()
+        self.reported = metrics.reported()
+        self.lines = list(dogstatsd_lines(self.reported, ()))
+
+    def sink(self, address: str) -> MetricSink:
+        """The sink of C{dogstatsd_addr}."""
+        settings: Any = SimpleNamespace(
+            statsite_address="", statsd_address="", dogstatsd_addr=address, dogstatsd_tags=()
+        )
+        (sink,) = sinks_for(settings, self.cluster.client)
+        self.addCleanup(sink.close)
+        return sink
+
+    def test_forms(self) -> None:
+        """The host or the port may be missing."""
+        for address, parsed in {
+            ":9125": ("127.0.0.1", 9125),
+            "stats:": ("stats", 8125),
+            "[::1]:9125": ("::1", 9125),
+            "[fd00::a]": ("fd00::a", 8125),
+            "fd00::a": ("fd00::a", 8125),
+        }.items():
+            self.assertEqual(host_and_port(address), parsed)
+        for address in ("unix:///socket", "stats:no-such-port", "stats:70000"):
+            self.assertRaises(ValueError, host_and_port, address)
+
+    def test_paced(self) -> None:
+        """Datagrams are sent in batches, so that the receiver's buffer does not overflow."""
+        receiver = _Datagrams()
+        self.successResultOf(self.cluster.client.datagrams("udp:9125:interface=0.0.0.0", receiver))
+        self.sink("test:9125").send(self.reported)
+        self.cluster.advance(BATCH_SECONDS / 2)
+        self.assertTrue(0 < len(receiver.got) <= BATCH_PACKETS * DATAGRAM_BYTES)
+        self.cluster.advance(1)
+        self.assertEqual(sorted(receiver.got.splitlines(keepends=True)), sorted(self.lines))
+
+    def test_unix(self) -> None:
+        """The socket may appear after the start. It gets every line, although it is read only afterwards."""
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        sink = self.sink(f"unix://{directory.name}/socket")
+        self.successResultOf(sink.connect())
+        sink.send(self.reported)
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver:
+            receiver.bind(f"{directory.name}/socket")
+            receiver.settimeout(DEADLINE_SECONDS)
+            self.cluster.advance(10)
+            sink.send(self.reported)
+            self.cluster.advance(1)
+            for packet in packets(self.lines):
+                self.assertEqual(receiver.recv(9999), packet)
 
 
 class StartTests(SynchronousTestCase):

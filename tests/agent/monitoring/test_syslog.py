@@ -9,8 +9,11 @@ from pathlib import Path
 from twisted.logger import Logger
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.waiting import DEADLINE_SECONDS
 from txconsul.agent.monitoring.logs import at_level
-from txconsul.agent.monitoring.syslog import LINE_BYTES_MAX, RETRY_SECONDS, Syslog
+from txconsul.agent.monitoring.syslog import LINE_BYTES_MAX, Syslog
+from txconsul.net import unix_sender
+from txconsul.net.unix_sender import RETRY_SECONDS
 
 
 class SyslogTests(SynchronousTestCase):
@@ -23,9 +26,10 @@ class SyslogTests(SynchronousTestCase):
         self.path = f"{directory.name}/log"
         self.now = 0.0
 
-    def listen(self) -> socket.socket:
+    def listen(self, kind: int = socket.SOCK_DGRAM) -> socket.socket:
         """Start it."""
-        listening = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+        listening = socket.socket(socket.AF_UNIX, kind)
+        listening.settimeout(DEADLINE_SECONDS)
         listening.bind(self.path)
         self.addCleanup(listening.close)
         return listening
@@ -61,6 +65,7 @@ class SyslogTests(SynchronousTestCase):
         log.info("two")
         self.now += RETRY_SECONDS
         log.info("three")
+        self.assertIn(b"agent: syslog did not get all lines: lost=2", listening.recv(9999))
         self.assertIn(b"three", listening.recv(9999))
         listening.close()
         Path(self.path).unlink()
@@ -68,10 +73,38 @@ class SyslogTests(SynchronousTestCase):
         log.info("four")
         self.assertIn(b"four", listening.recv(9999))
 
-    def test_busy(self) -> None:
-        """A syslog that does not read does not stop the agent."""
+    def test_burst(self) -> None:
+        """A syslog that does not read does not stop the agent, and gets all lines later."""
         listening = self.listen()
         log = self.logger()
         for number in range(5000):
             log.info("{number}", number=number)
-        self.assertIn(b": 0", listening.recv(9999))
+        self.assertEqual([int(listening.recv(9999).split()[-1]) for _ in range(5000)], [*range(5000)])
+
+    def test_bounded(self) -> None:
+        """Lines that exceed the backlog are dropped, and counted."""
+        self.patch(unix_sender, "BACKLOG_BYTES_MAX", 10_000)
+        listening = self.listen()
+        syslog = Syslog("LOCAL0", sockets=(self.path,))
+        self.addCleanup(syslog.close)
+        taken = [syslog.send("x" * 8000, 5, 0) for _ in range(2000)]
+        self.assertEqual((taken[0], taken[-1]), (True, False))
+        Logger(observer=syslog).info("y" * 8000)
+        for _ in range(sum(taken)):
+            listening.recv(9999)
+        Logger(observer=syslog).info("last")
+        self.assertIn(b"lost=1", listening.recv(9999))
+        self.assertIn(b"last", listening.recv(9999))
+
+    def test_stream(self) -> None:
+        """On a stream socket, each line ends with a line break. A burst arrives whole, also after a restart."""
+        listening = self.listen(socket.SOCK_STREAM)
+        listening.listen()
+        log = self.logger()
+        for _ in range(2):
+            for number in range(500):
+                log.info("{padding} {number}", padding="x" * 3000, number=number)
+            with listening.accept()[0] as connection, connection.makefile("rb") as lines:
+                connection.settimeout(DEADLINE_SECONDS)
+                for number in range(500):
+                    self.assertRegex(lines.readline(), rb"^<133>[^<]*: x{3000} %d\n$" % number)

@@ -10,29 +10,39 @@ from __future__ import annotations
 
 import math
 import re
+import socket
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from typing import Any
-from urllib.parse import urlsplit
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.protocol import DatagramProtocol, Factory, Protocol, connectionDone
+from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.configuration.agent_sections import Telemetry as Settings
 from txconsul.errors import Unavailable
 from txconsul.interfaces import INetwork
+from txconsul.language.host_port import split_address
 from txconsul.metrics.metrics import Reported
+from txconsul.net.unix_sender import UnixSender
 
 DEFAULT_PORT = 8125
 #: Largest datagram: it fits into one Ethernet frame.
 DATAGRAM_BYTES = 1400
-#: Bytes that wait for a slow statsite. Above this, an interval is dropped.
+#: Packets that are formatted and sent together, and the seconds until the next ones. A receiver's buffer for UDP holds
+#: about 90 by default.
+BATCH_PACKETS, BATCH_SECONDS = 16, 0.01
+#: Bytes that wait for a slow statsite. Above this, the rest of an interval is dropped.
 WAITING_BYTES_MAX = 4 * 1024 * 1024
 
 #: Characters that separate parts of a line.
 _SEPARATORS = re.compile(r"[\s:|,]")
+
+_UNIX = "unix://"
+_TOO_SLOW = "the receiver reads too slowly"
 
 _log = Logger("txconsul.agent")
 
@@ -79,6 +89,29 @@ def packets(lines: Iterable[bytes]) -> Iterator[bytes]:
         yield b"".join(packet)
 
 
+def host_and_port(address: str) -> tuple[str, int]:
+    """
+    Parse the address of a sink. As in Go, a missing host is this machine, and a port may be given by its name.
+
+    @raise ValueError: the address is invalid.
+
+    >>> host_and_port(":9125"), host_and_port("stats"), host_and_port("::1")
+    (('127.0.0.1', 9125), ('stats', 8125), ('::1', 8125))
+    """
+    if "://" in address:
+        raise ValueError(f"expected HOST:PORT; only dogstatsd_addr may also be {_UNIX}PATH")
+    if address.count(":") > 1 and "[" not in address:
+        address = f"[{address}]"
+    start, colon, service = address.rpartition(":")
+    if colon and service[:1].isalpha() and not service.endswith("]"):
+        try:
+            address = f"{start}:{socket.getservbyname(service)}"
+        except OSError:
+            raise ValueError(f"unknown port {service}") from None
+    host, port = split_address(address, DEFAULT_PORT)
+    return host or "127.0.0.1", port
+
+
 class MetricSink(ABC):
     """
     One destination of metrics. An unreachable one is tried again with the next interval.
@@ -90,22 +123,22 @@ class MetricSink(ABC):
 
     def __init__(self, network: INetwork, address: str, lines: Callable[[list[Reported]], Iterator[bytes]]) -> None:
         """
-        @param address: host name or IP address, with or without a port.
+        @param address: see L{host_and_port}.
         @param lines: formats the metrics.
         """
         self._network = network
         self._address = address
         self._lines = lines
         self._error = ""
-        self._opening: Deferred[Any] | None = None
+        self._running: Deferred[Any] | None = None
 
     def connect(self) -> Deferred[Any]:
         """@return: a Deferred that fails with L{Unavailable} if the address is wrong or cannot be reached."""
-        self._opening = Deferred.fromCoroutine(self._open())
-        return self._opening.addBoth(self._connected)
+        self._running = Deferred.fromCoroutine(self._open())
+        return self._running.addBoth(self._connected)
 
     def _connected(self, result: Any) -> None:
-        self._opening = None
+        self._running = None
         if isinstance(result, Failure) and not result.check(CancelledError):
             raise Unavailable(
                 f"cannot send metrics: sink={self.kind} address={self._address} error={result.getErrorMessage()}"
@@ -113,40 +146,38 @@ class MetricSink(ABC):
             )
 
     def send(self, reported: list[Reported]) -> None:
-        """Send the metrics of an interval. If the one before is still waiting for a connection, drop this one."""
-        if self._opening is not None:
+        """Send the metrics of an interval. If the one before is still being sent, drop this one."""
+        if self._running is not None:
             return
-        opening = self._opening = Deferred.fromCoroutine(self._open())
-        opening.addCallback(lambda _: self._write(self._lines(reported)))
-        opening.addCallbacks(self._sent, self._failed)
+        sending = self._running = Deferred.fromCoroutine(self._send(reported))
+        sending.addCallbacks(self._sent, self._failed)
 
-    def _target(self) -> tuple[str, int]:
-        """@raise ValueError: the address is invalid."""
-        text = self._address
-        if text.count(":") > 1 and "[" not in text:
-            text = f"[{text}]"
-        parts = urlsplit(f"//{text}")
-        if not parts.hostname:
-            raise ValueError("the address has no host")
-        return parts.hostname, parts.port or DEFAULT_PORT
+    async def _send(self, reported: list[Reported]) -> None:
+        await self._open()
+        for number, packet in enumerate(packets(self._lines(reported)), 1):
+            self._write(packet)
+            if number % BATCH_PACKETS == 0:
+                await deferLater(self._network.clock, BATCH_SECONDS)
 
     @abstractmethod
     async def _open(self) -> None:
         """Open the connection if it is not open."""
 
     @abstractmethod
-    def _write(self, lines: Iterator[bytes]) -> None:
-        """Send lines over the open connection."""
+    def _write(self, packet: bytes) -> None:
+        """Send some lines over the open connection. @raise Unavailable: they are dropped."""
 
     def _sent(self, _: object) -> None:
-        self._opening = None
+        self._running = None
         if self._error:
             self._error = ""
             _log.info("metrics are sent again: sink={kind} address={address}", kind=self.kind, address=self._address)
 
     def _failed(self, failure: Failure) -> None:
         """Log an error, but not again the same one every ten seconds."""
-        self._opening = None
+        self._running = None
+        if failure.check(CancelledError):
+            return
         error = failure.getErrorMessage() or repr(failure.value)
         if error != self._error:
             self._error = error
@@ -159,9 +190,9 @@ class MetricSink(ABC):
 
     def close(self) -> None:
         """Close the connection."""
-        if self._opening is not None:
-            self._opening.addErrback(lambda _: None)
-            self._opening.cancel()
+        if self._running is not None:
+            self._running.addErrback(lambda _: None)
+            self._running.cancel()
 
 
 class DatagramSink(MetricSink):
@@ -178,7 +209,7 @@ class DatagramSink(MetricSink):
 
     async def _open(self) -> None:
         """Look up the host each time, because its address can change."""
-        name, port = self._target()
+        name, port = host_and_port(self._address)
         host = await self._network.resolve(name)
         if self._port is None or (":" in host) != (":" in self._to[0]):
             if self._port is not None:
@@ -187,10 +218,9 @@ class DatagramSink(MetricSink):
             self._port = await self._network.datagrams(f"udp:0:interface={interface}", self._sender)
         self._to = (host, port)
 
-    def _write(self, lines: Iterator[bytes]) -> None:
+    def _write(self, packet: bytes) -> None:
         assert self._sender.transport is not None
-        for packet in packets(lines):
-            self._sender.transport.write(packet, self._to)
+        self._sender.transport.write(packet, self._to)
 
     def close(self) -> None:
         """See L{MetricSink.close}."""
@@ -204,6 +234,33 @@ class _Sender(DatagramProtocol):
     noisy = False
 
 
+class UnixSink(MetricSink):
+    """
+    Sends datagrams to a Unix socket: DogStatsD. As in Consul, the socket need not exist when the agent starts.
+    """
+
+    kind = "dogstatsd"
+    _sender: UnixSender | None = None
+
+    async def _open(self) -> None:
+        if self._sender is None:
+            path = self._address.removeprefix(_UNIX)
+            self._sender = UnixSender([path], [socket.SOCK_DGRAM], self._network.clock.seconds)
+
+    def _write(self, packet: bytes) -> None:
+        sender = self._sender
+        assert sender is not None
+        if not sender.send(packet):
+            raise Unavailable(_TOO_SLOW if sender.is_connected else sender.error)
+
+    def close(self) -> None:
+        """See L{MetricSink.close}."""
+        super().close()
+        sender, self._sender = self._sender, None
+        if sender is not None:
+            sender.close()
+
+
 class StreamSink(MetricSink):
     """Sends lines over one TCP connection: statsite."""
 
@@ -213,14 +270,14 @@ class StreamSink(MetricSink):
     async def _open(self) -> None:
         if self._connection is not None and self._connection.connected:
             return
-        host, port = self._target()
+        host, port = host_and_port(self._address)
         factory = Factory.forProtocol(_Connection)
         factory.noisy = False
         self._connection = await self._network.connect(f"tcp:{host.replace(':', chr(92) + ':')}:{port}", factory)
 
-    def _write(self, lines: Iterator[bytes]) -> None:
+    def _write(self, packet: bytes) -> None:
         assert self._connection is not None
-        self._connection.put(b"".join(lines))
+        self._connection.put(packet)
 
     def close(self) -> None:
         """See L{MetricSink.close}."""
@@ -234,7 +291,7 @@ class _Connection(Protocol):
 
     def connectionMade(self) -> None:
         """See L{Protocol}."""
-        self._waiting: list[bytes] = []
+        self._waiting = bytearray()
         self._paused = False
         self.transport.registerProducer(self, True)  # type: ignore[union-attr]
 
@@ -243,12 +300,13 @@ class _Connection(Protocol):
         self.connected = 0
 
     def put(self, data: bytes) -> None:
-        """Send this as soon as statsite reads."""
-        if self._paused:
-            if sum(map(len, self._waiting)) + len(data) <= WAITING_BYTES_MAX:
-                self._waiting.append(data)
-            return
-        self.transport.write(data)  # type: ignore[union-attr]
+        """Send this as soon as statsite reads. @raise Unavailable: too much waits already."""
+        if not self._paused:
+            self.transport.write(data)  # type: ignore[union-attr]
+        elif len(self._waiting) + len(data) <= WAITING_BYTES_MAX:
+            self._waiting += data
+        else:
+            raise Unavailable(_TOO_SLOW)
 
     def pauseProducing(self) -> None:
         """See L{IPushProducer<twisted.internet.interfaces.IPushProducer>}."""
@@ -257,9 +315,9 @@ class _Connection(Protocol):
     def resumeProducing(self) -> None:
         """See L{IPushProducer<twisted.internet.interfaces.IPushProducer>}."""
         self._paused = False
-        waiting, self._waiting = self._waiting, []
-        for data in waiting:
-            self.put(data)
+        waiting, self._waiting = self._waiting, bytearray()
+        if waiting:
+            self.put(bytes(waiting))
 
     def stopProducing(self) -> None:
         """See L{IPushProducer<twisted.internet.interfaces.IPushProducer>}."""
@@ -274,10 +332,9 @@ def sinks_for(settings: Settings, network: INetwork) -> list[MetricSink]:
     if settings.statsd_address:
         sinks.append(DatagramSink("statsd", network, settings.statsd_address, statsd_lines))
     if settings.dogstatsd_addr:
-        tags = settings.dogstatsd_tags
+        address, lines = settings.dogstatsd_addr, partial(dogstatsd_lines, tags=settings.dogstatsd_tags)
+        is_unix = address.startswith(_UNIX)
         sinks.append(
-            DatagramSink(
-                "dogstatsd", network, settings.dogstatsd_addr, lambda reported: dogstatsd_lines(reported, tags)
-            )
+            UnixSink(network, address, lines) if is_unix else DatagramSink("dogstatsd", network, address, lines)
         )
     return sinks

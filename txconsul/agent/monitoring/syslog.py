@@ -15,6 +15,7 @@ from twisted.logger import ILogObserver, LogEvent, Logger, LogLevel
 from zope.interface import implementer
 
 from txconsul.agent.monitoring.logs import json_line, text_message
+from txconsul.net.unix_sender import UnixSender
 
 #: Where syslog programs listen.
 SOCKETS = ("/dev/log", "/var/run/syslog", "/var/run/log")
@@ -22,8 +23,6 @@ SOCKETS = ("/dev/log", "/var/run/syslog", "/var/run/log")
 TAG = "consul"
 #: Longer lines are cut: syslog programs do so as well.
 LINE_BYTES_MAX = 8192
-#: Seconds before another attempt, if syslog does not run.
-RETRY_SECONDS = 5.0
 
 _FIRST = ("KERN", "USER", "MAIL", "DAEMON", "AUTH", "SYSLOG", "LPR", "NEWS", "UUCP", "CRON", "AUTHPRIV", "FTP")
 FACILITIES = {name: code for code, name in enumerate(_FIRST)} | {f"LOCAL{number}": 16 + number for number in range(8)}
@@ -46,7 +45,8 @@ def known_facility(configured: str) -> str:
 @implementer(ILogObserver)
 class Syslog:
     """
-    Sends each line as a datagram. It never waits: lines are lost while syslog does not run or does not read.
+    Sends log events to syslog, and never waits for it. Lines are lost while syslog does not run, or is very far behind;
+    a later line has their number.
     """
 
     def __init__(
@@ -60,67 +60,42 @@ class Syslog:
     ) -> None:
         """
         @param facility: one of L{FACILITIES}.
-        @param sockets: paths; the first one that accepts datagrams is used.
+        @param sockets: paths; the first one that accepts datagrams is used, else the first that accepts a stream.
         @param seconds: a monotonic clock.
         """
         self._facility = FACILITIES[facility]
         self._tag = tag
         self._message = json_line if json else text_message
-        self._sockets = sockets
-        self._seconds = seconds
-        self._retry_at = 0.0
-        self._socket: socket.socket | None = None
-        self._open()
+        self._sender = UnixSender(sockets, (socket.SOCK_DGRAM, socket.SOCK_STREAM), seconds)
+        self._lost = 0
 
     @property
     def is_open(self) -> bool:
         """Whether syslog runs."""
-        return self._socket is not None
-
-    def _open(self) -> None:
-        self._retry_at = self._seconds() + RETRY_SECONDS
-        for path in self._sockets:
-            found = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
-            try:
-                found.connect(path)
-            except OSError:
-                found.close()
-            else:
-                self._socket = found
-                return
+        return self._sender.is_connected
 
     def __call__(self, event: LogEvent) -> None:
         """Send a log event."""
-        severity, at = _SEVERITIES.get(event.get("log_level"), 5), event.get("log_time") or time.time()
-        for line in self._message(event).splitlines():
-            self.send(line, severity, at)
+        at = event.get("log_time") or time.time()
+        if self._lost:
+            notice = {"log_namespace": _log.namespace, "log_level": LogLevel.warn, "log_time": at}
+            if not self._send_event({**notice, "log_format": f"syslog did not get all lines: lost={self._lost}"}, at):
+                self._lost = 0
+        self._lost += self._send_event(event, at)
+
+    def _send_event(self, event: LogEvent, at: float) -> int:
+        """@return: the number of its lines that are lost."""
+        severity = _SEVERITIES.get(event.get("log_level"), 5)
+        return sum([not self.send(line, severity, at) for line in self._message(event).splitlines()])
 
     def send(self, line: str, severity: int, at: float) -> bool:
         """
-        Send a line. @param at: its time, in seconds since 1970. @return: whether syslog has received it.
+        Send a line, now or later. @param at: its time, in seconds since 1970. @return: False if it is dropped.
         """
-        if self._socket is None and self._seconds() >= self._retry_at:
-            self._open()
         shown = time.strftime("%b %e %H:%M:%S", time.localtime(at))
         text = f"<{self._facility * 8 + severity}>{shown} {self._tag}[{os.getpid()}]: {line}"
-        return self._send(text.encode("utf-8", "backslashreplace"))
+        return self._sender.send(text.encode("utf-8", "backslashreplace")[:LINE_BYTES_MAX])
 
     def close(self) -> None:
         """Close the socket."""
-        if self._socket is not None:
-            self._socket.close()
-            self._socket = None
-
-    def _send(self, line: bytes) -> bool:
-        for _ in range(2):  # again, if syslog was restarted
-            if self._socket is None:
-                return False
-            try:
-                self._socket.send(line[:LINE_BYTES_MAX])
-                return True
-            except BlockingIOError:  # syslog does not read
-                return False
-            except OSError:
-                self.close()
-                self._open()
-        return False
+        self._sender.close()
