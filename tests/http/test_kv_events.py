@@ -5,15 +5,17 @@ from __future__ import annotations
 import json
 import re
 from typing import Any
+from unittest.mock import Mock
 
 from twisted.internet.address import IPv4Address
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.test_token_resolver import Guarded
 from tests.http.connected import Transport, get
 from tests.http.test_request_dispatch import Asking, settings
-from txconsul.endpoints.kv_events import QUIET_SECONDS
+from txconsul.endpoints.kv_events import QUIET_SECONDS, EventsDisabled
+from txconsul.errors import IndexNotReached, NoKnownServers, NoLeader, NotYetUpgraded, PermissionDenied, RetryElsewhere
 from txconsul.http.request import Request
 from txconsul.http.request_dispatch import API
 from txconsul.http.route_table import ROUTES
@@ -21,6 +23,7 @@ from txconsul.http.server import UNREAD_SECONDS_MAX, HTTPFactory
 from txconsul.records.acl import ACLTokenBatchDeleteRequest
 from txconsul.records.command import Command
 from txconsul.records.kv import DirEntry, KVSRequest
+from txconsul.rpc.remote_errors import HOP, refusal
 from txconsul.state.kv_event_history import HistoryLimits
 from txconsul.state.kv_event_publisher import WOKEN_AT_ONCE
 
@@ -255,6 +258,35 @@ class StreamTests(SynchronousTestCase):
     def test_gone(self) -> None:
         """The status says so before a stream begins."""
         self.assertIn(b"410 Gone", self.follow("?from=1").value())
+
+    def test_proxies(self) -> None:
+        """nginx is told not to buffer, and the stream is not silent for as long as its timeout, whatever C{wait} is."""
+        index = self.put(b"a")
+        transport = self.follow("?wait=5m")
+        self.assertIn(b"X-Accel-Buffering: no\r\n", transport.taken())
+        self.served.clock.advance(59)
+        self.assertEqual(self.events(transport), [(index, [])])
+
+    def test_outage(self) -> None:
+        """An error that may pass gives a stream that ends at once, so that browsers try again. Others do not."""
+        statuses = {
+            NoKnownServers(): 200,
+            NoLeader(): 200,
+            RetryElsewhere(): 200,
+            refusal("rpc error getting client: connection refused\ndata: x"): 200,
+            refusal(HOP + EventsDisabled.text): 500,
+            NotYetUpgraded("The servers run Consul"): 500,
+            IndexNotReached(): 410,
+            PermissionDenied(): 403,
+        }
+        for error, status in statuses.items():
+            for call in (Mock(side_effect=error), Mock(return_value=fail(error))):
+                self.patch(self.served.door, "call", call)
+                head, _, body = self.follow("", b"Last-Event-ID: 5").value().partition(b"\r\n\r\n")
+                self.assertEqual(int(head.split()[1]), status, error)
+                if status == 200:
+                    self.assertIn(b"Content-Type: text/event-stream", head)
+                    self.assertRegex(body, rb"^: [^\n]+\n\n$")
 
     def test_slowReader(self) -> None:
         """Nothing is kept for a client that does not read. It gets the events later, or is disconnected."""

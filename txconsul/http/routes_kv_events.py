@@ -15,13 +15,15 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.errors import BadRequest, TxconsulError
+from txconsul.endpoints.kv_events import EventsDisabled
+from txconsul.errors import BadRequest, NotYetUpgraded, TooManyRequests, TxconsulError
 from txconsul.http.request import Request
 from txconsul.http.request_dispatch import API
 from txconsul.http.request_target import Target, read_wait
 from txconsul.http.response import Response
 from txconsul.http.route_definition import Action, Call, Route, datacenter, done
 from txconsul.http.routes_kv_extensions import WRITE, call_extension
+from txconsul.language.duration import SECOND
 from txconsul.language.gostrconv import parse_decimal_uint
 from txconsul.records.kv import KeyRequest
 from txconsul.records.kv_events import KVEvents
@@ -29,7 +31,10 @@ from txconsul.records.query import Context, QueryOptions
 
 _METHOD = "KVS.Events"
 _LINES = b"Content-Type: application/x-ndjson\r\n"
-_STREAM = b"Content-Type: text/event-stream\r\nCache-Control: no-cache\r\n"
+#: Without the last header, nginx holds events back until its buffer is full.
+_STREAM = b"Content-Type: text/event-stream\r\nCache-Control: no-cache\r\nX-Accel-Buffering: no\r\n"
+#: The longest silence in a stream, in nanoseconds. By default, nginx closes a connection after 60 seconds of it.
+SILENCE_MAX = 30 * SECOND
 _LINE = re.compile(rb'^(\{"Index":([0-9]+).*)$', re.MULTILINE)
 #: The last answers are kept as parts of a stream, because many clients get the same.
 _KEPT = 8
@@ -58,13 +63,39 @@ def _serve(api: API, call: Call, request: Request) -> Response | Deferred[Respon
     seen = request.header(b"last-event-id")
     if seen:  # a browser that connects again
         asked = _after(asked, _index(seen.decode("latin-1"), "Last-Event-ID"))
+    asked = replace(
+        asked, options=replace(asked.options, max_query_time=min(asked.options.max_query_time, SILENCE_MAX))
+    )
     # The first answer comes at once, so that the client learns now whether there will be a stream.
     first = replace(asked, options=replace(asked.options, max_query_time=1))
 
     def begin(api: API, call: Call, found: KVEvents) -> Response:
         return Response(200, api.settings.common_head + _STREAM, _Stream(api, call.context, asked, found))
 
-    return done(api, _ask(api, first, call.context), call, begin)
+    try:
+        response = done(api, _ask(api, first, call.context), call, begin)
+    except TxconsulError:
+        return _end_if_temporary(Failure(), api)
+    return response.addErrback(_end_if_temporary, api) if isinstance(response, Deferred) else response
+
+
+def _end_if_temporary(reason: Failure, api: API) -> Response:
+    """
+    For an error that may pass, return a stream that ends at once, with the error as a comment. A browser then connects
+    again; after any other status it gives up. Other errors are raised.
+    """
+    error = reason.value
+    if not isinstance(error, TxconsulError) or _is_permanent(error):
+        reason.raiseException()
+    comment = " ".join(str(error).split()).encode("utf-8", "backslashreplace")
+    return Response(200, api.settings.common_head + _STREAM, b": %b\n\n" % comment)
+
+
+def _is_permanent(error: TxconsulError) -> bool:
+    """Whether the client or an operator has to change something. Errors of other servers have only their text."""
+    if error.status < 500:
+        return not isinstance(error, TooManyRequests)
+    return isinstance(error, NotYetUpgraded) or EventsDisabled.text in str(error)
 
 
 def _ask(api: API, asked: KeyRequest, context: Context) -> Any:
