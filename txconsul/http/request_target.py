@@ -15,7 +15,7 @@ import msgspec
 from txconsul.errors import BadRequest, TxconsulError
 from txconsul.language.duration import SECOND, BadDuration, parse_duration
 from txconsul.language.goquote import quote as quote_go
-from txconsul.language.gostrconv import parse_decimal_uint
+from txconsul.language.gostrconv import parse_bool, parse_decimal_uint
 from txconsul.records.query import DEFAULT, QueryOptions
 
 _HEX = frozenset(b"0123456789abcdefABCDEF")
@@ -114,6 +114,28 @@ def parse_target(raw: bytes, keep_unprintable: bool = False, keep_segments: bool
     if clean != raw_path:
         raise Redirected(clean, raw_query)
     return Target(path, parse_query(raw_query) if raw_query else {})
+
+
+#: The parameters of txconsul's own paths that are true if they are present.
+_BOOLEANS = frozenset({"cached", "consistent", "leader", "pretty", "reverse", "stale", "values"})
+
+
+def without_false(target: Target) -> Target:
+    """
+    A target without the boolean parameters that are set to false. This is for txconsul's own paths: on Consul's,
+    C{?stale=false} means C{?stale}.
+
+    @raise BadRequest: a value is not empty, true or false.
+    """
+    query = dict(target.query)
+    for name in sorted(_BOOLEANS & query.keys()):
+        text = target.get(name)
+        try:
+            if text and not parse_bool(text):
+                del query[name]
+        except ValueError:
+            raise BadRequest(f"{name}: expected true or false, got {text[:20]!r}") from None
+    return Target(target.path, query)
 
 
 def _absolute_form(raw: bytes) -> bytes:
