@@ -7,6 +7,7 @@ permission.
 
 from __future__ import annotations
 
+from random import Random
 from typing import Any
 
 from msgspec.structs import replace
@@ -15,6 +16,8 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.test_token_resolver import Guarded, an_id
+from txconsul.agent.local.permissions import Permissions
+from txconsul.agent.local.state import LocalState
 from txconsul.connect.peering_token import encode_token
 from txconsul.connect.spiffe import ServiceID
 from txconsul.endpoints.agent_context import AgentContext
@@ -242,6 +245,12 @@ class _Running:
     """An agent that runs a service with a check, and holds an event."""
 
     node = "hush-node"
+
+    def __init__(self) -> None:
+        local = LocalState(0.0, False, Random(1))
+        local.add_service(SERVICE)
+        local.add_check(CHECK, 0.0)
+        self.permissions = Permissions(self.node, local)
 
     def services(self) -> dict[str, NodeService]:
         """One service."""
