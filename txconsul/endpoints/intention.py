@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, maybeDeferred
 
 from txconsul.caching.entry import CachedType
+from txconsul.connect.envoy_validation import permissions_problem
 from txconsul.connect.spiffe import DEFAULT, BadSpiffeID, ServiceID, parse_spiffe_id
 from txconsul.endpoints.authorizer import Authorizer
 from txconsul.endpoints.leader_context import LeaderContext
@@ -147,6 +148,9 @@ def _upserted(store: Store, wanted: Intention, permissions: WritePermissions) ->
             raise InvalidRequest("Meta must not be specified")
         if present.meta != wanted.meta:
             raise InvalidRequest("Meta must not be specified, or should be unchanged during an update.")
+    problem = permissions_problem(wanted.permissions)
+    if problem:
+        raise InvalidRequest(problem)
     source = replace(_source(wanted), permissions=wanted.permissions)
     return IntentionMutation(
         destination=ServiceName(name=wanted.destination_name), source=ServiceName(name=source.name), value=source
