@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from txconsul.endpoints import acl_filters
+from txconsul.endpoints import acl_filters, long_reads
 from txconsul.endpoints.authorizer import Authorizer
 from txconsul.endpoints.leader_context import LeaderContext
 from txconsul.endpoints.method_registry import Answer, NoCommit, Rows, Rule, read, server, write
@@ -46,10 +46,10 @@ def get(store: Store, request: SessionSpecificRequest, authorizer: Authorizer) -
 
 
 @read("Session.List", SessionSpecificRequest, lambda request: (table("sessions"),), reply=Rows("Sessions", Session))
-def list_(store: Store, request: SessionSpecificRequest, authorizer: Authorizer) -> tuple[int, Any]:
+def list_(store: Store, request: SessionSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
     """All sessions."""
     index, found = store.sessions.list()
-    return index, authorizer.permitted(found, acl_filters.session)
+    return index, (yield from long_reads.permitted(authorizer, found, acl_filters.session))
 
 
 @read(
@@ -58,10 +58,10 @@ def list_(store: Store, request: SessionSpecificRequest, authorizer: Authorizer)
     lambda request: (node_sessions_key(request.node),),
     reply=Rows("Sessions", Session),
 )
-def node_sessions(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> tuple[int, Any]:
+def node_sessions(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
     """The sessions of one node."""
     index, found = store.sessions.of_node(request.node)
-    return index, authorizer.permitted(found, acl_filters.session)
+    return index, (yield from long_reads.permitted(authorizer, found, acl_filters.session))
 
 
 def _applied(request: SessionRequest, result: Any, leader: LeaderContext) -> str:
