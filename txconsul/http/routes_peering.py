@@ -50,7 +50,7 @@ def _generate(api: API, call: Call, request: Request) -> PeeringGenerateTokenReq
     wanted = read_body(PeeringGenerateTokenRequest, request.body, _UNREADABLE)
     if not wanted.peer_name:
         raise BadRequest("PeerName is required in the payload when generating a new peering token.")
-    return replace(wanted, datacenter="")
+    return replace(wanted, datacenter="", token="")
 
 
 def _render_token(api: API, call: Call, token: str) -> Response:
@@ -62,7 +62,7 @@ def _establish(api: API, call: Call, request: Request) -> PeeringEstablishReques
     for name, given in (("PeerName", wanted.peer_name), ("PeeringToken", wanted.peering_token)):
         if not given:
             raise BadRequest(f"{name} is required in the payload when establishing a peering.")
-    return replace(wanted, datacenter="")
+    return replace(wanted, datacenter="", token="")
 
 
 def _render_established(api: API, call: Call, _: Any) -> Response:

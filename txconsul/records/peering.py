@@ -13,7 +13,7 @@ from typing import Annotated
 import msgspec
 
 from txconsul.records.base import OMIT_JSON, TIME, Record, Uint
-from txconsul.records.query import ReadRequest
+from txconsul.records.query import ReadRequest, WriteRequest
 from txconsul.records.service import Locality
 
 #: The states of a peering, by number.
@@ -204,23 +204,21 @@ class PeeringToken(Record, frozen=True):
     remote: PeeringTokenRemote = PeeringTokenRemote()
 
 
-class PeeringGenerateTokenRequest(Record, frozen=True):
+class PeeringGenerateTokenRequest(WriteRequest, frozen=True):
     """
     Create a token for another cluster. @ivar server_external_addresses: addresses for it to call instead of the
     servers'.
     """
 
-    datacenter: str = ""
     peer_name: str = ""
     partition: str = ""
     meta: dict[str, str] | None = None
     server_external_addresses: tuple[str, ...] | None = None
 
 
-class PeeringEstablishRequest(Record, frozen=True):
+class PeeringEstablishRequest(WriteRequest, frozen=True):
     """Use a token."""
 
-    datacenter: str = ""
     peer_name: str = ""
     peering_token: str = ""
     partition: str = ""
