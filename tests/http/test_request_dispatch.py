@@ -136,6 +136,22 @@ class SharedCheckTests(SynchronousTestCase):
             self.assertEqual((answer.status, answer.body), (403, b"Endpoint is blocked by agent configuration"))
         self.assertEqual(asking.ask("GET", "/v1/catalog/services").status, 200)
 
+    def test_blockedKeys(self) -> None:
+        """Keys that are blocked below /v1/kv/ are blocked in the extensions, in every spelling."""
+        for prefix in ("/v1/kv", "/v1/kv/", "/v1/kv/e"):
+            asking = Asking(blocked=[prefix])
+            for method, target in (
+                ("PUT", "/v1/%6bv/%65"),
+                ("PUT", "/v1/txconsul/kv/e?ttl=1h"),
+                ("PUT", "/v1/txconsul/%6bv/%65?ttl=1h"),
+                ("PUT", "http://host/v1/txconsul/kv/e?ttl=1h"),
+                ("PUT", "/v1/txconsul/kv/events?ttl=1h"),
+                ("GET", "/v1/txconsul/kv?prefix=%65"),
+                ("GET", "/v1/txconsul/kv/events?prefix=e"),
+            ):
+                self.assertEqual(asking.ask(method, target).status, 403, (prefix, target))
+        self.assertEqual(asking.ask("GET", "/v1/txconsul/kv?prefix=other").status, 200)
+
     def test_writers(self) -> None:
         """Only the configured networks may write. All may read."""
         asking = Asking(write_networks=[ip_network("10.0.0.0/8")])

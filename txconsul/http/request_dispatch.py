@@ -22,6 +22,7 @@ from twisted.python.failure import Failure
 from txconsul.driver import finish
 from txconsul.endpoints.long_reads import Steps
 from txconsul.errors import Forbidden, MethodNotAllowed, TxconsulError
+from txconsul.http.blocked_endpoints import is_blocked
 from txconsul.http.catalog_request_metrics import COUNTED, count_requests
 from txconsul.http.request import Request
 from txconsul.http.request_log import without_tokens
@@ -183,7 +184,7 @@ class API:
             raise Redirected(target.path + b"/", query)
         if route is None:
             raise NotAPath(_NOT_API[b"/v1/" in target.path])
-        if target.path.startswith(self.settings.blocked or b"\0"):
+        if is_blocked(self.settings.blocked, method, target):
             raise Forbidden("Endpoint is blocked by agent configuration")
         allowed = ("OPTIONS", *route.methods)
         if method == "OPTIONS" and "*" not in route.methods:
