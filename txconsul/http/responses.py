@@ -59,6 +59,11 @@ def meta_head(answer: Answer) -> bytes:
     return head if answer.cached is None else head + cache_head(answer.cached)
 
 
+def gzip_meta_head(call: Call, answer: Answer) -> bytes:
+    """L{meta_head} for the few responses in which Consul sends it only to clients that accept gzip."""
+    return meta_head(answer) if call.accepts_gzip else b""
+
+
 def shown_head(shown: LocalAnswer) -> bytes:
     """The header line that reports hidden rows of an agent's response."""
     return HIDDEN if shown.hidden else b""

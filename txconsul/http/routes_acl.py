@@ -21,7 +21,7 @@ from txconsul.http.request import Request
 from txconsul.http.request_dispatch import API
 from txconsul.http.request_target import Target
 from txconsul.http.response import Response
-from txconsul.http.responses import json_value, meta_head, plain
+from txconsul.http.responses import gzip_meta_head, json_value, meta_head, plain
 from txconsul.http.route_definition import (
     Action,
     Call,
@@ -76,12 +76,17 @@ def body_of(record: type[R], what: str, body: bytes, ignored: tuple[str, ...] = 
     return read_body(record, body, what, change, explains_namespaces=True)
 
 
+def _not_found(api: API, call: Call, answer: Answer, missing: str) -> Response:
+    message = f"Requested {missing} does not exist: ACL not found"
+    return plain(api.settings, 404, message, gzip_meta_head(call, answer))
+
+
 def found_or(missing: str) -> Callable[[API, Call, Answer], Response]:
     """The value as JSON. @param missing: names it in the error if there is none."""
 
     def render(api: API, call: Call, answer: Answer) -> Response:
         if answer.value is None:
-            return plain(api.settings, 404, f"Requested {missing} does not exist: ACL not found")
+            return _not_found(api, call, answer, missing)
         return render_value(api, call, answer)
 
     return render
@@ -149,7 +154,7 @@ def _token(api: API, target: Target, rest: bytes) -> ACLTokenGetRequest:
 def _render_token(api: API, call: Call, answer: Answer) -> Response:
     found = answer.value
     if found.token is None:
-        raise NotFound("Requested token does not exist: ACL not found")
+        return _not_found(api, call, answer, "token")
     shown = json.to_json(ACLToken)(found.token)
     if getattr(call.prepared, "expanded", False):
         shown |= {

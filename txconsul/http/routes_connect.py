@@ -19,7 +19,7 @@ from txconsul.http.request import Request
 from txconsul.http.request_dispatch import API
 from txconsul.http.request_target import Target
 from txconsul.http.response import Response
-from txconsul.http.responses import cache_head, json_value, value
+from txconsul.http.responses import cache_head, gzip_meta_head, json_value, value
 from txconsul.http.route_definition import (
     BOTH,
     IGNORED,
@@ -67,7 +67,7 @@ def _render_roots(api: API, call: Call, answer: Answer) -> Response:
         return render_value(api, call, answer)
     roots: IndexedCARoots = answer.value
     chain = "".join("".join((root.root_cert, *(root.intermediate_certs or ()))) for root in roots.roots)
-    return value(api.settings, chain.encode(), _PEM)
+    return value(api.settings, chain.encode(), gzip_meta_head(call, answer) + _PEM)
 
 
 def _kept_roots(api: API, target: Target, rest: bytes) -> DCSpecificRequest:

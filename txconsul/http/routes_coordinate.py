@@ -17,7 +17,7 @@ from txconsul.http.request import Request
 from txconsul.http.request_dispatch import API
 from txconsul.http.request_target import Target
 from txconsul.http.response import Response
-from txconsul.http.responses import empty, json_value, meta_head
+from txconsul.http.responses import empty, gzip_meta_head, json_value, meta_head
 from txconsul.http.route_definition import (
     BOTH,
     IGNORED,
@@ -84,7 +84,7 @@ def _render_node(api: API, call: Call, answer: Answer) -> Response:
     """The coordinates of a node; status 404 if it has none, as in Consul."""
     found = _of_segment(call.target, answer.value)
     if not found:
-        return empty(api.settings, 404)
+        return empty(api.settings, 404, gzip_meta_head(call, answer))
     return json_value(api.settings, found, call.pretty, meta_head(answer))
 
 

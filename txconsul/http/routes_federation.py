@@ -11,7 +11,7 @@ from txconsul.endpoints.method_registry import Answer
 from txconsul.http.request_dispatch import API
 from txconsul.http.request_target import Target
 from txconsul.http.response import Response
-from txconsul.http.responses import empty, json_value, meta_head
+from txconsul.http.responses import empty, gzip_meta_head, json_value, meta_head
 from txconsul.http.route_definition import IGNORED, Call, Route, datacenter, named, of_datacenter, options_of, reads
 from txconsul.language.duration import SECOND
 from txconsul.records.federation import FederationState, FederationStateOf
@@ -25,7 +25,7 @@ def _of_one(api: API, target: Target, rest: bytes) -> FederationStateOf:
 def _render_one(api: API, call: Call, answer: Answer) -> Response:
     """The body has the freshness of the answer, too."""
     if answer.value is None:
-        return empty(api.settings, 404)
+        return empty(api.settings, 404, gzip_meta_head(call, answer))
     shown = {
         "State": to_json(FederationState)(answer.value),
         "Index": answer.index,

@@ -19,7 +19,7 @@ from txconsul.http.request import Request
 from txconsul.http.request_dispatch import API
 from txconsul.http.request_target import Target
 from txconsul.http.response import Response
-from txconsul.http.responses import empty, json_value, meta_head, remembered, shown
+from txconsul.http.responses import empty, gzip_meta_head, json_value, meta_head, remembered, shown
 from txconsul.http.route_definition import (
     BOTH,
     IGNORED,
@@ -117,7 +117,7 @@ def _versioned(node: Any, versions: dict[str, str]) -> Any:
 
 def _render_node(api: API, call: Call, answer: Answer) -> Response:
     if answer.value is None:
-        return empty(api.settings, 404)
+        return empty(api.settings, 404, gzip_meta_head(call, answer))
     node = _versioned(answer.value, _versions(api))
     return remembered(api, call, node, lambda: node, meta_head(answer))
 
