@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from hyperframe.frame import GoAwayFrame
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
@@ -168,6 +169,28 @@ class CallTests(SynchronousTestCase):
         self.assertFalse(self.client.transport.disconnecting)
         self.client.clock.pump([SILENCE_SECONDS] * 3)
         self.assertTrue(self.client.transport.disconnected or self.client.transport.disconnecting)
+
+    def test_pingAfterOneInterval(self) -> None:
+        """The interval counts from the last received data."""
+        self.client.clock.advance(5)
+        self.client.ask("/test/List", framed(b""))
+        for seconds, pings in ((SILENCE_SECONDS - 1, 0), (1, 1), (SILENCE_SECONDS - 1, 1), (1, 2)):
+            self.client.clock.advance(seconds)
+            self.client.exchange()
+            self.assertEqual(self.client.pinged, pings)
+
+    def test_goAway(self) -> None:
+        """After a client's graceful GOAWAY its calls continue; the connection ends with the last one."""
+        number = self.client.ask("/test/List", framed(b""))
+        self.client.server.dataReceived(GoAwayFrame().serialize())
+        (answers,) = self.served
+        answers.waiting.append(b"late")
+        answers.stream.wake()
+        self.assertFalse(self.client.transport.disconnecting)
+        answers.stream.end()
+        self.client.exchange()
+        self.assertEqual((self.client.messages(number), self.client.ended[number]["grpc-status"]), ([b"late"], "0"))
+        self.assertTrue(self.client.transport.disconnecting)
 
     @given(st.binary(max_size=200), st.booleans())
     def test_anyBytes(self, data: bytes, greeted: bool) -> None:

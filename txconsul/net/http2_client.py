@@ -12,7 +12,6 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from h2.config import H2Configuration
-from h2.connection import H2Connection
 from h2.errors import ErrorCodes
 from h2.events import (
     ConnectionTerminated,
@@ -30,6 +29,7 @@ from twisted.python.failure import Failure
 
 from txconsul.errors import PeerMisbehaved
 from txconsul.net.dialing import as_go_error
+from txconsul.net.http2_state import GoingAway, HTTP2State
 
 #: What HTTP/2 is called within TLS.
 ALPN = b"h2"
@@ -53,7 +53,7 @@ class HTTP2Connection(Protocol, ABC):
     """
 
     def __init__(self) -> None:
-        self.http = H2Connection(H2Configuration(client_side=True, header_encoding=None))
+        self.http = HTTP2State(H2Configuration(client_side=True, header_encoding=None))
         self.headers: dict[bytes, bytes] = {}
         self._begin = b""
 
@@ -150,6 +150,8 @@ class HTTP2Client(HTTP2Connection):
                 self._finish(Response(self.headers, self._body))
             case StreamReset(error_code=code):
                 self.failed(PeerMisbehaved(f"stream terminated by RST_STREAM with error code: {_named(code)}"))
+            case GoingAway(last_stream_id=last) if last < self.http.highest_outbound_stream_id:
+                self.failed(PeerMisbehaved("connection terminated by GOAWAY with error code: NO_ERROR"))
             case ConnectionTerminated(error_code=code):
                 self.failed(PeerMisbehaved(f"connection terminated by GOAWAY with error code: {_named(code)}"))
 

@@ -19,6 +19,7 @@ from zope.interface import implementer
 
 from txconsul.errors import CallLost, TxconsulError
 from txconsul.net.http2_client import HTTP2Connection
+from txconsul.net.http2_state import GoingAway
 from txconsul.rpc.grpc_framing import Conversation, Incoming, ending, framed
 from txconsul.rpc.grpc_server import REQUEST_BYTES_MAX, Status
 
@@ -131,6 +132,8 @@ class Call(HTTP2Connection):
                 self._incoming.end()
             case StreamReset() | ConnectionTerminated():
                 self._finish(CallLost("the server reset the call"))
+            case GoingAway(last_stream_id=last) if last < self._number:
+                self._finish(CallLost("the server accepts no more calls"))
             case WindowUpdated() | RemoteSettingsChanged():
                 self.wake()
 

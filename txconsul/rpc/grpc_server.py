@@ -14,7 +14,6 @@ from typing import Any, NamedTuple, Protocol
 from urllib.parse import quote
 
 from h2.config import H2Configuration
-from h2.connection import H2Connection
 from h2.errors import ErrorCodes
 from h2.events import (
     ConnectionTerminated,
@@ -44,6 +43,7 @@ from txconsul.errors import (
     UnknownMethod,
 )
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.http2_state import GoingAway, HTTP2State
 from txconsul.rpc.fair_quota import FairQuota
 from txconsul.rpc.grpc_framing import PREFIX_BYTES, Conversation, Incoming, framed
 from txconsul.rpc.grpc_metrics import GRPCMetrics
@@ -241,9 +241,9 @@ class _Connection(TimeoutMixin, BaseProtocol):
         self._streams: dict[int, Stream] = {}
         self._held_up = False
         self._ping_sent = False
-        self._received_data = True
+        self._is_going_away = False
         self.callLater = server.clock.callLater  # type: ignore[assignment, method-assign]
-        self._http = H2Connection(H2Configuration(client_side=False, header_encoding="utf-8"))
+        self._http = HTTP2State(H2Configuration(client_side=False, header_encoding="utf-8"))
         self._http.local_settings = Settings(
             client=False,
             initial_values={
@@ -265,7 +265,9 @@ class _Connection(TimeoutMixin, BaseProtocol):
 
     def dataReceived(self, data: bytes) -> None:
         """See L{BaseProtocol}."""
-        self._received_data = True
+        self._ping_sent = False
+        if not self._held_up:
+            self.setTimeout(self._server.keepalive.interval)
         try:
             events = self._http.receive_data(data)
             for event in events:
@@ -286,6 +288,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
         self._server.connections.discard(self)
         self._server.metrics.connections.value -= 1
         self.setTimeout(None)
+        self._is_going_away = False
         for number in list(self._streams):
             self._forget(number)
 
@@ -309,16 +312,13 @@ class _Connection(TimeoutMixin, BaseProtocol):
 
     def timeoutConnection(self) -> None:
         """See L{TimeoutMixin}: send a ping, unless the other side has not read or not answered the last one."""
-        if self._held_up or (self._ping_sent and not self._received_data):
+        if self._held_up or self._ping_sent:
             self.transport.abortConnection()
             return
-        self._ping_sent = not self._received_data
-        interval, timeout = self._server.keepalive
-        if self._ping_sent:
-            self._http.ping(b"txconsul")
-            self._flush()
-        self._received_data = False
-        self.setTimeout(timeout if self._ping_sent else interval)
+        self._ping_sent = True
+        self.setTimeout(self._server.keepalive.timeout)
+        self._http.ping(b"txconsul")
+        self._flush()
 
     def close(self) -> None:
         """Close the connection."""
@@ -354,6 +354,9 @@ class _Connection(TimeoutMixin, BaseProtocol):
                     self.send(self._streams[event.stream_id])
             case WindowUpdated() | RemoteSettingsChanged():
                 self._send_all()
+            case GoingAway():
+                self._is_going_away = True
+                self._close_if_drained()
             case ConnectionTerminated():
                 self.close()
 
@@ -422,6 +425,14 @@ class _Connection(TimeoutMixin, BaseProtocol):
             self._http.acknowledge_received_data(stream.incoming.stop(), number)
         if stream.answers is not None:
             stream.answers.stop()
+        self._close_if_drained()
+
+    def _close_if_drained(self) -> None:
+        """After a graceful GOAWAY, close the connection when its last call has ended."""
+        if self._is_going_away and not self._streams:
+            self._is_going_away = False
+            self._flush()
+            self.close()
 
     # ---- sending ----
 
