@@ -10,6 +10,7 @@ from twisted.internet.defer import maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
+from tests.leader.test_replication import restrict
 from txconsul.errors import InvalidRequest, NoPathToDatacenter
 from txconsul.leader.key_replication import CHECK_SECONDS, OPS_MAX, VALUE_BYTES, KeyReplicator, transactions
 from txconsul.metrics.metrics import Gauge
@@ -89,7 +90,7 @@ class KeyReplicatorTests(SynchronousTestCase):
             if request.datacenter not in self.others:
                 raise InvalidRequest("rpc error making call: rpc: can't find method KVS.Replications")
             return KeyReplications(replications=tuple(self.others[request.datacenter]))
-        self.assertEqual((method, request.datacenter, request.options.allow_stale), ("KVS.List", "dc0", False))
+        self.assertEqual((request.datacenter, request.options.allow_stale), ("dc0", False))
         if self.lost is not None:
             raise self.lost
         answer = maybeDeferred(self.there.door.call, method, replace(request, datacenter="dc1"), context)
@@ -124,7 +125,7 @@ class KeyReplicatorTests(SynchronousTestCase):
         self.write(self.here, g_a="1", g_c="old", mine="4")
         duty = self.follow()
         wanted = {"g/a": ("1", 1), "g/b": ("22", 2), "mine": ("4", 1)}
-        self.assertEqual((self.keys(), self.tokens), (wanted, {"anonymous"}))
+        self.assertEqual((self.keys(), self.tokens), (wanted, {""}))
         self.assertEqual((duty.status.lag, duty.status.last_success, duty.status.error), (0, WALL, ""))
         written = self.here.consensus.last_index
         self.write(self.there, "delete", g_a=None)
@@ -195,6 +196,16 @@ class KeyReplicatorTests(SynchronousTestCase):
         self.wait()
         self.assertEqual({*self.keys()}, {"g/a", "g/c"})
         self.assertEqual((duty.status.error, duty.status.lag), ("", 0))
+
+    def test_hiddenFromAnonymous(self) -> None:
+        """The anonymous token is not told that keys are hidden. They are not deleted all the same."""
+        self.write(self.there, g_a="1", g_b="1")
+        duty = self.follow()
+        restrict(self.there, 'key "g/a" { policy = "read" }')
+        self.write(self.there, g_a="2")
+        self.wait()
+        self.assertEqual({*self.keys()}, {"g/a", "g/b"})
+        self.assertIn("may not read all keys", duty.status.error)
 
     def test_lost(self) -> None:
         """While the source is unreachable, the keys stay; soon after, they are equal again."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 from msgspec.structs import replace
@@ -9,9 +10,13 @@ from twisted.internet.defer import maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
+from txconsul.acl.authorizer import Authorizer as Decision
+from txconsul.acl.rules import read_rules
 from txconsul.codec.config_entry import entry_from
+from txconsul.endpoints.authorizer import TokenAuthorizer
 from txconsul.errors import NoPathToDatacenter
-from txconsul.leader.replicated_types import ConfigEntries, FederationStates
+from txconsul.leader.config_entry_replication import ConfigEntries
+from txconsul.leader.federation_state_replication import FederationStates
 from txconsul.leader.replication import PAUSE_SECONDS, RETRY_SECONDS_MAX, ReplicatedType, Replicator
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.federation import FederationState, FederationStateRequest
@@ -27,12 +32,19 @@ INGRESS = {
 }
 
 
+def restrict(served: Served, rules: str) -> None:
+    """Give every token only these permissions."""
+    decision = Decision((read_rules(rules),), default=False)
+    served.context.token_resolver = SimpleNamespace(
+        authorizer=lambda secret: TokenAuthorizer("a", decision, secret=secret)
+    )
+
+
 class ReplicatorTests(SynchronousTestCase):
     """
     L{Replicator} on a leader, with the primary datacenter in the same process.
 
     @ivar there: the primary datacenter.
-    @ivar hidden: whether its responses are filtered by ACLs.
     """
 
     def setUp(self) -> None:
@@ -40,18 +52,16 @@ class ReplicatorTests(SynchronousTestCase):
         self.there, self.here = Served(), Served()
         self.here.context.primary = "dc0"
         self.here.context.ask = self.ask
-        self.lost = self.hidden = False
+        self.lost = False
         self.asked = 0
 
     def ask(self, method: str, request: Any, context: Context) -> Any:
         """Send a request to the primary datacenter."""
         self.assertEqual(request.datacenter, "dc0")
         self.asked += 1
-        self.assertEqual(context.token, "anonymous")  # without a token, no answer says that entries are hidden
         if self.lost:
             raise NoPathToDatacenter()
-        answer = maybeDeferred(self.there.door.call, method, replace(request, datacenter="dc1"), context)
-        return answer.addCallback(lambda found: replace(found, hidden=self.hidden))
+        return maybeDeferred(self.there.door.call, method, replace(request, datacenter="dc1"), context)
 
     def follow(self, copied: ReplicatedType) -> Replicator:
         """Start the replication."""
@@ -85,7 +95,7 @@ class ReplicatorTests(SynchronousTestCase):
     def test_follows(self) -> None:
         """New, changed and deleted entries are replicated; unchanged ones are not written again."""
         self.write(HTTP, SPLITTER)
-        duty = self.follow(ConfigEntries("dc1"))
+        duty = self.follow(ConfigEntries(self.here.context))
         self.same()
         self.assertEqual(duty.index, self.there.store.config_entries.index)
         written = self.here.consensus.last_index
@@ -99,13 +109,13 @@ class ReplicatorTests(SynchronousTestCase):
         self.assertEqual(self.here.consensus.last_index, written + 2)
         duty.stopService()
         self.assertEqual(self.here.clock.getDelayedCalls(), [])
-        self.follow(ConfigEntries("dc1"))
+        self.follow(ConfigEntries(self.here.context))
         self.assertEqual(self.here.consensus.last_index, written + 2)
 
     def test_order(self) -> None:
         """Entries that depend on each other are written in a valid order, whatever their names are."""
         self.write(HTTP, INGRESS, SPLITTER)
-        duty = self.follow(ConfigEntries("dc1"))
+        duty = self.follow(ConfigEntries(self.here.context))
         self.same()
         # the protocol is now in another entry: the old one can only be deleted after that is written
         self.write({"Kind": "proxy-defaults", "Name": "global", "Config": {"protocol": "http"}})
@@ -118,7 +128,7 @@ class ReplicatorTests(SynchronousTestCase):
     def test_lost(self) -> None:
         """While the primary datacenter is unreachable, the entries stay, with growing pauses between the requests."""
         self.write(HTTP)
-        duty = self.follow(ConfigEntries("dc1"))
+        duty = self.follow(ConfigEntries(self.here.context))
         self.lost = True
         self.write(SPLITTER)
         self.wait()
@@ -132,13 +142,18 @@ class ReplicatorTests(SynchronousTestCase):
         self.same()
 
     def test_hidden(self) -> None:
-        """Entries that are hidden by ACLs do not count as deleted."""
-        self.write(HTTP, SPLITTER)
-        self.follow(ConfigEntries("dc1"))
-        self.hidden = True
-        self.write(SPLITTER, method="ConfigEntry.Delete")
-        self.wait()
-        self.assertEqual(len(self.entries(self.here)), 2)
+        """Entries that the token cannot read do not count as deleted. The anonymous token is not told about them."""
+        for secret in ("", "anonymous", "limited"):
+            self.setUp()
+            self.here.context.acl.replication_token = lambda secret=secret: secret
+            api = {**HTTP, "Name": "api"}
+            self.write(HTTP, api)
+            duty = self.follow(ConfigEntries(self.here.context))
+            restrict(self.there, 'service "api" { policy = "read" }')
+            self.write(api, method="ConfigEntry.Delete")
+            self.wait()
+            self.assertEqual([*self.entries(self.here)], [("service-defaults", "web")])
+            self.assertIn("may not read", duty.lack)
 
     def test_ownKinds(self) -> None:
         """Exported services are only in the primary datacenter."""
@@ -148,7 +163,7 @@ class ReplicatorTests(SynchronousTestCase):
             "Services": [{"Name": "web", "Consumers": [{"Peer": "p"}]}],
         }
         self.write(exported)
-        self.follow(ConfigEntries("dc1"))
+        self.follow(ConfigEntries(self.here.context))
         self.assertEqual(self.entries(self.here), {})
 
     def test_federationStates(self) -> None:
@@ -157,12 +172,12 @@ class ReplicatorTests(SynchronousTestCase):
             state = FederationState(datacenter=name)
             request = FederationStateRequest(op="upsert", state=state)
             self.successResultOf(self.there.door.call("FederationState.Apply", request, ITSELF))
-        duty = self.follow(FederationStates("dc1"))
+        duty = self.follow(FederationStates(self.here.context))
         rows = self.here.store.tables.federation_states.rows
         self.assertEqual([rows[name].primary_modify_index for name in ("dc0", "dc1")], [1, 2])
         written = self.here.consensus.last_index
         duty.stopService()
-        self.follow(FederationStates("dc1"))
+        self.follow(FederationStates(self.here.context))
         self.assertEqual(self.here.consensus.last_index, written)
         request = FederationStateRequest(op="delete", state=FederationState(datacenter="DC0"))
         self.successResultOf(self.there.door.call("FederationState.Apply", request, ITSELF))

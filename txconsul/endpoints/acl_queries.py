@@ -13,11 +13,11 @@ from txconsul.endpoints.acl_context import at_tokens, enabled
 from txconsul.endpoints.authorizer import Authorizer
 from txconsul.endpoints.method_registry import Answer, Rows, Rule, server
 from txconsul.endpoints.server_context import ServerContext
-from txconsul.endpoints.token_resolver import ANONYMOUS_SECRET, ACLNotFound
+from txconsul.endpoints.token_resolver import ACLNotFound
 from txconsul.errors import BadRequest, PermissionDenied
 from txconsul.language.goquote import quote
 from txconsul.records.acl import ACLPolicy, ACLRole, ACLTemplatedPolicy, ACLToken
-from txconsul.records.acl_builtin_policies import TEMPLATES, Template
+from txconsul.records.acl_builtin_policies import ANONYMOUS_SECRET, TEMPLATES, Template
 from txconsul.records.acl_requests import (
     ACLAuthorizationResponse,
     ACLPolicyBatchGetRequest,

@@ -50,6 +50,7 @@ from txconsul.records.acl_requests import (
 )
 from txconsul.records.command import Command
 from txconsul.records.query import Context
+from txconsul.records.secrets import same_secret
 from txconsul.state.acl_hashes import policy_hash, token_hash
 from txconsul.state.commands import encode_command
 from txconsul.state.store import Store
@@ -275,7 +276,7 @@ async def delete_token(server: ServerContext, request: ACLTokenDeleteRequest, au
     if accessor == ANONYMOUS:
         raise InvalidRequest("Delete operation not permitted on the anonymous token")
     found = server.store.acl_tokens.of(accessor)[1]
-    if found is not None and found.secret_id == request.token:
+    if found is not None and same_secret(found.secret_id, request.token):
         raise InvalidRequest("Deletion of the request's authorization token is not permitted")
     if server.primary and (found is None or not found.local):
         return await in_primary(server, "ACL.TokenDelete", request)

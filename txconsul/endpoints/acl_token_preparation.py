@@ -16,6 +16,7 @@ from txconsul.language.goquote import quote
 from txconsul.language.gotime import pack_time, unpack_time
 from txconsul.records.acl import ACLToken, ACLTokenBatchSetRequest
 from txconsul.records.raft import NO_TIME
+from txconsul.records.secrets import same_secret
 from txconsul.state.acl_hashes import token_hash
 from txconsul.state.acl_tables import expires
 from txconsul.state.store import Store
@@ -111,7 +112,7 @@ def changed(token: ACLToken, store: Store, leader: LeaderContext) -> ACLTokenBat
     present = store.acl_tokens.of(accessor)[1]
     if present is None or has_ended(present, leader):
         raise InvalidRequest(f"Cannot find token {quote(accessor)}")
-    if token.secret_id and token.secret_id != present.secret_id:
+    if token.secret_id and not same_secret(present.secret_id, token.secret_id):
         raise InvalidRequest("Changing a token's SecretID is not permitted")
     if token.local != present.local:
         raise InvalidRequest(f"Cannot toggle local mode of {accessor}")

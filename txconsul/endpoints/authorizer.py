@@ -18,7 +18,7 @@ from txconsul.acl.resource_types import NAMED
 from txconsul.acl.rules import read_rules
 from txconsul.errors import PermissionDenied, Unavailable
 from txconsul.language.goquote import quote
-from txconsul.records.acl_builtin_policies import ANONYMOUS
+from txconsul.records.acl_builtin_policies import ANONYMOUS, ANONYMOUS_SECRET
 
 _WRITE_PREFIX = "write-prefix"
 
@@ -35,7 +35,7 @@ class Authorizer:
     @ivar default: whether something is allowed that no rule matches.
     @ivar decision: the same object for all tokens with the same rights; None if everything is allowed.
     @ivar filtered: whether rows were left out of the answer.
-    @ivar reports_filtered: whether the answer says so; only requests with a token get that.
+    @ivar reports_filtered: whether the answer says so; the anonymous token never learns that.
     """
 
     accessor = secret = description = ""
@@ -99,7 +99,7 @@ class TokenAuthorizer(Authorizer):
         self.accessor = accessor
         self.secret = secret
         self.description = description
-        self.reports_filtered = bool(secret)
+        self.reports_filtered = secret not in ("", ANONYMOUS_SECRET)
         self.key_lists = key_lists
         self.default = decision.default
         self.decision: Decision = decision

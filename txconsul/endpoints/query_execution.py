@@ -165,7 +165,7 @@ def _find(server: ServerContext, query: PreparedQuery, connect: bool, authorizer
 
     If the query has a token of its own, that one counts.
     """
-    service = query.service
+    service, reports_filtered = query.service, authorizer.reports_filtered
     if query.token:
         authorizer = server.authorizer(query.token)
     request = ServiceSpecificRequest(
@@ -181,7 +181,7 @@ def _find(server: ServerContext, query: PreparedQuery, connect: bool, authorizer
         hidden = authorizer.hidden
     else:
         _, found, _, hidden = server.views.read_at_once(health, request, authorizer)
-    return server.selections.select(service, found), hidden
+    return server.selections.select(service, found), hidden and reports_filtered
 
 
 # ---- distance ----
@@ -266,7 +266,8 @@ async def _execute_elsewhere(
             )
         if answer.value.nodes:
             break
-    return replace(answer, value=replace(answer.value, failovers=failovers))
+    hidden = answer.hidden and authorizer.reports_filtered  # the other datacenter may have seen the query's token
+    return replace(answer, value=replace(answer.value, failovers=failovers), hidden=hidden)
 
 
 async def _ask(

@@ -20,14 +20,13 @@ from txconsul.errors import InvalidRequest, NotCaughtUp, NotYetWritten, Permissi
 from txconsul.language.gotime import unpack_time
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.acl import ACLPolicy, ACLRole, ACLToken
-from txconsul.records.acl_builtin_policies import ANONYMOUS
+from txconsul.records.acl_builtin_policies import ANONYMOUS, ANONYMOUS_SECRET
+from txconsul.records.secrets import same_secret
 from txconsul.state.acl_tables import expires
 from txconsul.state.store import Store
 from txconsul.state.uuid_keys import digits
 from txconsul.state.watches import table
 
-#: The secret of the anonymous token, for requests without one.
-ANONYMOUS_SECRET = "anonymous"
 #: Secrets that had a meaning in old versions.
 _ROOTS = frozenset({"allow", "deny", "manage"})
 #: The most tokens whose rights are cached; the oldest is dropped.
@@ -65,6 +64,7 @@ class StateTokenResolver:
     @param node: the name of this server's node.
     @param default: whether something is allowed that no rule matches.
     @param initial: the initial management token of a new cluster, which the leader is about to write.
+    @param is_primary: whether this is the primary datacenter; only that one is bootstrapped.
     @param key_lists: see L{TokenAuthorizer}.
     @param wall_ns: the time of day, in ns since 1970.
     @param caught_up: whether the state may be read; see L{txconsul.endpoints.request_routing.AgentStatus}.
@@ -82,6 +82,7 @@ class StateTokenResolver:
         default: bool,
         key_lists: bool = False,
         initial: str = "",
+        is_primary: bool = True,
         caught_up: Callable[[], bool] = lambda: True,
         arrival: Callable[[str], Deferred[None] | None] = lambda secret: None,
         seconds: Callable[[], float] = lambda: 0.0,
@@ -95,6 +96,7 @@ class StateTokenResolver:
         self._default = default
         self._key_lists = key_lists
         self._initial = initial
+        self._is_primary = is_primary
         self._caught_up = caught_up
         self._arrival = arrival
         self._seconds = seconds
@@ -121,7 +123,7 @@ class StateTokenResolver:
 
     def _hold(self, shown: str) -> _Held:
         self._held.pop(shown, None)
-        if shown and shown == self._recovery:
+        if same_secret(self._recovery, shown):
             held = self._held[shown] = _Held(None, recovery(self._node, shown), None)
             return held
         if not self._caught_up():
@@ -129,11 +131,12 @@ class StateTokenResolver:
         secret = shown or ANONYMOUS_SECRET
         token = self._store.tables.acl.tokens.rows.get(secret)
         if token is None and secret != ANONYMOUS_SECRET:
-            if secret == self._initial and ANONYMOUS_SECRET not in self._store.tables.acl.tokens.rows:
+            if same_secret(self._initial, secret) and ANONYMOUS_SECRET not in self._store.tables.acl.tokens.rows:
                 raise NotYetWritten()
             if secret in _ROOTS:
                 raise RootDenied()
-            refusal = ACLNotFound(None if self._store.acl_tokens.bootstrapped else _NOT_BOOTSTRAPPED)
+            needs_bootstrap = self._is_primary and not self._store.acl_tokens.bootstrapped
+            refusal = ACLNotFound(_NOT_BOOTSTRAPPED if needs_bootstrap else None)
             arrival = self._arrival(secret)
             if arrival is None:
                 raise refusal

@@ -17,7 +17,6 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.driver import Alarm
-from txconsul.endpoints.token_resolver import ANONYMOUS_SECRET
 from txconsul.errors import InvalidRequest
 from txconsul.records.acl import (
     ACLLink,
@@ -26,7 +25,7 @@ from txconsul.records.acl import (
     ACLTokenBatchSetRequest,
     ACLTokenBootstrapRequest,
 )
-from txconsul.records.acl_builtin_policies import ANONYMOUS, BUILTIN_POLICIES, MANAGEMENT
+from txconsul.records.acl_builtin_policies import ANONYMOUS, ANONYMOUS_SECRET, BUILTIN_POLICIES, MANAGEMENT
 from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.state.acl_hashes import policy_hash, token_hash

@@ -9,7 +9,7 @@ Source: Consul's documentation of ACL replication.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -24,6 +24,7 @@ from txconsul.language.gotime import pack_time, unpack_time
 from txconsul.leader.replication import Change, Replicator, ask_datacenter
 from txconsul.records import acl
 from txconsul.records.acl_requests import (
+    HIDDEN,
     ACLPolicyBatchGetRequest,
     ACLPolicyListRequest,
     ACLReplicationStatus,
@@ -34,6 +35,8 @@ from txconsul.records.acl_requests import (
 )
 from txconsul.records.command import Command
 from txconsul.records.query import QueryOptions
+from txconsul.records.raft import NO_TIME
+from txconsul.records.secrets import same_secret
 
 if TYPE_CHECKING:
     from txconsul.endpoints.server_context import ServerContext
@@ -41,6 +44,8 @@ if TYPE_CHECKING:
 
 #: Items read or written at once.
 BATCH = 512
+#: Compared in both roles and tokens.
+_SHARED_FIELDS = ("hash", "description", "service_identities", "node_identities", "templated_policies")
 
 
 class _Kind(NamedTuple):
@@ -51,6 +56,9 @@ class _Kind(NamedTuple):
     @ivar listed: C{(datacenter, options) -> request} for all; C{read}: C{(datacenter, ids, options) -> request}.
     @ivar items: extracts the items from the answer to that.
     @ivar id: the attribute that identifies an item.
+    @ivar is_same: C{(ours, listed) -> bool}. Equal hashes are not enough: they are of the fields joined without
+        separators, and lack a token's secret and expiration time.
+    @ivar rows: the attribute of the request of C{write} with the items.
     """
 
     name: str
@@ -64,6 +72,36 @@ class _Kind(NamedTuple):
     write: tuple[Command, Callable[[tuple[Any, ...]], Any]]
     delete: tuple[Command, Callable[[tuple[str, ...]], Any]]
     here: Callable[[Store], Iterable[Any]]
+    is_same: Callable[[Any, Any], bool]
+    rows: str
+
+
+def _same_policy(ours: acl.ACLPolicy, listed: acl.ACLPolicy) -> bool:
+    """The list has no rules; if the other fields are equal, the hash stands for them."""
+    return _same_fields(ours, listed, "hash", "name", "description", "datacenters")
+
+
+def _same_role(ours: acl.ACLRole, listed: acl.ACLRole) -> bool:
+    return _same_fields(ours, listed, "name", *_SHARED_FIELDS) and _has_links(ours.policies, listed.policies)
+
+
+def _same_token(ours: acl.ACLToken, listed: acl.ACLToken) -> bool:
+    return (
+        _same_fields(ours, listed, "auth_method", *_SHARED_FIELDS)
+        and (listed.secret_id == HIDDEN or same_secret(ours.secret_id, listed.secret_id))
+        and (ours.expiration_time or NO_TIME) == (listed.expiration_time or NO_TIME)
+        and _has_links(ours.policies, listed.policies)
+        and _has_links(ours.roles, listed.roles)
+    )
+
+
+def _same_fields(ours: Any, listed: Any, *names: str) -> bool:
+    return all((getattr(ours, name) or None) == (getattr(listed, name) or None) for name in names)
+
+
+def _has_links(ours: Sequence[acl.ACLLink] | None, listed: Sequence[acl.ACLLink] | None) -> bool:
+    """Lists and reads leave out links to deleted objects. A restored snapshot may bring them back."""
+    return {link.id for link in listed or ()} <= {link.id for link in ours or ()}
 
 
 _POLICIES = _Kind(
@@ -78,6 +116,8 @@ _POLICIES = _Kind(
     (Command.ACL_POLICY_SET, lambda rows: acl.ACLPolicyBatchSetRequest(policies=rows)),
     (Command.ACL_POLICY_DELETE, lambda ids: acl.ACLPolicyBatchDeleteRequest(policy_ids=ids)),
     lambda store: store.tables.acl.policies.rows.values(),
+    _same_policy,
+    "policies",
 )
 _ROLES = _Kind(
     "roles",
@@ -91,6 +131,8 @@ _ROLES = _Kind(
     (Command.ACL_ROLE_SET, lambda rows: acl.ACLRoleBatchSetRequest(roles=rows, allow_missing_links=True)),
     (Command.ACL_ROLE_DELETE, lambda ids: acl.ACLRoleBatchDeleteRequest(role_ids=ids)),
     lambda store: store.tables.acl.roles.rows.values(),
+    _same_role,
+    "roles",
 )
 
 
@@ -116,6 +158,8 @@ _TOKENS = _Kind(
     ),
     (Command.ACL_TOKEN_DELETE, lambda ids: acl.ACLTokenBatchDeleteRequest(token_ids=ids)),
     lambda store: [token for token in store.tables.acl.tokens.rows.values() if not token.local],
+    _same_token,
+    "tokens",
 )
 
 
@@ -133,33 +177,82 @@ class _Copied:
         self.method = kind.list_method
         self.request = kind.listed
         self.key = attrgetter(kind.id)
+        self.is_same = kind.is_same
         self._server = server
         self._kind = kind
 
-    def present(self, store: Store) -> Mapping[str, Any]:
-        """The items of this datacenter, by their ids."""
-        return {self.key(item): item for item in self._kind.here(store)}
+    def present(self) -> list[Any]:
+        """The items of this datacenter."""
+        return [*self._kind.here(self._server.store)]
 
-    def is_same(self, ours: Any, theirs: Any) -> bool:
-        """Compare the hashes."""
-        return bool(ours.hash == theirs.hash)
+    async def readable(self, records: Sequence[Any]) -> list[bool]:
+        """A token that may list items may read all of them."""
+        return [True] * len(records)
 
     async def changes(self, gone: Sequence[Any], changed: Sequence[Any]) -> list[Change]:
         """Commands for up to C{BATCH} items each."""
-        kind, where = self._kind, self._server.primary
-        command, deletion = kind.delete
-        found: list[Change] = [(command, deletion(ids)) for ids in self._batches(gone)]
-        command, writing = kind.write
-        for ids in self._batches(changed):
-            request = kind.read(where, ids, QueryOptions(allow_stale=True))
-            rows = tuple(kind.items((await ask_datacenter(self._server, kind.read_method, request)).value))
-            if rows:
-                found.append((command, writing(rows)))
-        return found
+        changes = [self._deletion(items) for items in _batches(gone)]
+        #: The items whose present names no longer matter when the next command is applied.
+        replaced = {self.key(item) for item in gone}
+        for listed in _batches(changed):
+            items = await self._read(listed)
+            if self._kind is not _TOKENS:
+                items = [*self._renamed_namesakes(items, replaced), *items]
+                replaced.update(map(self.key, items))
+            elif outdated := self._with_other_secrets(items):
+                changes.append(self._deletion(outdated))
+            if items:
+                changes.append(self._write(items))
+        return changes
 
-    def _batches(self, rows: Sequence[Any]) -> list[tuple[str, ...]]:
-        ids = [self.key(row) for row in rows]
-        return [tuple(ids[at : at + BATCH]) for at in range(0, len(ids), BATCH)]
+    async def recovery(self, refused: Sequence[Change]) -> list[Change]:
+        """One command for each item, so that an invalid one does not hold back the others of its batch."""
+        writes = [request for command, request in refused if command is self._kind.write[0]]
+        if len(writes) < len(refused):
+            return []
+        return [self._write([item]) for request in writes for item in getattr(request, self._kind.rows)]
+
+    def _write(self, items: Sequence[Any]) -> Change:
+        command, request = self._kind.write
+        return command, request(tuple(items))
+
+    def _deletion(self, items: Sequence[Any]) -> Change:
+        command, request = self._kind.delete
+        return command, request(tuple(map(self.key, items)))
+
+    async def _read(self, listed: Sequence[Any]) -> list[Any]:
+        """Read whole items: from any server, or from the leader if that server is behind the one that listed them."""
+        kind, ids = self._kind, tuple(map(self.key, listed))
+        for allow_stale in (True, False):
+            request = kind.read(self._server.primary, ids, QueryOptions(allow_stale=allow_stale))
+            items = [*kind.items((await ask_datacenter(self._server, kind.read_method, request)).value)]
+            indexes = {self.key(item): item.modify_index for item in items}
+            if all(indexes.get(self.key(item), -1) >= item.modify_index for item in listed):
+                break
+        return items
+
+    def _renamed_namesakes(self, items: Sequence[Any], replaced: set[str]) -> list[Any]:
+        """
+        Names are unique, and the primary may have exchanged them. So the policies or roles that have the names of these
+        here get temporary names first. They differ from the primary's anyway, and are written again.
+        """
+        stored = self._server.store.acl_policies
+        by_name = stored.policy_by_name if self._kind is _POLICIES else stored.role_by_name
+        namesakes = [(item, by_name(item.name)[1]) for item in items]
+        return [
+            replace(namesake, name=f"renamed-{self._server.leader.new_id()}")
+            for item, namesake in namesakes
+            if namesake is not None and namesake.id != item.id and namesake.id not in replaced
+        ]
+
+    def _with_other_secrets(self, tokens: Sequence[acl.ACLToken]) -> list[acl.ACLToken]:
+        """The tokens that were created again with the same accessor ID. A stored token cannot change its secret."""
+        pairs = [(token, self._server.store.acl_tokens.of(token.accessor_id)[1]) for token in tokens]
+        return [ours for token, ours in pairs if ours is not None and not same_secret(ours.secret_id, token.secret_id)]
+
+
+def _batches(items: Sequence[Any]) -> list[Sequence[Any]]:
+    return [items[start : start + BATCH] for start in range(0, len(items), BATCH)]
 
 
 class ACLReplication(MultiService):

@@ -9,7 +9,6 @@ Source: Consul's documentation of cluster peering.
 
 from __future__ import annotations
 
-import hmac
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
@@ -43,6 +42,7 @@ from txconsul.records.peering import (
     StreamSecrets,
     StreamStatus,
 )
+from txconsul.records.secrets import same_secret
 from txconsul.rpc.grpc_client import Call, CallFailed
 from txconsul.rpc.grpc_server import REQUEST_BYTES_MAX, Aborted, Misplaced, Status, Stream
 from txconsul.state.commands import encode_command
@@ -289,11 +289,6 @@ def _pause(failures: int, sent_on: bool) -> float:
     """
     first, most = (FOLLOWER_SECONDS, FOLLOWER_SECONDS_MAX) if sent_on else (RETRY_SECONDS, RETRY_SECONDS_MAX)
     return min(first * 2.0 ** min(failures, 16), most)
-
-
-def same_secret(known: str, shown: str) -> bool:
-    """Compare secrets in constant time. An empty one never matches."""
-    return bool(known) and hmac.compare_digest(known.encode(), shown.encode("utf-8", "surrogateescape"))
 
 
 class _Caller:

@@ -12,14 +12,22 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from twisted.internet.defer import Deferred, DeferredList
+from twisted.internet.defer import DeferredList
 from twisted.internet.task import deferLater
 
 from txconsul.endpoints import long_reads
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.language.duration import SECOND
 from txconsul.language.goquote import quote
-from txconsul.leader.replication import PAUSE_SECONDS, Replication, ask_datacenter
+from txconsul.leader.replication import (
+    PAUSE_SECONDS,
+    REQUESTS_AT_ONCE,
+    Replication,
+    ask_datacenter,
+    is_anonymous,
+    may_read,
+    run_steps,
+)
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.catalog_requests import DCSpecificRequest
 from txconsul.records.command import Command
@@ -139,8 +147,9 @@ class KeyReplicator(Replication):
         if index != seen:
             self._is_behind()
         self._keys = len(rows)
-        found = server.slices.result(differences(server.store, copied, rows))
-        gone, changed = await found if isinstance(found, Deferred) else found
+        gone, changed = await run_steps(server, differences(server.store, copied, rows))
+        if is_anonymous(server, copied.token):
+            hidden = hidden or not await self._may_read_all(gone)
         self.lack = ""
         if hidden:
             gone = []  # keys that this token cannot read may still exist
@@ -164,6 +173,19 @@ class KeyReplicator(Replication):
                 deleted=len(gone),
             )
         return index
+
+    async def _may_read_all(self, keys: list[bytes]) -> bool:
+        """Whether the token may read the sources of these local keys."""
+        copied = self._copied
+        prefix, length = copied.prefix.encode(), len(copied.destination.encode())
+        for start in range(0, len(keys), REQUESTS_AT_ONCE):
+            requests = [
+                KeyRequest(datacenter=self._source, key=prefix + key[length:])
+                for key in keys[start : start + REQUESTS_AT_ONCE]
+            ]
+            if not all(await may_read(self._server, "KVS.Get", requests, copied.token)):
+                return False
+        return True
 
     # ---- circles ----
 

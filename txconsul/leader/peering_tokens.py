@@ -18,7 +18,7 @@ from txconsul.codec.peer_stream import decode, encode
 from txconsul.connect.peering_token import encode_token, read_token, server_name
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
 from txconsul.language.goquote import quote
-from txconsul.leader.cluster_peering import Peers, same_secret
+from txconsul.leader.cluster_peering import Peers
 from txconsul.leader.peer_exports import server_addresses
 from txconsul.records.catalog_requests import DCSpecificRequest
 from txconsul.records.command import Command
@@ -38,6 +38,7 @@ from txconsul.records.peering import (
     SecretsWriteRequest,
 )
 from txconsul.records.query import ITSELF
+from txconsul.records.secrets import same_secret
 from txconsul.rpc.grpc_client import Call, CallFailed, Question
 from txconsul.rpc.grpc_server import Status
 

@@ -11,26 +11,27 @@ Source: Consul's documentation of federated datacenters.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from itertools import compress
 from math import nan
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from twisted.application.service import Service
-from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.defer import CancelledError, Deferred, DeferredList
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.endpoints.token_resolver import ANONYMOUS_SECRET
-from txconsul.errors import InvalidRequest, TxconsulError
+from txconsul.endpoints.long_reads import Steps, in_steps
+from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
 from txconsul.metrics.metrics import Gauge
+from txconsul.records.acl_builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.command import Command
 from txconsul.records.query import Context, QueryOptions
 from txconsul.state.commands import encode_command
 
 if TYPE_CHECKING:
     from txconsul.endpoints.server_context import ServerContext
-    from txconsul.state.store import Store
 
 #: Seconds between two rounds, however often something changes.
 PAUSE_SECONDS = 1.0
@@ -38,6 +39,10 @@ PAUSE_SECONDS = 1.0
 RETRY_SECONDS_MAX = 64.0
 #: Seconds between two commands, so that other writes are not delayed.
 COMMAND_SECONDS = 0.01
+#: Requests or commands that are in progress at the same time.
+REQUESTS_AT_ONCE = 64
+
+T = TypeVar("T")
 
 #: A command and its record.
 Change = tuple[Command, Any]
@@ -46,18 +51,35 @@ Report = Callable[[int, TxconsulError | None], object]
 
 
 async def ask_datacenter(server: ServerContext, method: str, request: Any, token: str = "") -> Any:
-    """
-    Send a request to the datacenter that it names, by default with the replication token. Without one, the anonymous
-    token is named: only answers to requests with a token say that something was hidden.
-    """
-    secret = token or server.acl.replication_token() or ANONYMOUS_SECRET
-    answer = server.ask(method, request, Context(token=secret))
+    """Send a request to the datacenter that it names, by default with the replication token."""
+    answer = server.ask(method, request, Context(token=token or server.acl.replication_token()))
     return await answer if isinstance(answer, Deferred) else answer
+
+
+def is_anonymous(server: ServerContext, token: str = "") -> bool:
+    """Whether L{ask_datacenter} uses the anonymous token. Its lists do not say whether something is hidden."""
+    return (token or server.acl.replication_token()) in ("", ANONYMOUS_SECRET)
+
+
+async def may_read(server: ServerContext, method: str, requests: Sequence[Any], token: str = "") -> list[bool]:
+    """Send up to L{REQUESTS_AT_ONCE} requests with L{ask_datacenter}. @return: for each, whether it was permitted."""
+    calls = [Deferred.fromCoroutine(ask_datacenter(server, method, request, token)) for request in requests]
+    results = await DeferredList(calls, consumeErrors=True)
+    for succeeded, result in results:
+        if not succeeded and not result.check(PermissionDenied):
+            result.raiseException()
+    return [succeeded for succeeded, _ in results]
+
+
+async def run_steps(server: ServerContext, steps: Steps[T]) -> T:
+    """Run long work in time slices."""
+    result: Any = server.slices.result(steps)
+    return await result if isinstance(result, Deferred) else result  # type: ignore[no-any-return]
 
 
 class ReplicatedType(Protocol):
     """
-    One replicated type of records. All records have a C{modify_index}.
+    One replicated type of records.
 
     @ivar name: for messages.
     @ivar metric: for metrics.
@@ -74,13 +96,16 @@ class ReplicatedType(Protocol):
         """The request for that method."""
 
     def key(self, record: Any) -> Any:
-        """The key of a record. Records are written in the order of their keys."""
+        """The key of a record."""
 
-    def present(self, store: Store) -> Mapping[Any, Any]:
-        """The records of this datacenter, by their keys."""
+    def present(self) -> Sequence[Any]:
+        """The records of this datacenter."""
 
     def is_same(self, ours: Any, theirs: Any) -> bool:
         """Whether two records are equal."""
+
+    async def readable(self, records: Sequence[Any]) -> list[bool]:
+        """For each of up to L{REQUESTS_AT_ONCE} records, whether the primary's list would have it if it existed."""
 
     async def changes(self, gone: Sequence[Any], changed: Sequence[Any]) -> Sequence[Change]:
         """
@@ -89,6 +114,9 @@ class ReplicatedType(Protocol):
         @param gone: local records that no longer exist in the primary datacenter.
         @param changed: listed records of the primary that differ here or are missing.
         """
+
+    async def recovery(self, refused: Sequence[Change]) -> Sequence[Change]:
+        """Other commands with the result of those that are refused in any order; none if there are no others."""
 
 
 class Replication(Service, ABC):
@@ -214,19 +242,41 @@ class Replicator(Replication):
             answer = await ask_datacenter(server, copied.method, request)
         except TxconsulError as error:
             raise TxconsulError(f"failed to retrieve remote {copied.name}: {error}") from None
-        if answer.index < seen:  # the primary's state was reset
-            seen = 0
-        remote = {copied.key(record): record for record in answer.value}
-        local = copied.present(server.store)
-        # records that this token cannot read may still exist
-        gone = [] if answer.hidden else [local[key] for key in sorted(local.keys() - remote.keys())]
-        changed = [
-            theirs
-            for key, theirs in sorted(remote.items(), key=lambda item: item[0])
-            if key not in local or (theirs.modify_index > seen and not copied.is_same(local[key], theirs))
-        ]
+        gone, changed = await run_steps(server, self._differences(answer.value))
+        self.lack = ""
+        if answer.hidden or is_anonymous(server):
+            gone = await self._certainly_deleted(gone)
         await self._carry_out(await copied.changes(gone, changed))
         return int(answer.index)
+
+    def _differences(self, listed: Sequence[Any]) -> Steps[tuple[list[Any], list[Any]]]:
+        """
+        Compare all records. Their indexes are not enough: a restored snapshot brings back old records.
+
+        @return: the local records that are not listed, and the listed ones that differ here or are missing.
+        """
+        copied, changed = self._copied, []
+        local: dict[Any, Any] = {}
+        for records in in_steps(copied.present()):
+            local |= {copied.key(record): record for record in records}
+            yield
+        for records in in_steps(listed):
+            for theirs in records:
+                ours = local.pop(copied.key(theirs), None)
+                if ours is None or not copied.is_same(ours, theirs):
+                    changed.append(theirs)
+            yield
+        return [*local.values()], changed
+
+    async def _certainly_deleted(self, unlisted: list[Any]) -> list[Any]:
+        """Leave out the records that the token cannot read, since they may still exist."""
+        deleted: list[Any] = []
+        for start in range(0, len(unlisted), REQUESTS_AT_ONCE):
+            records = unlisted[start : start + REQUESTS_AT_ONCE]
+            deleted += compress(records, await self._copied.readable(records))
+        if len(deleted) < len(unlisted):
+            self.lack = "acl.tokens.replication may not read some of them, so these are neither updated nor deleted"
+        return deleted
 
     async def _carry_out(self, changes: Sequence[Change]) -> None:
         """
@@ -236,13 +286,31 @@ class Replicator(Replication):
         """
         while changes:
             refused: list[Change] = []
-            for command, request in changes:
+            for change in changes:
                 try:
-                    await self._server.consensus.propose(encode_command(command, request), request)
+                    await self._propose(change)
                 except InvalidRequest as error:
-                    refused.append((command, request))
+                    refused.append(change)
                     reason = error
                 await deferLater(self._server.clock, COMMAND_SECONDS)
             if len(refused) == len(changes):
-                raise reason
+                await self._recover(refused, reason)
+                return
             changes = refused
+
+    async def _recover(self, refused: Sequence[Change], reason: InvalidRequest) -> None:
+        """Propose the commands of the recovery without pauses, so that its intermediate states are short."""
+        changes = await self._copied.recovery(refused)
+        if not changes:
+            raise reason
+        failures: list[Failure] = []
+        for start in range(0, len(changes), REQUESTS_AT_ONCE):
+            proposed = [self._propose(change) for change in changes[start : start + REQUESTS_AT_ONCE]]
+            failures += [result for written, result in await DeferredList(proposed, consumeErrors=True) if not written]
+            if not self.running:
+                raise CancelledError()
+        if failures:
+            failures[0].raiseException()
+
+    def _propose(self, change: Change) -> Deferred[Any]:
+        return self._server.consensus.propose(encode_command(*change), change[1])

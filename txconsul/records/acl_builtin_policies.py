@@ -17,6 +17,8 @@ from txconsul.records.acl import ACLPolicy
 
 #: The accessor id of the anonymous token, which is used for requests without a token.
 ANONYMOUS = "00000000-0000-0000-0000-000000000002"
+#: The secret of the anonymous token, for requests without one.
+ANONYMOUS_SECRET = "anonymous"
 MANAGEMENT = "00000000-0000-0000-0000-000000000001"
 READ_ONLY = "00000000-0000-0000-0000-000000000002"
 

@@ -20,6 +20,7 @@ from txconsul.records.acl import (
 )
 from txconsul.records.acl_builtin_policies import ANONYMOUS
 from txconsul.records.acl_requests import ACLTokenListRequest
+from txconsul.records.secrets import same_secret
 from txconsul.state.acl_hashes import token_hash
 from txconsul.state.acl_links import check_identities, current, resolved
 from txconsul.state.acl_tables import expires
@@ -170,7 +171,7 @@ class ACLTokens:
         if present is not None:
             if token.accessor_id != present.accessor_id:
                 raise InvalidRequest("The ACL Token AccessorID field is immutable")
-            if token.secret_id != present.secret_id:
+            if not same_secret(present.secret_id, token.secret_id):
                 raise InvalidRequest("The ACL Token SecretID field is immutable")
         if token.expiration_time is not None and expires(token) and unpack_time(token.expiration_time) < 0:
             when = format_time(token.expiration_time)

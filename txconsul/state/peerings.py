@@ -28,6 +28,7 @@ from txconsul.records.peering import (
     SecretsWriteRequest,
     StreamSecrets,
 )
+from txconsul.records.secrets import same_secret
 from txconsul.state.uuid_keys import digits
 
 if TYPE_CHECKING:
@@ -202,13 +203,13 @@ class Peerings:
             known = present.establishment
             if known is None or not known.secret_id:
                 raise InvalidRequest("invalid establishment secret: peering was already established")
-            if known.secret_id != request.exchange_secret.establishment_secret:
+            if not same_secret(known.secret_id, request.exchange_secret.establishment_secret):
                 raise InvalidRequest("invalid establishment secret")
             fresh = self._unused(request.exchange_secret.pending_stream_secret)
             changed = PeeringSecrets(stream=replace(stream, pending_secret_id=fresh))
         elif request.promote_pending is not None:
             promoted = request.promote_pending.active_stream_secret
-            if not promoted or stream.pending_secret_id != promoted:
+            if not same_secret(stream.pending_secret_id, promoted):
                 raise InvalidRequest("invalid pending stream secret")
             changed = replace(present, stream=StreamSecrets(active_secret_id=promoted))
         else:

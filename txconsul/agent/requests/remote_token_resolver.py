@@ -21,11 +21,12 @@ from txconsul.acl.authorizer_cache import AuthorizerCache
 from txconsul.acl.token_policies import policies_of
 from txconsul.agent.configuration.cluster_sections import ACL
 from txconsul.endpoints.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer, TokenUnresolved, recovery
-from txconsul.endpoints.token_resolver import ANONYMOUS_SECRET, ACLNotFound
+from txconsul.endpoints.token_resolver import ACLNotFound
 from txconsul.errors import ACLDisabled, PermissionDenied, TxconsulError
 from txconsul.language.gotime import unpack_time
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.acl import ACLLink
+from txconsul.records.acl_builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.acl_requests import (
     BY_SECRET,
     ACLPolicyBatchGetRequest,
@@ -34,6 +35,7 @@ from txconsul.records.acl_requests import (
     ACLTokenResponse,
 )
 from txconsul.records.query import Context, QueryOptions
+from txconsul.records.secrets import same_secret
 from txconsul.state.acl_tables import expires
 from txconsul.state.store import Store
 from txconsul.state.uuid_keys import digits
@@ -148,7 +150,7 @@ class RemoteTokenResolver:
 
         @raise TokenUnresolved: servers are asked.
         """
-        if token and token == self._recovery:
+        if same_secret(self._recovery, token):
             return recovery(self._node, token)
         now = self._seconds()
         if now < self._disabled_until:

@@ -20,14 +20,15 @@ from txconsul.leader.acl_replication import ACLReplication
 from txconsul.leader.api_gateways import APIGateways
 from txconsul.leader.autopilot import Autopilot, Group
 from txconsul.leader.cluster_initialization import FirstWrites, autopilot_settings, config_entries, features
+from txconsul.leader.config_entry_replication import ConfigEntries
 from txconsul.leader.coordinates import CoordinateUpdates
+from txconsul.leader.federation_state_replication import FederationStates
 from txconsul.leader.federation_state_sync import Federation
 from txconsul.leader.key_expiry import KeyExpiry
 from txconsul.leader.key_replication import KeyReplicator
 from txconsul.leader.new_leader_event import NewLeaderEvent
 from txconsul.leader.raft_membership import RaftMembership
 from txconsul.leader.reconcile import Reconcile
-from txconsul.leader.replicated_types import ConfigEntries, FederationStates
 from txconsul.leader.replication import Replicator
 from txconsul.leader.session_ttl import SessionTTL
 from txconsul.leader.tombstones import Tombstones
@@ -128,9 +129,8 @@ class LeaderDuties(MultiService):
 
     def _replication(self) -> Iterator[Service]:
         if self._settings.primary:
-            datacenter = self._settings.datacenter
-            yield Replicator(self._server, ConfigEntries(datacenter))
-            yield Replicator(self._server, FederationStates(datacenter))
+            yield Replicator(self._server, ConfigEntries(self._server))
+            yield Replicator(self._server, FederationStates(self._server))
         keys = [KeyReplicator(self._server, row, self._wall) for row in self._settings.kv_replication]
         self._server.key_replications = lambda: [each.status for each in keys]
         yield from keys

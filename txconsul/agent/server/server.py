@@ -230,6 +230,7 @@ class Server(MultiService, Observer):
             default=settings.access == "allow",
             key_lists=settings.key_lists,
             initial=settings.initial_token,
+            is_primary=not settings.primary,
             caught_up=lambda: self.context.status.caught_up,
             arrival=lambda secret: self._new_tokens.arrival(secret),
             seconds=self._clock.seconds,

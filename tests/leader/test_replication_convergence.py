@@ -1,0 +1,291 @@
+"""Replication from the primary datacenter converges from any pair of states."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from random import Random
+from typing import Any
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import tries
+from tests.endpoints.serving import Served
+from txconsul.codec.config_entry import entry_from
+from txconsul.endpoints.acl_context import ACLContext
+from txconsul.endpoints.authorizer import ALLOW_ALL
+from txconsul.errors import InvalidRequest
+from txconsul.language.gotime import pack_time
+from txconsul.leader import acl_replication
+from txconsul.leader.acl_replication import ACLReplication
+from txconsul.leader.config_entry_replication import ConfigEntries
+from txconsul.leader.replication import PAUSE_SECONDS, Replicator
+from txconsul.records import acl
+from txconsul.records.acl_builtin_policies import BUILTIN_POLICIES, MANAGEMENT
+from txconsul.records.acl_requests import ACLTokenListRequest
+from txconsul.records.command import Command
+from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
+from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.records.query import ITSELF, Context
+from txconsul.state.acl_hashes import policy_hash, role_hash, token_hash
+from txconsul.state.commands import encode_command
+
+SERVICES = ("web", "api", "db")
+PROTOCOLS = ("tcp", "http", "grpc")
+IDS = [f"{number}0000000-0000-4000-8000-000000000000" for number in range(1, 6)]
+#: Some of them give the same hash with different fields.
+NAMES = ("a", "ab", "B", "b", "c")
+
+
+def apply(served: Served, command: Command, request: Any) -> bool:
+    """Apply a command. @return: whether it was accepted."""
+    results: list[bool] = []
+    proposed = served.consensus.propose(encode_command(command, request), request)
+    proposed.addCallbacks(lambda _: results.append(True), lambda _: results.append(False))
+    return results[0]
+
+
+class Datacenters(SynchronousTestCase):
+    """A primary and a secondary datacenter."""
+
+    def setUp(self) -> None:
+        """Both are empty."""
+        self.primary, self.secondary = Served(), Served()
+        self.secondary.context.ask = self.ask
+        self.secondary.context.acl = ACLContext()
+        self.secondary.context.acl.replication_token = lambda: "secret"
+        self.secondary.context.acl.replicates_tokens = True
+        self.primary.context.token_resolver = Permissive()
+
+    def ask(self, method: str, request: Any, context: Context) -> Any:
+        """Send a request to the primary datacenter."""
+        return self.primary.door.call(method, replace(request, datacenter="dc1"), context)
+
+    def run_once(self, replication: Any, is_done: Callable[[], bool]) -> None:
+        """Run one round: there must be no need for a second."""
+        replication.startService()
+        for _ in range(round(PAUSE_SECONDS * 100) - 1):
+            if not is_done():
+                self.secondary.clock.advance(0.01)
+        replication.stopService()
+
+
+class Permissive:
+    """A token resolver for which every token is a management token."""
+
+    def authorizer(self, token: str) -> Any:
+        """See L{txconsul.endpoints.authorizer.TokenResolver}."""
+        return ALLOW_ALL
+
+
+def random_entry(rng: Random) -> dict[str, Any]:
+    """An entry of one of the kinds that depend on others."""
+    name, other = rng.choice(SERVICES), rng.choice(SERVICES)
+    protocol = rng.choice(PROTOCOLS)
+    permission = {"Action": "allow", "HTTP": {"PathPrefix": "/"}}
+    source = rng.choice([{"Action": "deny"}, {"Permissions": [permission]}])
+    jwt = {"JWT": {"Providers": [{"Name": "okta"}]}} if rng.random() < 0.3 else {}
+    mode = {"MutualTLSMode": "permissive"} if rng.random() < 0.3 else {}
+    return rng.choice(
+        [
+            {"Kind": "service-defaults", "Name": name, "Protocol": protocol, **mode},
+            {"Kind": "service-defaults", "Name": name, "Protocol": "http"},
+            {"Kind": "proxy-defaults", "Name": "global", "Config": {"protocol": protocol}, **mode},
+            {"Kind": "mesh", "AllowEnablingPermissiveMutualTLS": rng.random() < 0.6},
+            {"Kind": "service-router", "Name": name, "Routes": [{"Destination": {"Service": other}}]},
+            {"Kind": "service-splitter", "Name": name, "Splits": [{"Weight": 100, "Service": other}]},
+            {"Kind": "service-splitter", "Name": name, "Splits": [{"Weight": 100, "ServiceSubset": "v1"}]},
+            {"Kind": "service-resolver", "Name": name, "Redirect": {"Service": other}},
+            {"Kind": "service-resolver", "Name": name, "Subsets": {rng.choice(["v1", "v2"]): {"OnlyPassing": True}}},
+            {"Kind": "service-resolver", "Name": name, "Failover": {"*": {"Service": other}}},
+            {"Kind": "service-intentions", "Name": name, "Sources": [{"Name": other, **source}], **jwt},
+            {"Kind": "jwt-provider", "Name": "okta", "JSONWebKeySet": {"Local": {"Filename": "/keys"}}},
+            {"Kind": "terminating-gateway", "Name": "edge", "Services": [{"Name": name}]},
+            {
+                "Kind": "ingress-gateway",
+                "Name": rng.choice(["edge", "inner"]),
+                "Listeners": [{"Port": 80, "Protocol": protocol, "Services": [{"Name": name}]}],
+            },
+        ]
+    )
+
+
+def write_entry(served: Served, raw: dict[str, Any], method: str = "ConfigEntry.Apply") -> None:
+    """Write or delete an entry, unless that is refused."""
+    with contextlib.suppress(InvalidRequest):
+        result = served.door.call(method, ConfigEntryRequest(entry=entry_from(raw), op="upsert"), ITSELF)
+        if isinstance(result, Deferred):
+            result.addErrback(lambda reason: reason.trap(InvalidRequest))
+
+
+def entries(served: Served) -> list[Any]:
+    """The entries without their indexes."""
+    return [replace(entry, create_index=0, modify_index=0) for entry in served.store.config_entries.list()]
+
+
+def defaults(name: str, protocol: str) -> dict[str, Any]:
+    """The protocol of a service."""
+    return {"Kind": "service-defaults", "Name": name, "Protocol": protocol}
+
+
+def router(name: str, destination: str) -> dict[str, Any]:
+    """A route between two services."""
+    return {"Kind": "service-router", "Name": name, "Routes": [{"Destination": {"Service": destination}}]}
+
+
+class ConfigEntryTests(Datacenters):
+    """Config entries."""
+
+    def replicate(self) -> list[ConfigEntryRequest]:
+        """Run one round. @return: the proposed commands."""
+        self.secondary.consensus.proposed.clear()
+        self.secondary.context.primary = "dc0"  # from now on it would forward writes
+        replicator = Replicator(self.secondary.context, ConfigEntries(self.secondary.context))
+        self.run_once(replicator, lambda: replicator.index > 0)
+        return [request for _, request in self.secondary.consensus.proposed]
+
+    def test_anyStates(self) -> None:
+        """Both states result from random writes. No intentions that the primary has are ever deleted."""
+        for seed in range(tries(300)):
+            self.setUp()
+            rng = Random(seed)
+            for served in (self.primary, self.secondary):
+                for _ in range(rng.choice([0, 15, 60])):
+                    write_entry(
+                        served, random_entry(rng), rng.choice(["ConfigEntry.Apply"] * 4 + ["ConfigEntry.Delete"])
+                    )
+            commands = self.replicate()
+            self.assertEqual(entries(self.secondary), entries(self.primary), f"seed {seed}")
+            for entry in [command.entry for command in commands if command.op == "delete"]:
+                if entry.KIND == "service-intentions":
+                    self.assertIsNone(self.primary.store.config_entries.get(entry.KIND, entry.name), f"seed {seed}")
+            self.assertEqual(self.replicate(), [], f"seed {seed}")
+
+    def test_onlyNearRoutes(self) -> None:
+        """When two connected services change their protocol, the routes of other services are not touched."""
+        for served, protocol in ((self.primary, "grpc"), (self.secondary, "http")):
+            for entry in (defaults("web", protocol), defaults("api", protocol), defaults("db", "http")):
+                write_entry(served, entry)
+            write_entry(served, router("web", "api"))
+            write_entry(served, router("db", "db"))
+        commands = self.replicate()
+        self.assertEqual(entries(self.secondary), entries(self.primary))
+        self.assertEqual([command.entry.name for command in commands if command.op == "delete"], ["web"])
+
+    def test_impossible(self) -> None:
+        """If an entry that is not replicated forbids a change, no route is deleted."""
+        for served in (self.primary, self.secondary):
+            write_entry(served, defaults("web", "http"))
+            write_entry(served, router("web", "web"))
+        exported = [{"Name": "web", "Consumers": [{"Peer": "p"}]}]
+        write_entry(self.secondary, {"Kind": "exported-services", "Name": "default", "Services": exported})
+        write_entry(self.primary, {"Kind": "service-resolver", "Name": "web", "Redirect": {"Datacenter": "dc3"}})
+        self.assertEqual(
+            [(command.op, command.entry.KIND) for command in self.replicate()], [("upsert", "service-resolver")]
+        )
+
+    def test_legacyIDs(self) -> None:
+        """An intention that was created again has another ID. In between, its destination denies everything."""
+        for source, between in (("web", "upsert"), ("*", "delete")):
+            self.setUp()
+            for served, id in zip((self.primary, self.secondary), IDS, strict=False):
+                sources = (SourceIntention(name=source, action="allow", legacy_id=id),)
+                entry = ServiceIntentionsConfigEntry(name="db", sources=sources)
+                apply(served, Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=entry))
+            _, first, _ = self.replicate()
+            self.assertEqual(entries(self.secondary), entries(self.primary))
+            self.assertEqual(first.op, between)
+            if between == "upsert":
+                self.assertEqual([(source.name, source.action) for source in first.entry.sources], [("*", "deny")])
+
+
+def write_policy(served: Served, id: str, name: str, description: str = "", rules: str = "") -> None:
+    """Write a policy, unless its name is in use."""
+    policy = acl.ACLPolicy(id=id, name=name, description=description, rules=rules)
+    apply(
+        served,
+        Command.ACL_POLICY_SET,
+        acl.ACLPolicyBatchSetRequest(policies=(replace(policy, hash=policy_hash(policy)),)),
+    )
+
+
+def fill_acl(served: Served, rng: Random) -> None:
+    """Write random policies, roles and tokens, with the same few IDs, names and secrets."""
+
+    def links() -> tuple[acl.ACLLink, ...]:
+        return tuple(acl.ACLLink(id=id) for id in rng.sample(IDS, rng.randrange(2)))
+
+    for id in rng.sample(IDS, rng.randrange(6)):
+        write_policy(served, id, rng.choice(NAMES), *rng.choice([("", ""), ("b", ""), ("#", ""), ("", "#")]))
+    for id in rng.sample(IDS, rng.randrange(6)):
+        role = acl.ACLRole(id=id, name=rng.choice(NAMES), description=rng.choice(["", "b"]), policies=links())
+        apply(served, Command.ACL_ROLE_SET, acl.ACLRoleBatchSetRequest(roles=(replace(role, hash=role_hash(role)),)))
+    for id, secret in zip(rng.sample(IDS, rng.randrange(6)), rng.sample(IDS, 5), strict=False):
+        expiration = rng.choice([None, pack_time(2 * 10**18)])
+        token = acl.ACLToken(
+            accessor_id=id, secret_id=secret, policies=links(), roles=links(), expiration_time=expiration
+        )
+        request = acl.ACLTokenBatchSetRequest(tokens=(replace(token, hash=token_hash(token)),))
+        apply(served, Command.ACL_TOKEN_SET, request)
+    if rng.random() < 0.3:
+        apply(served, Command.ACL_POLICY_DELETE, acl.ACLPolicyBatchDeleteRequest(policy_ids=(rng.choice(IDS),)))
+
+
+def acl_objects(served: Served) -> list[Any]:
+    """Policies, roles and tokens as clients read them, without their indexes."""
+    store = served.store
+    tokens = store.acl_tokens.list(ACLTokenListRequest())[1]
+    items = [*store.acl_policies.policies()[1], *store.acl_policies.roles()[1], *tokens]
+    return [replace(item, create_index=0, modify_index=0) for item in items]
+
+
+class ACLTests(Datacenters):
+    """Policies, roles and tokens."""
+
+    def replicate(self) -> str:
+        """Run one round. @return: its error."""
+        self.secondary.consensus.proposed.clear()
+        self.secondary.context.primary = "dc0"
+        replication = ACLReplication(self.secondary.context, lambda: pack_time(0))
+        self.run_once(replication, lambda: all(replicator.index for replicator in replication))
+        return replication.status.last_error_message
+
+    def test_anyStates(self) -> None:
+        """Names, secrets and links differ in every way, also across batches."""
+        for seed in range(tries(600)):
+            self.setUp()
+            rng = Random(seed)
+            self.patch(acl_replication, "BATCH", rng.choice([1, 2, 512]))
+            fill_acl(self.primary, rng)
+            fill_acl(self.secondary, rng)
+            self.assertEqual(self.replicate(), "", f"seed {seed}")
+            self.assertEqual(acl_objects(self.secondary), acl_objects(self.primary), f"seed {seed}")
+            self.replicate()
+            self.assertEqual(self.secondary.consensus.proposed, [], f"seed {seed}")
+
+    def test_refusedPolicy(self) -> None:
+        """A policy that cannot be written, such as a built-in one of another version, holds back no other."""
+        builtin = BUILTIN_POLICIES[MANAGEMENT]
+        write_policy(self.secondary, MANAGEMENT, builtin.name, rules=builtin.rules)
+        write_policy(self.primary, MANAGEMENT, builtin.name, rules='future = "write"')
+        write_policy(self.primary, IDS[0], "new")
+        self.assertIn("not permitted", self.replicate())
+        self.assertIsNotNone(self.secondary.store.acl_policies.policy_by_name("new")[1])
+
+    def test_laggingServer(self) -> None:
+        """If the server that reads the items is behind the one that listed them, the leader is asked."""
+        lagging = Served()
+        lagging.context.token_resolver = Permissive()
+        for served in (lagging, self.primary):
+            write_policy(served, IDS[0], "guests", rules="# all")
+        write_policy(self.primary, IDS[0], "guests", rules="# nothing")
+
+        def ask(method: str, request: Any, context: Context) -> Any:
+            served = lagging if method == "ACL.PolicyBatchRead" and request.options.allow_stale else self.primary
+            return served.door.call(method, replace(request, datacenter="dc1"), context)
+
+        self.secondary.context.ask = ask
+        self.replicate()
+        self.assertEqual(acl_objects(self.secondary), acl_objects(self.primary))

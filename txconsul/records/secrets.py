@@ -1,0 +1,23 @@
+"""
+Compare secrets without revealing them through timing.
+
+Lookups in a dictionary need no such care: Python compares a text only with one that has the same keyed hash.
+"""
+
+from __future__ import annotations
+
+from hmac import compare_digest
+
+
+def same_secret(known: str, given: str) -> bool:
+    """
+    Compare secrets in constant time. An empty one never matches.
+
+    >>> same_secret("sécret", "sécret"), same_secret("sécret", "secret"), same_secret("", "")
+    (True, False, False)
+    """
+    return bool(known) and compare_digest(_encoded(known), _encoded(given))
+
+
+def _encoded(secret: str) -> bytes:
+    return secret.encode("utf-8", "surrogatepass")
