@@ -50,11 +50,14 @@ class RootDenied(InvalidRequest):
 
 
 class _Held(NamedTuple):
-    """@ivar token: as it was in the state. @ivar until: when it expires, in ns since 1970."""
+    """
+    @ivar until: when it expires, in ns since 1970.
+    @ivar policy_version: how often policies and roles had changed when it was resolved.
+    """
 
-    token: ACLToken | None
     authorizer: TokenAuthorizer
     until: int | None
+    policy_version: int
 
 
 class StateTokenResolver:
@@ -103,12 +106,14 @@ class StateTokenResolver:
         self._resolved = (metrics or Metrics()).sample("acl.ResolveToken")
         self._held: dict[str, _Held] = {}
         self._decisions = AuthorizerCache()
+        self._policy_version = 0
+        self._followed: object = None
         self._watch()
 
     def authorizer(self, token: str) -> Authorizer:
         """See L{txconsul.endpoints.authorizer.TokenResolver}."""
         held = self._held.get(token)
-        if held is None or held.token is not self._store.tables.acl.tokens.rows.get(token or ANONYMOUS_SECRET):
+        if held is None or held.policy_version != self._policy_version:
             began = self._seconds()
             held = self._hold(token)
             self._resolved.add((self._seconds() - began) * 1000)
@@ -124,7 +129,7 @@ class StateTokenResolver:
     def _hold(self, shown: str) -> _Held:
         self._held.pop(shown, None)
         if same_secret(self._recovery, shown):
-            held = self._held[shown] = _Held(None, recovery(self._node, shown), None)
+            held = self._held[shown] = _Held(recovery(self._node, shown), None, self._policy_version)
             return held
         if not self._caught_up():
             raise NotCaughtUp()
@@ -146,7 +151,6 @@ class StateTokenResolver:
         decision = self._decisions.of(policies, default=self._default)
         until = unpack_time(known.expiration_time) if known.expiration_time and expires(known) else None
         held = _Held(
-            token,
             TokenAuthorizer(
                 known.accessor_id,
                 decision,
@@ -155,6 +159,7 @@ class StateTokenResolver:
                 key_lists=self._key_lists,
             ),
             until,
+            self._policy_version,
         )
         if len(self._held) >= HELD_MAX:
             del self._held[next(iter(self._held))]
@@ -167,10 +172,21 @@ class StateTokenResolver:
     def _policy(self, id: str) -> ACLPolicy | None:
         return self._store.tables.acl.policies.rows.get(digits(id))
 
+    def move(self, secret: str, before: ACLToken | None, after: ACLToken | None) -> None:
+        """Drop a token that was changed or deleted; see L{txconsul.state.table.Follower}."""
+        self._held.pop(secret, None)
+        if secret == ANONYMOUS_SECRET:
+            self._held.pop("", None)
+
     def _watch(self) -> None:
+        tokens = self._store.tables.acl.tokens
+        if tokens is not self._followed:  # at the start, and after a restore
+            self._followed = tokens
+            self._held.clear()
+            tokens.follow(self)
         self._store.derived.wait((table("acl-policies"), table("acl-roles")), self._changed)
 
     def _changed(self) -> None:
         """A policy or role changed: it may belong to any token."""
-        self._held.clear()
+        self._policy_version += 1
         self._watch()
