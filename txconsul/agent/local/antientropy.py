@@ -56,6 +56,9 @@ SCALE_NODES = 128
 #: The first and the longest pause before a retry, in seconds. Each is extended at random to up to twice its length.
 RETRY_SECONDS_MIN = 0.5
 RETRY_SECONDS_MAX = 15.0
+#: Seconds to the next full comparisons while the catalog does not have this node yet. The leader registers a renamed
+#: or rebuilt node when gossip has reported it.
+NODE_RETRY_SECONDS = (1.0, 2.0, 4.0, 8.0, 16.0, 32.0)
 #: The longest pause is reached before this number of doublings.
 DOUBLINGS_MAX = 10
 
@@ -115,6 +118,10 @@ class AntiEntropy(Service):
         self._failures = 0
         self._unreachable = False
         self._addresses_due = False
+        #: At the last comparison: whether the catalog had no node of this name, or one with another ID.
+        self._node_is_missing = False
+        self._name_is_taken = False
+        self._node_retries = iter(NODE_RETRY_SECONDS)
         #: What the last full comparison and the changes since could not write for lack of permissions, with the errors.
         self.refused: dict[str, str] = {}
         self._local.set_sending(at_once=True)
@@ -191,7 +198,7 @@ class AntiEntropy(Service):
         self._changed = False
         self._settling, self._settling_next = self._settling_next, []
         self._local.wake(now)
-        whole = now >= self._whole_at
+        whole = now >= self._whole_at or self._name_is_taken
         self._under_way = under_way = Deferred.fromCoroutine(self._sync(whole))
         under_way.addCallback(self._synced, whole)
         # The next round must follow also after an error.
@@ -213,6 +220,8 @@ class AntiEntropy(Service):
         if whole:
             interval = INTERVAL_SECONDS * scale(self._nodes())
             self._whole_at = self._clock.seconds() + interval * (1 + self._rng.random())
+            if self._name_is_taken or (self._node_is_missing and self.refused):
+                self._whole_at = min(self._whole_at, self._clock.seconds() + next(self._node_retries, math.inf))
         if self._addresses_due:
             self._addresses_due = False
             self._whole_at = min(self._whole_at, self._clock.seconds() + ADDRESSES_SECONDS)
@@ -283,6 +292,12 @@ class AntiEntropy(Service):
         found = (await self._ask("Catalog.NodeServices", request, token)).value
         checks = (await self._ask("Health.NodeChecks", request, token)).value
         services = {} if found is None else found[1]
+        self._node_is_missing = found is None
+        self._name_is_taken = found is not None and found[0].id.lower() not in ("", self._node.id.lower())
+        if self._name_is_taken:  # that node may be alive, so its services and checks must stay
+            services, checks = {}, ()
+        elif found is not None:
+            self._node_retries = iter(NODE_RETRY_SECONDS)
         self._local.node_in_sync = found is not None and same_node(self._node, found[0])
         await self._slices.run(compare(self._local, services, checks))
 

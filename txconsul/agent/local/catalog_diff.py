@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
-from typing import NamedTuple, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
 import msgspec
 
@@ -102,7 +102,7 @@ def compare(local: LocalState, services: Mapping[str, NodeService], checks: Iter
     for found in in_steps(services.items()):
         for id, service in found:
             if id not in local.services and id != SERVERS_SERVICE:
-                local.services[id] = LocalService(service, deleted=True)
+                local.services[id] = LocalService(service, deleted=True, only_in_catalog=True)
         yield
     known = {check.check_id: check for check in checks}
     for ids in in_steps([*local.checks]):
@@ -112,7 +112,7 @@ def compare(local: LocalState, services: Mapping[str, NodeService], checks: Iter
     for unknown in in_steps(known.items()):
         for id, check in unknown:
             if id not in local.checks and id != SERF_HEALTH:
-                local.checks[id] = LocalCheck(check, deleted=True)
+                local.checks[id] = LocalCheck(check, deleted=True, only_in_catalog=True)
         yield
 
 
@@ -187,6 +187,9 @@ def repairs(local: LocalState, node: RegisterRequest, tokens: AgentTokens | None
     if tokens is not None and not local.node_in_sync:  # a token for a service may have no permission for the node
         yield [_put(local, node, None, [], tokens.agent)]
     tokens = tokens or AgentTokens()
+    former_spellings = _remove_former_spellings(local, node, tokens.agent)
+    while batch := list(islice(former_spellings, REPAIRS_AT_ONCE)):
+        yield batch
     # A service is registered before its checks, and the first request also registers the node.
     for stage in (_service_repairs(local, node, tokens), _check_repairs(local, node, tokens)):
         size = REPAIRS_AT_ONCE if local.node_in_sync else 1
@@ -204,14 +207,48 @@ def _token_of(entry: LocalService | LocalCheck, tokens: AgentTokens) -> str:
     return entry.token or (tokens.registration if entry.configured else "") or tokens.default
 
 
+class _LivingByKey(Generic[E]):
+    """Finds entries that are not deleted by the catalog's key, which ignores the case of an ID."""
+
+    def __init__(self, entries: dict[str, E]) -> None:
+        self._entries: dict[str, E] = entries
+        self._ids: dict[str, str] | None = None
+
+    def get(self, id: str) -> E | None:
+        """Return the entry that a deregistration of this ID would remove too."""
+        if self._ids is None:  # computed once, since there may be many entries
+            self._ids = {id.lower(): id for id, entry in self._entries.items() if not entry.deleted}
+        entry = self._entries.get(self._ids.get(id.lower(), id))
+        return None if entry is None or entry.deleted else entry
+
+
+def _remove_former_spellings(local: LocalState, node: RegisterRequest, token: str) -> Iterator[Repair]:
+    """
+    Remove what the catalog has under an ID that differs from one of this agent only in case. This comes before the
+    registration, whose token may have no permission to replace it.
+    """
+    services, checks = _LivingByKey(local.services), _LivingByKey(local.checks)
+    for id, entry in [item for item in local.services.items() if item[1].only_in_catalog]:
+        if (service := services.get(id)) is not None and service.service.id != id:
+            yield _remove_service(local, node, id, entry, [], token)
+    for id, stored in [item for item in local.checks.items() if item[1].only_in_catalog]:
+        if (check := checks.get(id)) is not None and check.check.check_id != id:
+            yield _remove_check(local, node, id, stored, token)
+
+
 def _service_repairs(local: LocalState, node: RegisterRequest, tokens: AgentTokens) -> Iterator[Repair]:
     checks: dict[str, list[str]] | None = None
+    living = _LivingByKey(local.services)
     for id, entry in list(local.services.items()):
         if local.services.get(id) is not entry or (entry.in_sync and not entry.deleted):
             continue
         if checks is None:  # computed once, since there may be many services
             checks = _checks_by_service(local)
-        if entry.deleted:
+        if entry.deleted and (other := living.get(id)) is not None:  # it takes the place in the catalog
+            del local.services[id]
+            other.in_sync = False
+            yield _put_service(local, node, other, checks.get(other.service.id, []), tokens)
+        elif entry.deleted:
             yield _remove_service(local, node, id, entry, checks.get(id, []), tokens.agent)
         else:
             yield _put_service(local, node, entry, checks.get(id, []), tokens)
@@ -226,10 +263,17 @@ def _checks_by_service(local: LocalState) -> dict[str, list[str]]:
 
 
 def _check_repairs(local: LocalState, node: RegisterRequest, tokens: AgentTokens) -> Iterator[Repair]:
+    living = _LivingByKey(local.checks)
     for id, check in list(local.checks.items()):
-        if check.deleted and local.checks.get(id) is check:
+        if local.checks.get(id) is not check:
+            continue
+        if check.deleted and (other := living.get(id)) is not None:  # it takes the place in the catalog
+            del local.checks[id]
+            other.in_sync = False
+            yield _put(local, node, None, [other], _token_of(other, tokens))
+        elif check.deleted:
             yield _remove_check(local, node, id, check, tokens.agent)
-        elif not check.in_sync and local.checks.get(id) is check:
+        elif not check.in_sync:
             yield _put(local, node, None, [check], _token_of(check, tokens))
 
 

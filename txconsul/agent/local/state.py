@@ -31,6 +31,7 @@ class LocalService(msgspec.Struct, eq=False):
     @ivar configured: it is from a file, not from the HTTP API.
     @ivar in_sync: the catalog has it in this form, as far as is known.
     @ivar deleted: it was removed here, but not yet from the catalog.
+    @ivar only_in_catalog: it is deleted because a comparison found it in the catalog, and not here.
     """
 
     service: NodeService
@@ -38,11 +39,12 @@ class LocalService(msgspec.Struct, eq=False):
     configured: bool = False
     deleted: bool = False
     in_sync: bool = False
+    only_in_catalog: bool = False
 
 
 class LocalCheck(msgspec.Struct, eq=False):
     """
-    A check of this agent; C{configured}, C{in_sync} and C{deleted} are as for a service.
+    A check of this agent; C{configured}, C{in_sync}, C{deleted} and C{only_in_catalog} are as for a service.
 
     @ivar critical_since: the time when it became critical; None in another state.
     @ivar deferred_until: the time when a new output is sent to the catalog, if only the output has changed; None if the
@@ -58,6 +60,7 @@ class LocalCheck(msgspec.Struct, eq=False):
     critical_since: float | None = None
     deferred_until: float | None = None
     registered: HealthCheck | None = None
+    only_in_catalog: bool = False
 
 
 def with_servers_addresses(service: NodeService, known: NodeService) -> NodeService:
