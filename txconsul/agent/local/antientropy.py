@@ -27,6 +27,7 @@ from txconsul.agent.local.catalog_diff import (
     compare,
     describe,
     kind_of,
+    obstacles,
     repairs,
     same_node,
 )
@@ -38,9 +39,11 @@ from txconsul.endpoints.server_context import SLICE_SECONDS
 from txconsul.errors import PermissionDenied, RequestRefused
 from txconsul.interfaces import ICaller
 from txconsul.metrics.metrics import Metrics
-from txconsul.records.catalog import RegisterRequest
+from txconsul.records.catalog import Node, RegisterRequest
 from txconsul.records.catalog_requests import NodeSpecificRequest
+from txconsul.records.health import HealthCheck
 from txconsul.records.query import Context
+from txconsul.records.service import NodeService
 
 #: Maximum seconds for which the response to a change waits for the catalog.
 SETTLE_SECONDS = 0.5
@@ -122,6 +125,7 @@ class AntiEntropy(Service):
         self._node_is_missing = False
         self._name_is_taken = False
         self._node_retries = iter(NODE_RETRY_SECONDS)
+        self._compare_again = False
         #: What the last full comparison and the changes since could not write for lack of permissions, with the errors.
         self.refused: dict[str, str] = {}
         self._local.set_sending(at_once=True)
@@ -222,6 +226,9 @@ class AntiEntropy(Service):
             self._whole_at = self._clock.seconds() + interval * (1 + self._rng.random())
             if self._name_is_taken or (self._node_is_missing and self.refused):
                 self._whole_at = min(self._whole_at, self._clock.seconds() + next(self._node_retries, math.inf))
+        if self._compare_again:
+            self._compare_again = False
+            self._whole_at = self._clock.seconds() + RETRY_SECONDS_MIN
         if self._addresses_due:
             self._addresses_due = False
             self._whole_at = min(self._whole_at, self._clock.seconds() + ADDRESSES_SECONDS)
@@ -246,6 +253,7 @@ class AntiEntropy(Service):
             self.refused.clear()
         refused: RequestRefused | None = None
         node = self._node
+        denied: list[RegisterRequest] = []
         for batch in repairs(self._local, node, self._tokens):
             # With concurrent requests, the leader needs only one disk sync.
             answers = DeferredList([self._ask(*repair[:3]) for repair in batch], consumeErrors=True)
@@ -255,6 +263,8 @@ class AntiEntropy(Service):
                     self._done(repair)
                 elif isinstance(answer.value, PermissionDenied):
                     self._blocked(repair, answer.value)
+                    if isinstance(repair.request, RegisterRequest):
+                        denied.append(repair.request)
                 elif isinstance(answer.value, RequestRefused):
                     refused = answer.value  # the other changes must still be sent
                 else:
@@ -263,8 +273,28 @@ class AntiEntropy(Service):
                 failed.raiseException()
         if node is not self._node:  # the node has changed in the meantime, so the data that was sent is outdated
             self._local.node_in_sync = False
+        if denied:
+            await self._remove_obstacles(denied)
         if refused is not None:
             raise refused
+
+    async def _remove_obstacles(self, denied: list[RegisterRequest]) -> None:
+        """Remove rows of other owners that denied registrations would replace, and then register again."""
+        entries = [request for request in denied if kind_of(request) != "node.registration"]
+        if not entries:
+            return
+        node, services, checks = await self._read_catalog()
+        if self._is_other_node(node):
+            return
+        checks_by_id = {check.check_id: check for check in checks}
+        for request in entries:
+            for removal in obstacles(request, services, checks_by_id):
+                try:
+                    await self._ask("Catalog.Deregister", removal, self._agent_token)
+                except PermissionDenied:
+                    return  # the denied registration is logged already
+                self._log.info("{text}", text=describe(removal))
+                self._compare_again = True
 
     def _done(self, repair: Repair) -> None:
         repair.done(self._clock.seconds())
@@ -286,19 +316,29 @@ class AntiEntropy(Service):
         self.refused[about] = str(error)
         self._log.warn("{method} blocked by ACLs: {about}: {error}", method=repair.method, about=about, error=error)
 
-    async def _compare(self) -> None:
-        token = "" if self._tokens is None else self._tokens.agent
+    @property
+    def _agent_token(self) -> str:
+        return "" if self._tokens is None else self._tokens.agent
+
+    async def _read_catalog(self) -> tuple[Node | None, dict[str, NodeService], list[HealthCheck]]:
+        """Return the node, its services by id, and its checks."""
         request = NodeSpecificRequest(datacenter=self._node.datacenter, node=self._node.node)
-        found = (await self._ask("Catalog.NodeServices", request, token)).value
-        checks = (await self._ask("Health.NodeChecks", request, token)).value
-        services = {} if found is None else found[1]
-        self._node_is_missing = found is None
-        self._name_is_taken = found is not None and found[0].id.lower() not in ("", self._node.id.lower())
+        found = (await self._ask("Catalog.NodeServices", request, self._agent_token)).value
+        checks = (await self._ask("Health.NodeChecks", request, self._agent_token)).value
+        return (None, {}, checks) if found is None else (found[0], found[1], checks)
+
+    def _is_other_node(self, node: Node | None) -> bool:
+        return node is not None and node.id.lower() not in ("", self._node.id.lower())
+
+    async def _compare(self) -> None:
+        node, services, checks = await self._read_catalog()
+        self._node_is_missing = node is None
+        self._name_is_taken = self._is_other_node(node)
         if self._name_is_taken:  # that node may be alive, so its services and checks must stay
-            services, checks = {}, ()
-        elif found is not None:
+            services, checks = {}, []
+        elif node is not None:
             self._node_retries = iter(NODE_RETRY_SECONDS)
-        self._local.node_in_sync = found is not None and same_node(self._node, found[0])
+        self._local.node_in_sync = node is not None and same_node(self._node, node)
         await self._slices.run(compare(self._local, services, checks))
 
     def _ask(self, method: str, request: Any, token: str) -> Deferred[Any]:

@@ -310,12 +310,8 @@ def _put(
         for local_check, check in zip(checks, sent, strict=True):
             local.check_synced(local_check, check, now)
 
-    registered = service
-    if service is not None and service.ports:
-        # Consul's agents send the named ports only. The servers add the default one.
-        registered = msgspec.structs.replace(service, port=0)
     request = msgspec.structs.replace(
-        node, service=registered, checks=tuple(sent) or None, skip_node_update=local.node_in_sync
+        node, service=service, checks=tuple(sent) or None, skip_node_update=local.node_in_sync
     )
     return Repair("Catalog.Register", request, token, done)
 
@@ -342,6 +338,32 @@ def _remove_check(local: LocalState, node: RegisterRequest, id: str, entry: Loca
 
     request = DeregisterRequest(datacenter=node.datacenter, node=node.node, check_id=id)
     return Repair("Catalog.Deregister", request, token, done)
+
+
+def obstacles(
+    request: RegisterRequest, services: Mapping[str, NodeService], checks: Mapping[str, HealthCheck]
+) -> list[DeregisterRequest]:
+    """
+    Return the removals of the catalog's rows that have the IDs of a registration, but another owner. The
+    registration's token may lack the permission to replace them, while the agent's token may remove them.
+
+    @param services: the node's services in the catalog, by id; C{checks} likewise.
+    """
+    removal = DeregisterRequest(datacenter=request.datacenter, node=request.node)
+    removals = []
+    service = request.service
+    stored = None if service is None or service.id == SERVERS_SERVICE else services.get(service.id)
+    if service is not None and stored is not None and _names(service) != _names(stored):
+        removals.append(msgspec.structs.replace(removal, service_id=service.id))
+    for check in request.checks or ():
+        stored_check = None if check.check_id == SERF_HEALTH else checks.get(check.check_id)
+        if stored_check is not None and stored_check.service_id != check.service_id:
+            removals.append(msgspec.structs.replace(removal, check_id=check.check_id))
+    return removals
+
+
+def _names(service: NodeService) -> tuple[str, str]:
+    return service.service, service.proxy.destination_service_name if service.kind == "connect-proxy" else ""
 
 
 def describe(request: RegisterRequest | DeregisterRequest) -> str:
