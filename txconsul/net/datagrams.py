@@ -19,6 +19,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.net.dual_stack import ANY_IPV4, MAPPED_PREFIX, open_socket, unmapped
 from txconsul.net.reactor import DATAGRAM_BYTES_MAX
 
 #: Datagrams received in one turn: at about 10 us each, they take less than 2 ms.
@@ -69,6 +70,7 @@ class UDPPort:
         """@param is_wildcard: whether the socket is bound to a wildcard address, with C{IP_PKTINFO}."""
         self._socket = place
         self._receive = self._receive_with_destination if is_wildcard else self._receive_plain
+        self._is_ipv6 = place.family == socket.AF_INET6
         self._receiver = receiver
         self._reactor = reactor
         self._open = False
@@ -140,7 +142,7 @@ class UDPPort:
 
     def _receive_with_destination(self) -> tuple[bytes, tuple[str, int]]:
         data, ancillary, _, name = self._socket.recvmsg(DATAGRAM_BYTES_MAX, _ANCILLARY_BYTES)
-        sender = SenderAddress(name[:2])
+        sender = SenderAddress((unmapped(name[0]), name[1]))
         sender.source = _source(ancillary)
         return data, sender
 
@@ -156,11 +158,14 @@ class UDPPort:
             if address is None:
                 self._socket.send(data)
             elif type(address) is SenderAddress:
-                self._socket.sendmsg([data], address.source, 0, address)
+                self._socket.sendmsg([data], address.source, 0, self._destination(address))
             else:
-                self._socket.sendto(data, address)
+                self._socket.sendto(data, self._destination(address))
         except OSError:
             self.lost += 1
+
+    def _destination(self, address: tuple[str, int]) -> tuple[str, int]:
+        return (MAPPED_PREFIX + address[0], address[1]) if self._is_ipv6 and ":" not in address[0] else address
 
     def connect(self, host: str, port: int) -> None:
         """
@@ -168,7 +173,7 @@ class UDPPort:
         is called, or with an epoll reactor C{stopProtocol()}.
         """
         try:
-            self._socket.connect((host, port))
+            self._socket.connect(self._destination((host, port)))
             self._connected = True
         except OSError:
             self.lost += 1
@@ -181,24 +186,22 @@ def open_datagrams(port: int, interface: str, receiver: Any, reactor: Any) -> UD
 
     @raise CannotListenError: the address is in use, or not of this machine.
     """
-    host, _, zone = interface.partition("%")
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    is_wildcard = host in _WILDCARDS
-    place = socket.socket(family, socket.SOCK_DGRAM)
-    try:
+    if not port and interface == ANY_IPV4:  # a client's socket needs only one family
+        interface = ""
+    is_wildcard = interface in _WILDCARDS
+
+    def bind(place: socket.socket, address: tuple[object, ...]) -> None:
         place.setblocking(False)
         place.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
-        if is_wildcard:
-            if family == socket.AF_INET6:
-                place.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
-            else:
-                place.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
-        if family == socket.AF_INET6:
-            place.bind((host, port, 0, socket.if_nametoindex(zone) if zone else 0))
-        else:
-            place.bind((host, port))
+        if is_wildcard and place.family == socket.AF_INET6:
+            place.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
+        elif is_wildcard:
+            place.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
+        place.bind(address)
+
+    try:
+        place = open_socket(socket.SOCK_DGRAM, interface, port, bind)
     except OSError as error:
-        place.close()
         raise CannotListenError(interface, port, error) from error  # type: ignore[no-untyped-call]
     opened = UDPPort(place, receiver, reactor, is_wildcard=is_wildcard)
     opened.startListening()

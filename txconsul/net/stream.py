@@ -23,6 +23,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.net.dual_stack import unmapped
 from txconsul.net.poller import Poller
 
 #: Bytes that are read from one connection in one turn.
@@ -40,7 +41,8 @@ def address_of(family: int, name: Any) -> IPv4Address | IPv6Address | UNIXAddres
     if family == socket.AF_INET:
         return IPv4Address("TCP", *name)
     if family == socket.AF_INET6:
-        return IPv6Address("TCP", *name)
+        host = unmapped(name[0])
+        return IPv6Address("TCP", *name) if ":" in host else IPv4Address("TCP", host, name[1])
     return UNIXAddress(name or None)
 
 

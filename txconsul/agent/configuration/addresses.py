@@ -58,6 +58,11 @@ def _quoted(text: str) -> str:
     return re.sub(r"([\\:=])", r"\\\1", text)
 
 
+def wildcard_last(addresses: Sequence[Address]) -> list[Address]:
+    """The order in which to listen: C{0.0.0.0} would take the port from an IPv6 address that comes after it."""
+    return sorted(addresses, key=lambda address: address.host == "0.0.0.0")
+
+
 def is_any(text: str) -> bool:
     """Whether an address stands for all addresses of a machine, and so cannot be advertised."""
     return text in ("0.0.0.0", "::", "[::]")

@@ -10,6 +10,7 @@ from __future__ import annotations
 import socket
 from contextlib import suppress
 
+from txconsul.agent.configuration.addresses import wildcard_last
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.net.listeners import open_listener
 
@@ -24,7 +25,7 @@ def open_early(configuration: Configuration) -> dict[str, socket.socket]:
     opened: dict[str, socket.socket] = {}
     if configuration.auto_encrypt.tls:  # the agent first needs a certificate from the servers, which may take any time
         return opened
-    for address in configuration.http_addresses:
+    for address in wildcard_last(configuration.http_addresses):
         if not address.is_unix:
             with suppress(OSError):
                 opened[address.endpoint()] = open_listener(address.host, address.port)
