@@ -20,7 +20,7 @@ from tests import tries
 from tests.http.connected import Case, Transport, bodies, get, put
 from txconsul.http.request import Request
 from txconsul.http.response import Response
-from txconsul.http.server import HTTPFactory, connections_allowed
+from txconsul.http.server import HTTPFactory
 
 
 class FactoryTests(Case):
@@ -56,19 +56,6 @@ class FactoryTests(Case):
         self.close(first)
         _, again = self.open(factory)
         self.assertEqual(again.value(), b"")
-
-    def test_altogether(self) -> None:
-        """The total number of connections is limited."""
-        factory = self.make_factory(connections_max=1)
-        self.open(factory)
-        _, refused = self.open(factory, "10.0.0.2")
-        self.assertTrue(refused.value().startswith(b"HTTP/1.1 503 "))
-
-    def test_allowed(self) -> None:
-        """Some file descriptors are reserved."""
-        self.assertEqual(connections_allowed(1024), 896)
-        self.assertEqual(connections_allowed(1 << 20), (1 << 20) * 7 // 8)
-        self.assertEqual(connections_allowed(10), 1)
 
     def test_stop(self) -> None:
         """Stopping ends idle connections now, the others after their answers."""

@@ -66,10 +66,10 @@ class ProxyTests(SynchronousTestCase):
         self.web = cluster.wire.host("web", "10.9.0.2")
         cluster.result(self.db.listen("tcp:80:interface=127.0.0.1", Factory.forProtocol(Program)))
 
-    def run_proxy(self, network: Any, settings: Settings | None = None, id: str = "") -> Proxy:
+    def run_proxy(self, network: Any, settings: Settings | None = None, id: str = "", files: int = 1024) -> Proxy:
         """Start a proxy, and wait until it has its configuration."""
         agent = AgentClient(network, AgentAddress(f"tcp:{self.agent.address}:8500"))
-        proxy = Proxy(agent, Random(1), network.clock.seconds, settings=settings, id=id)
+        proxy = Proxy(agent, Random(1), network.clock.seconds, settings=settings, id=id, files=files)
         if settings is not None and settings.public is not None:
             Registration(agent, settings.service, settings.public).setServiceParent(proxy)
         proxy.startService()
@@ -184,6 +184,12 @@ class ProxyTests(SynchronousTestCase):
         first.transport.loseConnection()
         self.cluster.advance(1)
         self.assertEqual(self.visit(b"a").heard, b"A")
+
+    def test_openFiles(self) -> None:
+        """A listener accepts only as many connections as its share of the file descriptors allows."""
+        self.run_proxy(self.db, Settings("db", Public("10.9.0.1", 8443, ("127.0.0.1", 80))))
+        self.run_proxy(self.web, Settings("web", None, (Upstream("db", 8181), Upstream("db", 8182))), files=16)
+        self.assertEqual([self.visit(b"a").heard for _ in range(3)], [b"A", b"A", b""])
 
     def test_strangers(self) -> None:
         """A client without a certificate of the mesh, or without TLS, is refused by the proxy."""

@@ -148,15 +148,6 @@ class ServerPortTests(SynchronousTestCase):
         first.connectionLost(connectionDone)
         self.assertIsNotNone(self.connect()[0])
 
-    def test_connectionsAltogether(self) -> None:
-        """The number of all connections is limited, too, so that other parts have enough file descriptors."""
-        self.port.connections_max = 2
-        first, _ = self.connect("10.0.0.1")
-        self.connect("10.0.0.2")
-        self.assertIsNone(self.connect("10.0.0.3")[0])
-        first.connectionLost(connectionDone)
-        self.assertIsNotNone(self.connect("10.0.0.3")[0])
-
     def inside(self, tls: _TLS) -> tuple[Any, _Secure]:
         """Return a new connection inside TLS."""
         self.port.tls = tls

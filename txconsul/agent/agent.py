@@ -33,6 +33,7 @@ from txconsul.agent.joining.retry_join_setup import configured_joins, server_add
 from txconsul.agent.listeners.audit_log import Auditing
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.listeners.http import http_routes, http_settings
+from txconsul.agent.listeners.limited_network import LimitedNetwork
 from txconsul.agent.listeners.listeners import Listeners
 from txconsul.agent.local.check_settings import check_environment, check_identity, check_limits
 from txconsul.agent.local.config_entry_merging import ServiceEntries
@@ -72,9 +73,6 @@ from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND
 from txconsul.process import PidFile
 from txconsul.rpc.dialer import Dialer
-
-#: Open files that are not for clients: the log, snapshots, listeners, and outgoing connections.
-FILES_RESERVED = 128
 
 
 class Agent(MultiService):
@@ -119,7 +117,7 @@ class Agent(MultiService):
         super().__init__()
         self._configuration = configuration
         self._stores = stores
-        self._network = network
+        self._network = network = LimitedNetwork(network, configuration)
         self._clock = network.clock
         self._environment = environment
         self._failed = failed
@@ -403,6 +401,7 @@ class Agent(MultiService):
             proxies=ProxySources(
                 self._registrations, self.leaves, self.cache, configuration.datacenter, policy == "allow", self._clock
             ),
+            server=self.context,
             tls=self.tls,
             grpc_tls=self._grpc_tls,
             metrics=self._telemetry.metrics,
@@ -515,7 +514,7 @@ class Agent(MultiService):
 
     def _begin(self) -> None:
         configuration = self._configuration
-        files = self._environment.begin()
+        self._network.divide(self._environment.begin())
         self._pid_file.write()
         for warning in configuration.warnings:
             self._log.warn("{text}", text=warning)
@@ -531,10 +530,9 @@ class Agent(MultiService):
         super().startService()
         self.delegate.ready.addCallback(self._servers_ready)
         DeferredList([self.delegate.ready, self._loaded]).addCallback(self._write_to_catalog)
-        connections = self.delegate.share_connections(max(files - FILES_RESERVED, FILES_RESERVED))
-        Deferred.fromCoroutine(self._open(connections)).addErrback(self._failed)
+        Deferred.fromCoroutine(self._open()).addErrback(self._failed)
 
-    async def _open(self, connections_max: int) -> None:
+    async def _open(self) -> None:
         if not self._configuration.telemetry.retry_failed_connection:
             await self._telemetry.connect()
         await self.pools.when_open()
@@ -543,7 +541,7 @@ class Agent(MultiService):
         configuration = self.reloading.current
         self._registrations.load(configuration.services, configuration.checks)
         self._loaded.callback(None)
-        await self.listeners.open(connections_max)
+        await self.listeners.open()
         if self.running:
             joins = configured_joins(
                 self._configuration,

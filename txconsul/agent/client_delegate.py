@@ -164,12 +164,6 @@ class ClientDelegate(MultiService):
         """See L{Delegate<txconsul.agent.delegate.Delegate>}."""
         return [reloading.at_once(self.gates.change)]
 
-    def share_connections(self, most: int) -> int:
-        """
-        See L{Delegate<txconsul.agent.delegate.Delegate>}. A client reserves none: it has one connection to each server.
-        """
-        return most
-
     def gauges(self) -> Iterator[Gauge]:
         """See L{Delegate<txconsul.agent.delegate.Delegate>}."""
         yield Gauge("rpc.queries_blocking", self.context.blocking)

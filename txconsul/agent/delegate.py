@@ -49,14 +49,6 @@ class Delegate(Protocol):
     def reloadable(self) -> list[ReloadedPart]:
         """The parts that can be reloaded."""
 
-    def share_connections(self, most: int) -> int:
-        """
-        Reserve connections for the agent itself.
-
-        @param most: how many connections the agent can have at once.
-        @return: how many remain for its clients.
-        """
-
     def gauges(self) -> Iterator[Gauge]:
         """Metrics that are read when they are reported."""
 

@@ -126,7 +126,7 @@ def _serve(call: Call, id: str, settings: Settings | None) -> None:
 
     from txconsul.agent.monitoring.logs import begin
     from txconsul.net.direct import DirectNetwork
-    from txconsul.process import handle_signals, monotonic
+    from txconsul.process import handle_signals, monotonic, raise_file_limit
     from txconsul.proxy.agent_client import AgentClient
     from txconsul.proxy.proxy import Proxy
     from txconsul.proxy.registration import Registration
@@ -135,7 +135,7 @@ def _serve(call: Call, id: str, settings: Settings | None) -> None:
     monotonic(running)
     begin(call.flags["log-level"], call.flags["log-json"], None)
     agent = AgentClient(DirectNetwork(running), _place(call.settings()))
-    proxy = Proxy(agent, Random(), time.time, settings=settings, id=id)
+    proxy = Proxy(agent, Random(), time.time, settings=settings, id=id, files=raise_file_limit())
     if call.flags["register"] and settings is not None and settings.public is not None:
         Registration(agent, settings.service, settings.public, call.flags["register-id"]).setServiceParent(proxy)
     running.callWhenRunning(proxy.startService)

@@ -10,7 +10,7 @@ from typing import Any
 
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IProtocolFactory
-from twisted.internet.protocol import Protocol
+from twisted.internet.protocol import Protocol, connectionDone
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
@@ -40,22 +40,12 @@ UNREAD_SECONDS_MAX = 120.0
 HALF_CLOSED_SECONDS_MAX = 5.0
 #: Seconds for which input is read and dropped after the last response.
 LINGER_SECONDS = 2.0
-#: File descriptors that are reserved for other purposes than client connections.
-DESCRIPTORS_RESERVED = 128
 #: Seconds of one turn for connections that have already used their share. This is far below Raft's heartbeat interval.
 TURN_SECONDS_MAX = 0.01
 #: Seconds between checks of the timeouts, and between updates of the date.
 TICK_SECONDS = 1.0
 
 _log = Logger()
-
-
-def connections_allowed(descriptors_max: int) -> int:
-    """
-    The number of client connections that a process's limit of file descriptors (RLIMIT_NOFILE) allows. Some are
-    reserved for disk, peers and listeners.
-    """
-    return max(descriptors_max - max(DESCRIPTORS_RESERVED, descriptors_max // 8), 1)
 
 
 def refuse(request: Request, reason: Exception) -> Response:
@@ -72,15 +62,22 @@ def refuse_unreadable(client: str, error: RequestUnreadable) -> Response:
 
 
 class _Refusal(Protocol):
-    """A connection that is refused with a response."""
+    """A connection that is refused with a response. With TLS, that waits for a handshake, which may never come."""
 
-    def __init__(self, answer: bytes) -> None:
-        self._answer = answer
+    transport: Any
+
+    def __init__(self, response: bytes, clock: Any) -> None:
+        self._response = response
+        self._clock = clock
 
     def connectionMade(self) -> None:
-        assert self.transport is not None
-        self.transport.write(self._answer)
+        self._timeout = self._clock.callLater(LINGER_SECONDS, self.transport.abortConnection)
+        self.transport.write(self._response)
         self.transport.loseConnection()
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:
+        if self._timeout.active():
+            self._timeout.cancel()
 
 
 def _refusal(status: int, text: str) -> bytes:
@@ -93,7 +90,7 @@ def _refusal(status: int, text: str) -> bytes:
 
 
 _TOO_MANY_OF_ONE = _refusal(429, TooManyRequests.text + "\n")
-_TOO_MANY = _refusal(503, "Too many connections\n")
+TOO_MANY_CONNECTIONS = _refusal(503, "Too many connections\n")
 
 
 @implementer(IProtocolFactory)
@@ -109,7 +106,6 @@ class HTTPFactory:
         connection closes after it.
     @param header_bytes_max: Consul's C{http_config.max_header_bytes}; 0 or less means the default.
     @param connections_per_client_max: Consul's C{limits.http_max_conns_per_client}; 0 or less means no limit.
-    @param connections_max: the limit for all connections; see L{connections_allowed}; 0 means no limit.
     @param handshake_seconds_max: Consul's C{limits.https_handshake_timeout}: with TLS, the time from connecting to the
         first request.
     @param head_seconds_max: the time from the first to the last byte of a request's head.
@@ -131,7 +127,6 @@ class HTTPFactory:
         refused: Callable[[Request, Exception], Response] = refuse,
         header_bytes_max: int = 0,
         connections_per_client_max: int = 200,
-        connections_max: int = 0,
         handshake_seconds_max: float = 5.0,
         head_seconds_max: float = HEAD_SECONDS_MAX,
         limits: TimeLimits | None = None,
@@ -143,7 +138,6 @@ class HTTPFactory:
         self.unreadable: Callable[[str, RequestUnreadable], Response] = refuse_unreadable
         self.rules = Rules(header_bytes_max, take_body)
         self.connections_per_client_max = connections_per_client_max
-        self.connections_max = connections_max
         self.connections: set[HTTPConnection] = set()
         self.prefixes: dict[int, bytes] = {}
         self._now_utc = now_utc
@@ -180,15 +174,13 @@ class HTTPFactory:
         """See L{IProtocolFactory}."""
 
     def buildProtocol(self, address: Any) -> Any:
-        """A new connection, or one that only sends a refusal if there are too many."""
-        if self.connections_max and len(self.connections) >= self.connections_max:
-            return _Refusal(_TOO_MANY)
+        """A new connection, or one that only sends a refusal if its client has too many."""
         host = getattr(address, "host", "")
         if not host:
             return self._connect(self, "unix", "")
         limit = self.connections_per_client_max
         if limit > 0 and self._of_client.get(host, 0) >= limit:
-            return _Refusal(_TOO_MANY_OF_ONE)
+            return _Refusal(_TOO_MANY_OF_ONE, self.clock)
         client = f"[{host}]:{address.port}" if ":" in host else f"{host}:{address.port}"
         return self._connect(self, client, host)
 

@@ -15,6 +15,7 @@ from twisted.python.failure import Failure
 from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.connection_limit import ConnectionLimit, connections_allowed
 from txconsul.proxy.agent_client import AgentClient
 from txconsul.proxy.identity import MeshIdentity
 from txconsul.proxy.listeners import Inbound, Outbound
@@ -34,6 +35,7 @@ class Proxy(MultiService):
     @param now_utc: returns seconds since 1970.
     @param settings: the settings; None to read them from the registration.
     @param id: of the registration on the agent.
+    @param files: the process's limit of open files, which the listeners share equally.
     """
 
     _log = Logger("txconsul.proxy")
@@ -46,6 +48,7 @@ class Proxy(MultiService):
         *,
         settings: Settings | None = None,
         id: str = "",
+        files: int = 1024,
     ) -> None:
         super().__init__()
         self._now_utc = now_utc
@@ -56,6 +59,8 @@ class Proxy(MultiService):
         self._settings = settings
         self._identity: MeshIdentity | None = None
         self._ports: dict[_Port, Any] = {}
+        self._files = files
+        self._limits: dict[str, ConnectionLimit] = {}
         self._settling = DeferredLock()
         self._alarm = Alarm(agent.network.clock, self._update_listeners)
         self._following: Deferred[None] | None = None
@@ -132,12 +137,15 @@ class Proxy(MultiService):
             self._log.info("No longer listening for {name}", name=port[1])
             await self._ports.pop(port).stopListening()
         for port, listener in wanted.items():
-            if port in self._ports:
-                continue
             name = port[1]
             place = f"tcp:{name.port}:interface=" + name.address.replace(":", r"\:")
+            limit = self._limits.setdefault(place, ConnectionLimit(f"port {name.port}", self._agent.network.clock))
+            # each accepted connection has an outgoing one
+            limit.maximum = max(connections_allowed(self._files) // (2 * len(wanted)), 1)
+            if port in self._ports:
+                continue
             try:
-                self._ports[port] = await self._agent.network.listen(place, listener.factory())
+                self._ports[port] = await self._agent.network.listen(place, limit.apply_to(listener.factory()))
             except CannotListenError as error:
                 self._log.error("{error}; retrying in {seconds} s", error=error, seconds=RETRY_SECONDS)
                 self._alarm.set(self._agent.network.clock.seconds() + RETRY_SECONDS)

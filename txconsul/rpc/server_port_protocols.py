@@ -95,7 +95,6 @@ class ServerPort(Factory):
         bytes are closed. The same makers are used inside TLS. The one for L{FirstByte.TLS_INSECURE} is only used inside
         TLS.
     @ivar connections: the open connections.
-    @ivar connections_max: their maximum number, for all addresses together; 0 for no limit.
     """
 
     noisy = False
@@ -120,16 +119,11 @@ class ServerPort(Factory):
         self.connections_per_client_max = connections_per_client_max
         self.tls = tls
         self.warnings = ThrottledLog(clock)
-        self.connections_max = 0
-        self._outside = 0
         self._accepted = (metrics or Metrics()).counter("rpc.accept_conn")
         self._by_client: Counter[str] = Counter()
 
     def buildProtocol(self, addr: Any) -> Protocol | None:
         """See L{Factory}."""
-        if 0 < self.connections_max <= self._outside:
-            self.warnings.warn("connections", "too many connections: refused peer={peer}", peer=written(addr))
-            return None
         client = getattr(addr, "host", "")
         if client and 0 < self.connections_per_client_max <= self._by_client[client]:
             self.warnings.warn(client, "too many connections from one address: refused peer={peer}", peer=client)
@@ -156,14 +150,12 @@ class ServerPort(Factory):
         self.connections.add(connection)
         if connection.client:
             self._accepted.add()
-            self._outside += 1
             self._by_client[connection.client] += 1
 
     def closed(self, connection: Connection) -> None:
         """A connection was closed."""
         self.connections.discard(connection)
         if connection.client:
-            self._outside -= 1
             self._by_client[connection.client] -= 1
             if not self._by_client[connection.client]:
                 del self._by_client[connection.client]

@@ -7,7 +7,6 @@ Source: Consul's documentation of C{tls.grpc}, C{ports.grpc_tls} and cluster pee
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 from OpenSSL import SSL
@@ -18,6 +17,7 @@ from twisted.internet.ssl import CertificateOptions
 from twisted.logger import Logger
 from zope.interface import implementer
 
+from txconsul.agent.configuration.addresses import wildcard_last
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.listeners.https import grpc_options
 from txconsul.interfaces import INetwork
@@ -25,11 +25,7 @@ from txconsul.net.dialing import TLSHandshake
 from txconsul.net.tls import RenewableOptions, wrap
 from txconsul.net.tls_certificates import Identity
 from txconsul.rpc.grpc_server import GRPCServer
-from txconsul.rpc.remote_address import written
-from txconsul.rpc.throttled_log import ThrottledLog
 
-#: The most connections: an Envoy and a peer have one each, and for a moment several attempts.
-CONNECTIONS_MAX = 1024
 #: The most seconds for a handshake.
 HANDSHAKE_SECONDS = 5.0
 
@@ -52,7 +48,6 @@ class GRPCTLSPort:
         self._addresses = configuration.grpc_tls_addresses
         self._network = network
         self.clock = network.clock
-        self.warnings = ThrottledLog(network.clock)
         self._envoys: _Service | None = None
         self._peers: _Service | None = None
         self._ports: list[Any] = []
@@ -116,7 +111,7 @@ class GRPCTLSPort:
     async def _listen(self) -> None:
         factory = wrap(self, _AfterTLS(self), self._network.clock)  # type: ignore[arg-type]
         try:
-            for address in self._addresses:
+            for address in wildcard_last(self._addresses):
                 self._ports.append(await self._network.listen(address.endpoint(), factory))
                 self._log.info("Listening for gRPC with TLS on {address}", address=str(address))
         except BaseException:
@@ -150,11 +145,6 @@ class GRPCTLSPort:
             return peers.grpc
         return None if envoys is None else envoys.grpc
 
-    def open_of(self, connections: Iterable[object]) -> set[object]:
-        """Those of the connections that are still open."""
-        services = (self._envoys, self._peers)
-        return {one for one in connections for service in services if service and one in service.grpc.connections}
-
 
 class _AfterTLS(Factory):
     """
@@ -166,18 +156,9 @@ class _AfterTLS(Factory):
 
     def __init__(self, port: GRPCTLSPort) -> None:
         self._port = port
-        self._handshakes: set[TLSHandshake] = set()
-        self._connections: set[object] = set()
 
     def buildProtocol(self, addr: Any) -> Any:
         """See L{Factory}."""
-        if len(self._connections) + len(self._handshakes) >= CONNECTIONS_MAX:
-            self._connections = self._port.open_of(self._connections)
-            if len(self._connections) + len(self._handshakes) >= CONNECTIONS_MAX:
-                self._port.warnings.warn(
-                    "connections", "too many gRPC connections: refused peer={peer}", peer=written(addr)
-                )
-                return None
 
         def begin() -> Any:
             transport: Any = handshake.transport
@@ -185,13 +166,9 @@ class _AfterTLS(Factory):
             if server is None:
                 transport.abortConnection()
                 return Protocol()
-            connection = server.protocol(addr)
-            self._connections.add(connection)
-            return connection
+            return server.protocol(addr)
 
         handshake = TLSHandshake(Factory.forProtocol(begin))  # type: ignore[arg-type]
-        self._handshakes.add(handshake)
         # errors of a handshake are the client's
-        done = handshake.completed.addTimeout(HANDSHAKE_SECONDS, self._port.clock)
-        done.addBoth(lambda _: self._handshakes.discard(handshake))
+        handshake.completed.addTimeout(HANDSHAKE_SECONDS, self._port.clock).addErrback(lambda _: None)
         return handshake

@@ -2,25 +2,50 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from twisted.internet.ssl import CertificateOptions
 
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.configuration.cluster_sections import TLSProtocol
-from txconsul.net.tls import protocol_arguments, server_options
+from txconsul.net.tls import RenewableOptions, protocol_arguments, server_options
 from txconsul.net.tls_certificates import ANONYMOUS, Identity, identity
 
+_HTTP1 = (b"http/1.1",)
 
-def https_options(configuration: Configuration, given: Identity = ANONYMOUS) -> CertificateOptions:
-    """
-    Return the options from C{tls.https}. Without a certificate, every handshake fails until a reload provides one, as
-    in Consul.
 
-    @param given: the certificate that the servers issued for this client; it is used if no other is configured.
-    @raise TLSUnusable: a file or a setting is invalid.
+class HTTPSOptions(RenewableOptions):
     """
-    return _options(configuration.tls.https, given, (b"http/1.1",))
+    The options from C{tls.https}. Without a configured certificate, the mesh's CA provides one, as in Consul: clients
+    get it by C{auto_encrypt}, and servers sign their own. Every handshake fails while there is none.
+    """
+
+    def __init__(self, configuration: Configuration, given: Identity = ANONYMOUS) -> None:
+        """The parameters and errors are those of L{prepare}."""
+        self._signed = ANONYMOUS
+        self.prepare(configuration, given)()
+
+    def prepare(self, configuration: Configuration, given: Identity) -> Callable[[], None]:
+        """
+        Read the files.
+
+        @param given: the certificate that the servers issued for this client.
+        @return: a function that applies them.
+        @raise TLSUnusable: a file or a setting is invalid.
+        """
+        settings = configuration.tls.https
+        own = _configured(settings)
+        options = _options(settings, own, given if given.chain else self._signed, _HTTP1)
+
+        def apply() -> None:
+            self._settings, self._own, self.options = settings, own, options
+
+        return apply
+
+    def use(self, signed: Identity) -> None:
+        """This server has a new certificate from the mesh's CA."""
+        self._signed = signed
+        self.options = _options(self._settings, self._own, signed, _HTTP1)
 
 
 def serves_envoys(configuration: Configuration) -> bool:
@@ -31,13 +56,16 @@ def serves_envoys(configuration: Configuration) -> bool:
 
 
 def grpc_options(configuration: Configuration, given: Identity = ANONYMOUS) -> CertificateOptions:
-    """Return the options from C{tls.grpc}; see L{https_options}."""
+    """Return the options from C{tls.grpc}; see L{HTTPSOptions.prepare}."""
     settings = configuration.tls.grpc
-    return _options(settings, given if settings.use_auto_cert else ANONYMOUS, (b"h2",))
+    return _options(settings, _configured(settings), given if settings.use_auto_cert else ANONYMOUS, (b"h2",))
 
 
-def _options(settings: TLSProtocol, given: Identity, protocols: Sequence[bytes]) -> CertificateOptions:
-    own = identity(settings.cert_file, settings.key_file, settings.ca_file, settings.ca_path)
+def _configured(settings: TLSProtocol) -> Identity:
+    return identity(settings.cert_file, settings.key_file, settings.ca_file, settings.ca_path)
+
+
+def _options(settings: TLSProtocol, own: Identity, given: Identity, protocols: Sequence[bytes]) -> CertificateOptions:
     shown = own if own.chain else given
     if not shown.chain:
         return CertificateOptions(**protocol_arguments(settings.tls_min_version, settings.tls_cipher_suites))

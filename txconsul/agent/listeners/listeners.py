@@ -15,13 +15,15 @@ from twisted.logger import Logger, LogLevel
 
 from txconsul.agent import reloading
 from txconsul.agent.certificates.internal_tls import InternalTLS
+from txconsul.agent.certificates.server_certificate import ServerCertificateRenewal
+from txconsul.agent.configuration.addresses import wildcard_last
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.configuration.agent_sections import HTTP
 from txconsul.agent.environment import Environment
 from txconsul.agent.listeners.audit_log import Auditing
 from txconsul.agent.listeners.dns import dns_server
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
-from txconsul.agent.listeners.https import https_options, serves_envoys
+from txconsul.agent.listeners.https import HTTPSOptions, serves_envoys
 from txconsul.agent.listeners.ports import Ports
 from txconsul.agent.monitoring.log_streams import LogStreams
 from txconsul.agent.monitoring.logs import LEVELS
@@ -29,6 +31,7 @@ from txconsul.agent.proxies.proxy_state import ProxySources
 from txconsul.agent.proxies.xds_server import XDSServer
 from txconsul.dns.catalog_lookups import IDoor
 from txconsul.dns.server import DNSServer
+from txconsul.endpoints.server_context import ServerContext
 from txconsul.errors import Unavailable
 from txconsul.http.body_limits import Bodies
 from txconsul.http.client_request_counts import RequestCounting
@@ -66,6 +69,7 @@ class Listeners:
         *,
         dns_door: IDoor,
         proxies: ProxySources,
+        server: ServerContext,
         tls: InternalTLS,
         grpc_tls: GRPCTLSPort,
         metrics: Metrics,
@@ -75,6 +79,7 @@ class Listeners:
         """
         @param dns_door: handles the queries of the DNS server.
         @param proxies: the data for the xDS server.
+        @param server: has the certificate authority, if this is a server.
         @param tls: has the certificate that the servers issued for this client.
         @param grpc_tls: the port for Envoys with TLS.
         @param log: the clients that follow the log.
@@ -87,6 +92,7 @@ class Listeners:
         self._dns_door = dns_door
         self._proxies = proxies
         self._tls = tls
+        self._server = server
         self._grpc_tls = grpc_tls
         self._metrics = metrics
         self._log = log
@@ -96,29 +102,32 @@ class Listeners:
         self._ports = Ports(network, configuration.unix_sockets)
         self._http: HTTPFactory | None = None
         self._countings: list[RequestCounting] = []
-        self._https: RenewableOptions | None = None
+        self._https: HTTPSOptions | None = None
+        self._https_renewal: ServerCertificateRenewal | None = None
         self._envoys: XDSServer | None = None
         self._envoys_tls: RenewableOptions | None = None
         self.dns: DNSServer | None = None
         log.changed = self._choose_application
 
-    async def open(self, connections_max: int) -> None:
+    async def open(self) -> None:
         """
         Listen on all configured addresses.
 
-        @param connections_max: the maximum number of HTTP connections.
         @raise CannotStart: the agent cannot listen on an address.
         """
         config = self._configuration
         self._auditing.start(config)
-        self._http = http = self._http_factory(connections_max)
+        self._http = http = self._http_factory()
         self._choose_application()
-        for address in config.http_addresses:
+        for address in wildcard_last(config.http_addresses):
             await self._ports.listen("HTTP", address, http)
         if config.https_addresses:
-            self._https = RenewableOptions(self._https_options(config))
+            self._https = HTTPSOptions(config, self._tls.given)
+            if config.server and config.connect.enabled and not config.tls.https.cert_file:
+                self._https_renewal = ServerCertificateRenewal(self._server, self._outside.now_utc, self._https.use)
+                self._https_renewal.startService()
             secure = wrap(self._https, http, self._network.clock)
-            for address in config.https_addresses:
+            for address in wildcard_last(config.https_addresses):
                 await self._ports.listen("HTTPS", address, secure)
         if config.grpc_addresses or serves_envoys(config):
             keepalive = Keepalive(config.performance.grpc_keepalive_interval, config.performance.grpc_keepalive_timeout)
@@ -129,13 +138,13 @@ class Listeners:
                 updates_per_second=config.xds_updates_per_second,
                 keepalive=keepalive,
             )
-            for address in config.grpc_addresses:
+            for address in wildcard_last(config.grpc_addresses):
                 await self._ports.listen("Envoy (gRPC)", address, self._envoys)
             if serves_envoys(config):
                 await self._serve_envoys_with_tls(self._envoys)
         if config.dns_addresses:
             self.dns = dns_server(config, self._dns_door, self._network, self._metrics, self._outside)
-            for address in config.dns_addresses:
+            for address in wildcard_last(config.dns_addresses):
                 await self._ports.datagrams("DNS", address, self.dns.datagrams())
                 await self._ports.listen("DNS", address, self.dns.streams)
 
@@ -149,13 +158,10 @@ class Listeners:
         else:
             self._envoys_tls = options
 
-    def _https_options(self, configuration: Configuration) -> CertificateOptions:
-        return https_options(configuration, self._tls.given)
-
     def _grpc_options(self, configuration: Configuration) -> CertificateOptions:
         return self._grpc_tls.envoy_options(configuration, self._tls.given)
 
-    def _http_factory(self, connections_max: int) -> HTTPFactory:
+    def _http_factory(self) -> HTTPFactory:
         config = self._configuration
         return HTTPFactory(
             self._api,
@@ -163,7 +169,6 @@ class Listeners:
             take_body=self._bodies.take,
             header_bytes_max=config.http.max_header_bytes,
             connections_per_client_max=config.limits.http_max_conns_per_client,
-            connections_max=connections_max,
             handshake_seconds_max=config.limits.https_handshake_timeout,
             head_seconds_max=config.http.read_header_timeout,
             limits=_time_limits(config.http),
@@ -229,8 +234,13 @@ class Listeners:
 
     def certificates(self) -> list[reloading.Part]:
         """Return the parts of L{reloadable} with certificates for clients."""
-        shown = ((self._https, self._https_options), (self._envoys_tls, self._grpc_options))
-        return [reloading.certificates(options, read) for options, read in shown if options is not None]
+        parts: list[reloading.Part] = []
+        if self._https is not None:
+            https = self._https
+            parts.append(lambda configuration: https.prepare(configuration, self._tls.given))
+        if self._envoys_tls is not None:
+            parts.append(reloading.certificates(self._envoys_tls, self._grpc_options))
+        return parts
 
     def shown_certificates(self) -> Iterator[tuple[str, Certificate]]:
         """Return the certificates from C{tls.https} and C{tls.grpc} that clients get, with their purposes."""
@@ -244,6 +254,8 @@ class Listeners:
 
     async def close(self) -> None:
         """Accept no more requests. Pending HTTP requests still get a response."""
+        if self._https_renewal is not None:
+            self._https_renewal.stopService()
         await self._ports.close()
         await self._grpc_tls.end_envoys()
         if self.dns is not None:

@@ -18,13 +18,12 @@ from twisted.internet.protocol import Factory
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.agent.certificates.server_certificate import CHECK_SECONDS, ServerCertificate
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.server.server import Server
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peer_stream import decode, encode
-from txconsul.connect.peering_token import server_name
-from txconsul.connect.spiffe import ServerID, trust_domain
 from txconsul.errors import BadRequest, Unavailable
 from txconsul.interfaces import ICaller, INetwork
 from txconsul.language.host_port import split_address
@@ -33,7 +32,7 @@ from txconsul.leader.peering_tokens import EXCHANGE
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.net.dialing import OutgoingTLS, Target, TLSOptions, dial
 from txconsul.net.tls import RenewableOptions, server_options
-from txconsul.net.tls_certificates import Identity, TLSUnusable, certificates, pair
+from txconsul.net.tls_certificates import Identity, TLSUnusable, certificates
 from txconsul.records.peer_stream import ExchangeSecretRequest, ExchangeSecretResponse
 from txconsul.records.peering import Peering
 from txconsul.records.query import Context
@@ -45,9 +44,6 @@ from txconsul.rpc.throttled_log import ThrottledLog
 from txconsul.state.connect_ca import ROOTS
 from txconsul.state.watches import table
 
-#: Seconds after which the certificate is renewed: leaf certificates are valid for at least an hour. Its age is checked
-#: more often, since the time of day can be set.
-RENEW_SECONDS, LOOK_SECONDS = 1200.0, 60.0
 #: Seconds before another attempt, if there was no certificate or no port.
 RETRY_SECONDS = 5.0
 #: The most seconds for a connection attempt.
@@ -75,8 +71,6 @@ class PeerPort(StateWatcher):
         @param now_utc: the time of day, in seconds since 1970.
         """
         super().__init__(server.store, port.clock)
-        self._configuration = configuration
-        self._server = server
         self._door = door
         self._port = port
         performance = configuration.performance
@@ -89,9 +83,7 @@ class PeerPort(StateWatcher):
             GRPCMetrics(server.context.metrics, "external"),
         )
         self._shown: RenewableOptions | None = None
-        self._now_utc = now_utc
-        #: The root that signed the certificate, and when.
-        self._vouched = ("", 0.0)
+        self._certificate = ServerCertificate(server.context, now_utc)
         self._working = DeferredLock()
 
     def stopService(self) -> Deferred[Any]:
@@ -109,29 +101,24 @@ class PeerPort(StateWatcher):
 
     async def _open(self) -> None:
         """Make a new certificate, and listen."""
-        datacenter, now = self._configuration.datacenter, self._now_utc()
-        settings = self._store.tables.ca_config.rows.get("")
-        signer = next((root.id for root in self._store.tables.ca_roots.rows.values() if root.active), "")
-        vouched_by, since = self._vouched
-        is_fresh = self._shown is not None and vouched_by == signer and 0 <= now - since < RENEW_SECONDS
-        if settings is None or not self.running or is_fresh:
+        certificate = self._certificate
+        if not self.running:
             return
-        trust = trust_domain(settings.cluster_id)
-        name = server_name(datacenter, trust)
-        certificate, key = await self._server.context.authority.vouch(ServerID(trust, datacenter), name)
-        options = server_options(pair(certificate.encode(), key.encode()), protocols=_HTTP2)
+        is_renewed = await certificate.renew()
+        if not certificate.identity.chain or (self._shown is not None and not is_renewed):
+            return
+        options = server_options(certificate.identity, protocols=_HTTP2)
         if self._shown is None:
             self._shown = RenewableOptions(options)
             try:
-                await self._port.serve_peers(self._shown, self._grpc, name)
+                await self._port.serve_peers(self._shown, self._grpc, certificate.name)
             except (CannotListenError, OSError):
                 await self._close()
                 raise
         self._shown.options = options
-        self._vouched = (signer, now)
 
     def _opened(self, _: object) -> None:
-        self._check_in(LOOK_SECONDS)
+        self._check_in(CHECK_SECONDS)
 
     def _not_opened(self, reason: Failure) -> None:
         if not reason.check(CannotListenError, OSError):

@@ -189,12 +189,6 @@ class ServerDelegate(MultiService):
             reloading.at_once(self.gates.change),
         ]
 
-    def share_connections(self, most: int) -> int:
-        """See L{Delegate<txconsul.agent.delegate.Delegate>}. A quarter is for other agents, with one each."""
-        others = most // 4
-        self.port.port.connections_max = others
-        return most - others
-
     def gauges(self) -> Iterator[Gauge]:
         """See L{Delegate<txconsul.agent.delegate.Delegate>}."""
         now = self._now_utc()

@@ -1,0 +1,70 @@
+"""Divide the agent's file descriptors among its ports, so that idle connections to one cannot close the others."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.internet.defer import Deferred
+from zope.interface import implementer
+
+from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.http.server import TOO_MANY_CONNECTIONS
+from txconsul.interfaces import INetwork
+from txconsul.net.connection_limit import ConnectionLimit, connections_allowed
+
+#: The relative shares of the ports that are enabled.
+SHARES = {"HTTP": 16, "HTTPS": 16, "RPC": 12, "gRPC": 4, "gRPC with TLS": 4, "DNS": 2, "gossip": 2}
+
+
+@implementer(INetwork)
+class LimitedNetwork:
+    """The agent's network. Everything that listens on it has a connection limit."""
+
+    def __init__(self, network: INetwork, configuration: Configuration) -> None:
+        self.clock = network.clock
+        self._network = network
+        addresses = {
+            "HTTP": configuration.http_addresses,
+            "HTTPS": configuration.https_addresses,
+            "RPC": [configuration.rpc_bind] if configuration.server else [],
+            "gRPC": configuration.grpc_addresses,
+            "gRPC with TLS": configuration.grpc_tls_addresses,
+            "DNS": configuration.dns_addresses,
+        }
+        self._names = {_without_mode(address.endpoint()): name for name in addresses for address in addresses[name]}
+        self._limits = {
+            name: ConnectionLimit(name, self.clock, refusal=TOO_MANY_CONNECTIONS if name == "HTTP" else b"")
+            for name in {*self._names.values(), "gossip"}
+        }
+
+    def divide(self, files: int) -> None:
+        """Set the limits; until then, no connection is accepted. @param files: the process's limit of open files."""
+        total = sum(SHARES[name] for name in self._limits)
+        for name, limit in self._limits.items():
+            limit.maximum = max(connections_allowed(files) * SHARES[name] // total, 1)
+
+    def listen(self, description: str, factory: Any) -> Deferred[Any]:
+        """See L{INetwork}. The gossip pools are the only other listeners."""
+        limit = self._limits[self._names.get(_without_mode(description), "gossip")]
+        listening: Deferred[Any] = self._network.listen(description, limit.apply_to(factory))
+        return listening
+
+    def connect(self, description: str, factory: Any) -> Any:
+        """See L{INetwork}."""
+        return self._network.connect(description, factory)
+
+    def resolve(self, name: str) -> Any:
+        """See L{INetwork}."""
+        return self._network.resolve(name)
+
+    def resolve_all(self, name: str) -> Any:
+        """See L{INetwork}."""
+        return self._network.resolve_all(name)
+
+    def datagrams(self, description: str, receiver: Any) -> Any:
+        """See L{INetwork}."""
+        return self._network.datagrams(description, receiver)
+
+
+def _without_mode(description: str) -> str:
+    return description.partition(":mode=")[0]

@@ -1,0 +1,129 @@
+"""Limit the number of connections of a listening port, whatever its protocol is."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.internet.interfaces import IHalfCloseableProtocol, IProtocol, IProtocolFactory
+from twisted.internet.protocol import Protocol, connectionDone
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+from zope.interface import implementer
+
+#: File descriptors that are not for accepted connections: the log, snapshots, listeners, and outgoing connections.
+FILES_RESERVED = 128
+#: Seconds between two warnings about one limit.
+WARNING_SECONDS = 60.0
+
+_log = Logger()
+
+
+def connections_allowed(files: int) -> int:
+    """
+    How many connections a process may accept on all ports together.
+
+    @param files: its limit of open files.
+
+    >>> connections_allowed(1024), connections_allowed(65536), connections_allowed(200)
+    (896, 57344, 100)
+    """
+    return max(files - max(FILES_RESERVED, files // 8), files // 2)
+
+
+class ConnectionLimit:
+    """
+    Counts connections from their acceptance to their end, and closes those that are too many.
+
+    @param name: of the port, for the log.
+    @param refusal: sent to a refused client.
+    @ivar maximum: may be changed; open connections stay.
+    @ivar count: the open connections.
+    """
+
+    def __init__(self, name: str, clock: Any, maximum: int = 0, refusal: bytes = b"") -> None:
+        self.maximum = maximum
+        self.count = 0
+        self._name = name
+        self._clock = clock
+        self._refusal = refusal
+        self._warn_at = 0.0
+
+    def apply_to(self, factory: Any) -> Any:
+        """Wrap a protocol factory. With TLS, wrap the TLS factory, so that unfinished handshakes count."""
+        return _LimitedFactory(self, factory)
+
+    def refuse(self) -> Protocol | None:
+        """The protocol for a connection above the limit."""
+        now = self._clock.seconds()
+        if now >= self._warn_at:
+            self._warn_at = now + WARNING_SECONDS
+            _log.warn(
+                "Refusing connections for {name}: {count} are open. Raise the limit of open files to allow more",
+                name=self._name,
+                count=self.count,
+            )
+        return _Refusal(self._refusal) if self._refusal else None
+
+
+@implementer(IProtocolFactory)
+class _LimitedFactory:
+    def __init__(self, limit: ConnectionLimit, factory: Any) -> None:
+        self._limit = limit
+        self._factory = factory
+
+    def doStart(self) -> None:
+        self._factory.doStart()
+
+    def doStop(self) -> None:
+        self._factory.doStop()
+
+    def buildProtocol(self, addr: Any) -> Any:
+        if self._limit.count >= self._limit.maximum:
+            return self._limit.refuse()
+        protocol = self._factory.buildProtocol(addr)
+        if protocol is None:
+            return None
+        kind = _HalfCloseableCounted if IHalfCloseableProtocol.providedBy(protocol) else _Counted
+        return kind(self._limit, protocol)
+
+
+class _Refusal(Protocol):
+    def __init__(self, message: bytes) -> None:
+        self._message = message
+
+    def connectionMade(self) -> None:
+        assert self.transport is not None
+        self.transport.write(self._message)
+        self.transport.loseConnection()
+
+
+@implementer(IProtocol)
+class _Counted:
+    """Unlike with Twisted's C{ProtocolWrapper}, the protocol gets the real transport, so writes cost nothing extra."""
+
+    def __init__(self, limit: ConnectionLimit, protocol: Any) -> None:
+        self._limit = limit
+        self._protocol = protocol
+
+    def makeConnection(self, transport: Any) -> None:
+        self._limit.count += 1
+        self._protocol.makeConnection(transport)
+
+    def connectionMade(self) -> None:
+        """The protocol's C{makeConnection} calls its own."""
+
+    def dataReceived(self, data: bytes) -> None:
+        self._protocol.dataReceived(data)
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:
+        self._limit.count -= 1
+        self._protocol.connectionLost(reason)
+
+
+@implementer(IHalfCloseableProtocol)
+class _HalfCloseableCounted(_Counted):
+    def readConnectionLost(self) -> None:
+        self._protocol.readConnectionLost()
+
+    def writeConnectionLost(self) -> None:
+        self._protocol.writeConnectionLost()
