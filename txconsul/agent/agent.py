@@ -181,6 +181,7 @@ class Agent(MultiService):
         self.catalog = self._make_catalog_sync()
         self._user_events = self._make_user_events()
         self.context.agent = self._make_context()
+        self.context.acl_default_allow = self._configuration.acl.default_policy == "allow"
         self._api = self._make_api()
         self.listeners = self._make_listeners()
         if acl.sends_tokens:
@@ -389,9 +390,7 @@ class Agent(MultiService):
 
     def _make_listeners(self) -> Listeners:
         configuration = self._configuration
-        policy = configuration.default_intention_policy or (
-            configuration.acl.default_policy if configuration.acl.enabled else "allow"
-        )
+        policy = configuration.default_intention_policy or configuration.acl.default_policy
         return Listeners(
             configuration,
             self._network,
@@ -399,7 +398,13 @@ class Agent(MultiService):
             self._api,
             dns_door=with_token(self.cache, lambda: self.tokens.dns, configuration.acl),
             proxies=ProxySources(
-                self._registrations, self.leaves, self.cache, configuration.datacenter, policy == "allow", self._clock
+                self._registrations,
+                self.leaves,
+                self.cache,
+                configuration.datacenter,
+                policy == "allow",
+                self._clock,
+                self.context.authorizer,
             ),
             server=self.context,
             tls=self.tls,
