@@ -48,6 +48,15 @@ class PageTests(SynchronousTestCase):
         self.assertEqual(self.names("reverse&limit=3&after=a/2"), ["a/1"])
         self.assertEqual(self.asking.get(f"{ROUTE}?prefix=none"), {"After": "", "Count": 0, "Keys": []})
 
+    def test_false(self) -> None:
+        """A boolean parameter may have a value."""
+        plain = self.asking.ask("GET", ROUTE).body
+        for query in ("reverse=false", "values=false", "values=0&pretty=false", "stale&consistent=False"):
+            self.assertEqual(self.asking.ask("GET", f"{ROUTE}?{query}").body, plain, query)
+        self.assertEqual(self.names("reverse=true&limit=1"), ["b/1"])
+        response = self.asking.ask("GET", f"{ROUTE}?reverse=no")
+        self.assertEqual((response.status, response.body), (400, b"reverse: expected true or false, got 'no'"))
+
     def test_anyBytes(self) -> None:
         """The address in the Link header leads on, even if a key is not UTF-8."""
         for key in ("c/%FE", "c/%FF", "c/%FF%26"):

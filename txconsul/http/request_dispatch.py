@@ -26,7 +26,15 @@ from txconsul.http.blocked_endpoints import is_blocked
 from txconsul.http.catalog_request_metrics import COUNTED, count_requests
 from txconsul.http.request import Request
 from txconsul.http.request_log import without_tokens
-from txconsul.http.request_target import BadCacheControl, BadQuery, Misdirected, Redirected, parse_query, parse_target
+from txconsul.http.request_target import (
+    BadCacheControl,
+    BadQuery,
+    Misdirected,
+    Redirected,
+    parse_query,
+    parse_target,
+    without_false,
+)
 from txconsul.http.response import Response
 from txconsul.http.responses import JSON, NO_META, accepts_gzip, compress, failure, misdirection, options
 from txconsul.http.route_definition import Call, Route
@@ -192,6 +200,8 @@ class API:
         action = route.methods.get(method) or route.methods.get("*")
         if action is None:
             raise MethodNotAllowed(method, allowed)
+        if route.path.startswith(b"/v1/txconsul/"):
+            target = without_false(target)
         prepared = None
         if action.prepare is not None:
             prepared = action.prepare(self, target, rest)
