@@ -236,7 +236,7 @@ def fill_acl(served: Served, rng: Random) -> None:
 def acl_objects(served: Served) -> list[Any]:
     """Policies, roles and tokens as clients read them, without their indexes."""
     store = served.store
-    tokens = store.acl_tokens.list(ACLTokenListRequest())[1]
+    tokens = sorted(store.acl_tokens.list(ACLTokenListRequest())[1], key=lambda token: token.accessor_id)
     items = [*store.acl_policies.policies()[1], *store.acl_policies.roles()[1], *tokens]
     return [replace(item, create_index=0, modify_index=0) for item in items]
 

@@ -14,8 +14,9 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, maybeDeferred
 
 from txconsul.acl.token_policies import synthetic, templated
+from txconsul.endpoints import long_reads
 from txconsul.endpoints.acl_context import ACLDisabled, at_tokens, enabled
-from txconsul.endpoints.acl_objects import stubs
+from txconsul.endpoints.acl_objects import stub_of
 from txconsul.endpoints.acl_token_preparation import changed, fresh_token_id, has_ended, issued
 from txconsul.endpoints.acl_validation import failed, is_uuid, only
 from txconsul.endpoints.authorizer import Authorizer
@@ -54,6 +55,7 @@ from txconsul.records.secrets import same_secret
 from txconsul.state.acl_hashes import policy_hash, token_hash
 from txconsul.state.commands import encode_command
 from txconsul.state.store import Store
+from txconsul.state.uuid_keys import digits
 from txconsul.state.watches import table
 
 _TOKENS = (table("acl-tokens"), table("acl-policies"), table("acl-roles"))
@@ -198,13 +200,12 @@ def _listed(request: Any, server: ServerContext) -> Any:
     redirect=_listed,
     reply=Rows("Tokens", ACLTokenListStub, True),
 )
-def list_tokens(
-    store: Store, request: ACLTokenListRequest, authorizer: Authorizer
-) -> tuple[int, list[ACLTokenListStub]]:
-    """All tokens, or those that the request selects."""
+def list_tokens(store: Store, request: ACLTokenListRequest, authorizer: Authorizer) -> long_reads.Rows:
+    """All tokens, or those that the request selects, sorted by accessor ID."""
     authorizer.require("read", "acl")
     index, found = store.acl_tokens.list(request)
-    return index, stubs(ACLTokenListStub, [_seen(token, authorizer) for token in found])
+    listed = yield from long_reads.gather(stub_of(ACLTokenListStub, _seen(token, authorizer)) for token in found)
+    return index, (yield from long_reads.ordered(listed, lambda stub: digits(stub.accessor_id)))
 
 
 # ---- writing ----

@@ -6,7 +6,7 @@ Source: Consul's documentation of the ACL system and its HTTP API. The error tex
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterator
 
 from msgspec.structs import replace
 
@@ -22,11 +22,11 @@ from txconsul.records.acl_builtin_policies import ANONYMOUS
 from txconsul.records.acl_requests import ACLTokenListRequest
 from txconsul.records.secrets import same_secret
 from txconsul.state.acl_hashes import token_hash
-from txconsul.state.acl_links import check_identities, current, resolved
+from txconsul.state.acl_links import Rows, check_identities, current, resolved
 from txconsul.state.acl_tables import expires
 from txconsul.state.table import written
 from txconsul.state.tables import Tables
-from txconsul.state.uuid_keys import digits, uuid_key
+from txconsul.state.uuid_keys import uuid_key
 
 #: The entry of the index table with the index of the ACL bootstrap.
 _BOOTSTRAP = "acl-token-bootstrap"
@@ -63,9 +63,9 @@ class ACLTokens:
         """
         return self._current(self._acl.tokens.rows.get(secret))
 
-    def list(self, request: ACLTokenListRequest) -> tuple[int, list[ACLToken]]:
+    def list(self, request: ACLTokenListRequest) -> tuple[int, Iterator[ACLToken]]:
         """
-        @return: C{(index, tokens)}, sorted by accessor id.
+        @return: C{(index, tokens)}, in no order. They are made as they are needed, from the present state.
         @raise InvalidRequest: an id is not a UUID, or there is more than one filter.
         """
         acl = self._acl
@@ -78,16 +78,15 @@ class ACLTokens:
         wanted = [(how, value) for how, value in filters.items() if value]
         if len(wanted) > 1:
             raise InvalidRequest("can only filter by one of policy, role, serviceName, or methodName at a time")
-        keys: Iterable[str] = acl.tokens.rows
+        found = [*acl.tokens.rows.values()]
         for how, value in wanted:
             by_id = how in ("by_policy", "by_role")
             key = uuid_key(value, "failed acl token lookup: failed acl token lookup") if by_id else value.lower()
-            keys = getattr(acl, f"tokens_{how}").keys(key)
-        found = [acl.tokens.rows[key] for key in keys]
+            found = [acl.tokens.rows[secret] for secret in getattr(acl, f"tokens_{how}").keys(key)]
         if request.include_global != request.include_local:
             found = [token for token in found if token.local == request.include_local]
-        found.sort(key=lambda token: digits(token.accessor_id))
-        return self._tables.index("acl-tokens") or 1, [self._with_names(token) for token in found]
+        policies, roles = acl.policies.rows.copy(), acl.roles.rows.copy()
+        return self._tables.index("acl-tokens") or 1, (_with_names(token, policies, roles) for token in found)
 
     def _of(self, accessor: str, trying: str) -> ACLToken | None:
         keys = self._acl.tokens_by_accessor.keys(uuid_key(accessor, trying))
@@ -97,11 +96,7 @@ class ACLTokens:
         return self._tables.index("acl-tokens") or 1, None if token is None else self._with_names(token)
 
     def _with_names(self, token: ACLToken) -> ACLToken:
-        policies = current(token.policies, self._acl.policies.rows)
-        roles = current(token.roles, self._acl.roles.rows)
-        if policies is token.policies and roles is token.roles:
-            return token
-        return replace(token, policies=policies, roles=roles)
+        return _with_names(token, self._acl.policies.rows, self._acl.roles.rows)
 
     # ---- writing ----
 
@@ -194,3 +189,11 @@ class ACLTokens:
         if request.prohibit_unprivileged and not (known or known_roles or identities):
             raise InvalidRequest("Token has no privileges")
         return replace(token, policies=policies, roles=roles)
+
+
+def _with_names(token: ACLToken, all_policies: Rows, all_roles: Rows) -> ACLToken:
+    """The token with the names that its policies and roles have in these tables."""
+    policies, roles = current(token.policies, all_policies), current(token.roles, all_roles)
+    if policies is token.policies and roles is token.roles:
+        return token
+    return replace(token, policies=policies, roles=roles)
