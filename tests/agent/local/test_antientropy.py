@@ -60,7 +60,7 @@ class DifferenceTests(SynchronousTestCase):
         self.assertFalse(same_service(one, NodeService(id="web", service="web", tags=("a",))))
 
     def test_namedPorts(self) -> None:
-        """Servers may return the default port of a service or not. Agents register only the named ports."""
+        """The default port is sent in C{Port} too, for servers that do not know named ports."""
         ports = (ServicePort(name="http", port=8080, default=True),)
         one = NodeService(id="web", service="web", port=8080, ports=ports)
         self.assertTrue(same_service(one, msgspec.structs.replace(one, port=0)))
@@ -68,7 +68,7 @@ class DifferenceTests(SynchronousTestCase):
         local = LocalState(0.0, False, Random(1))
         local.add_service(one)
         (repair,) = next(repairs(local, NODE))
-        self.assertEqual(repair.request.service, msgspec.structs.replace(one, port=0))
+        self.assertEqual(repair.request.service, one)
         repair.done(0.0)
         self.assertTrue(local.services["web"].in_sync)
 
