@@ -1,0 +1,70 @@
+"""Anti-entropy with the usual tokens: a node identity for the agent, and a service identity for each service."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.testing import MemoryCluster
+
+ROOT = "00000000-aaaa-4aaa-8aaa-000000000001"
+
+
+class UsualTokensTests(SynchronousTestCase):
+    """A server and a client agent with default deny."""
+
+    def setUp(self) -> None:
+        """The client has not started yet."""
+        acl = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": ROOT, "agent": ROOT}}
+        self.cluster = MemoryCluster(configuration={"acl": acl}).start()
+        self.addCleanup(self.cluster.stop)
+        self.cluster.advance(2)
+        self.client = self.cluster.add(server=False)
+
+    def ask(self, method: str, path: str, body: Any = b"") -> Any:
+        """Send a request with the management token."""
+        response = self.cluster["server1"].ask(method, f"/v1/{path}", body, {"X-Consul-Token": ROOT})
+        self.assertEqual(response.status, 200, response.body)
+        return json.loads(response.body)
+
+    def start(self, node: str, *services: dict[str, Any]) -> None:
+        """Start the client with this name and these services, each with a token for its own name only."""
+        if self.client.is_up:
+            self.client.kill()
+            self.cluster.advance(60)
+        agent = self.ask("PUT", "acl/token", {"NodeIdentities": [{"NodeName": node, "Datacenter": "dc1"}]})
+        for service in services:
+            identities = [{"ServiceName": service["name"]}]
+            service["token"] = self.ask("PUT", "acl/token", {"ServiceIdentities": identities})["SecretID"]
+        acl = {"enabled": True, "default_policy": "deny", "tokens": {"agent": agent["SecretID"]}}
+        self.client.configuration |= {"node_name": node, "acl": acl, "services": list(services)}
+        self.client.start()
+        self.cluster.advance(20)
+
+    def services(self, node: str) -> dict[str, str]:
+        """The names of a node's services in the catalog, by ID."""
+        return {id: row["Service"] for id, row in self.ask("GET", f"catalog/node/{node}")["Services"].items()}
+
+    def test_sidecar(self) -> None:
+        """A service with its sidecar is registered, and removed."""
+        self.start("a", {"name": "web", "port": 80, "connect": {"sidecar_service": {}}})
+        self.assertEqual(sorted(self.services("a")), ["web", "web-sidecar-proxy"])
+        self.start("a")
+        self.assertEqual(self.services("a"), {})
+
+    def test_otherOwner(self) -> None:
+        """The ID of a service or a check can go to another service, whose token may not write the first one."""
+        check = {"id": "alive", "name": "alive", "ttl": "1h"}
+        self.start("a", {"name": "web", "check": check}, {"name": "db"}, {"id": "x", "name": "old"})
+        self.start("a", {"name": "web"}, {"name": "db", "check": check}, {"id": "x", "name": "new"})
+        self.assertEqual(self.services("a"), {"web": "web", "db": "db", "x": "new"})
+        self.assertEqual([row["CheckID"] for row in self.ask("GET", "health/checks/db")], ["alive"])
+
+    def test_renamedNode(self) -> None:
+        """A node is renamed with a token for its new name only, and its services follow within seconds."""
+        self.start("a", {"name": "web"})
+        self.start("b", {"name": "web"})
+        self.assertEqual([row["Node"] for row in self.ask("GET", "catalog/nodes")], ["b", "server1"])
+        self.assertEqual(self.services("b"), {"web": "web"})
