@@ -107,7 +107,7 @@ class _Writer:
             raise Failed(f"Error base 64 decoding value for key {entry.key}: {error}") from None
         key = _joined(self._call.flags["prefix"], entry.key)
         operation = kv_requests.set_operation(key, value, entry.flags)
-        # a write of one key refuses keys that cannot be printed, a transaction does not
+        # older releases and Consul accept a key that cannot be printed in a transaction, but in no other request
         alone = bool(entry.namespace) or not key.isprintable() or len(operation) > _TRANSACTION_BYTES_MAX
         if alone or len(self._waiting) == _OPERATIONS_MAX or self._size + len(operation) > _TRANSACTION_BYTES_MAX:
             self.finish()

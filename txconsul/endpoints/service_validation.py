@@ -40,14 +40,6 @@ def check_service(service: NodeService) -> None:
         raise InvalidRequest(problem)
 
 
-def check_service_name(name: str) -> None:
-    """@raise InvalidRequest: the name cannot be used in DNS."""
-    if _NOT_OF_NAMES.search(name):
-        raise InvalidRequest(
-            f"Service name {name} contains invalid characters. Valid characters include all alpha-numerics and dashes."
-        )
-
-
 def dns_name_warning(name: str) -> str:
     """Why DNS cannot find a service with this name, which is valid otherwise; empty if it can."""
     start = "Service name will not be discoverable via DNS due to"
