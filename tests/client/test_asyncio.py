@@ -103,6 +103,24 @@ class AsyncioTests(AgentTestCase):
         asyncio.run(main())
         self.assertFalse(seen[0].is_held)
 
+    def test_lockEnteredTwice(self) -> None:
+        """Of two tasks that enter one object at once, the second gets an error. The lock is free afterwards."""
+
+        async def main() -> None:
+            async with self.client() as client:
+                lock = client.lock("jobs", wait=10)
+
+                async def work() -> None:
+                    async with lock:
+                        self.assertTrue(lock.is_held)
+
+                first, second = await asyncio.gather(work(), work(), return_exceptions=True)
+                self.assertEqual((first, str(second)), (None, "lock 'jobs' is in use already"))
+                self.assertEqual((await client.request("GET", "/v1/session/list")).json(), [])
+                await work()
+
+        asyncio.run(main())
+
     def test_lockAndTimeout(self) -> None:
         """Others' cancellations pass through the lock, which is released."""
 

@@ -226,6 +226,38 @@ class LockTests(ClientTestCase):
         self.assertEqual(seen, [False])
 
 
+class HangingAgentTests(ClientTestCase):
+    """The holder's client agent hangs, and gossip reports its node as failed."""
+
+    def test_oneHolder(self) -> None:
+        """The holder gives up before the next one begins, also with a TTL above the longest lock delay."""
+        for ttl in (15, 120):
+            agent = self.cluster.add(server=False)
+            agent.start()
+            self.cluster.advance(5)
+            events: list[str] = []
+
+            async def hold(program: Program, ttl: float = ttl, events: list[str] = events) -> None:
+                async with program.client.lock(f"jobs{ttl}", ttl=ttl):
+                    events.append("acquired")
+                    try:
+                        await Deferred()
+                    finally:
+                        events.append("ended")
+
+            first = self.start(hold(Program(self.cluster, f"first{ttl}", agent.name)))
+            self.cluster.advance(1)
+            second = self.start(hold(self.program))
+            with self.assertLogs(LOG, "WARNING"):
+                agent.pause(5 * ttl)
+                self.cluster.advance(4 * ttl)
+                self.assertEqual(events, ["acquired", "ended", "acquired"])
+                self.failureResultOf(first, LockLost)
+                second.cancel()
+                self.cluster.advance(2 * ttl)
+            self.failureResultOf(second, CancelledError)
+
+
 class Worker:
     """A program that writes to the resource whenever it holds the lock."""
 

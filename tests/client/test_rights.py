@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -10,6 +11,16 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.client.simulated import Program
 from txconsul.client import Refused
 from txconsul.testing import MemoryCluster
+
+ANONYMOUS = "00000000-0000-0000-0000-000000000002"
+
+
+@dataclass
+class Settings:
+    """A program's settings."""
+
+    workers: int = 4
+    colour: str = "red"
 
 
 class RightsTests(SynchronousTestCase):
@@ -41,6 +52,57 @@ class RightsTests(SynchronousTestCase):
             error = self.assertRaises(Refused, self.cluster.result, running, 1)
             self.assertEqual(error.status, 403)
             self.assertIn("Permission denied: anonymous token", str(error))
+
+    def put(self, target: str, body: Any, method: str = "PUT") -> Any:
+        """Write with the management token."""
+        response = self.cluster["server1"].ask(method, target, body, {"X-Consul-Token": "root"})
+        self.assertEqual(response.status, 200, response.text)
+        return response
+
+    def permit(self, rules: str) -> None:
+        """Give these rules, and no others, to the anonymous token and to C{self.token}."""
+        if not hasattr(self, "policy"):
+            self.policy = self.put("/v1/acl/policy", {"Name": "p"}).json()["ID"]
+            self.put(f"/v1/acl/token/{ANONYMOUS}", {"Policies": [{"Name": "p"}]})
+            self.token = self.put("/v1/acl/token", {"Policies": [{"Name": "p"}]}).json()["SecretID"]
+        self.put(f"/v1/acl/policy/{self.policy}", {"Name": "p", "Rules": rules})
+
+    def test_settingsWithoutPermission(self) -> None:
+        """A key that may no longer be read is an error, also at the start. Only a deleted key has its default."""
+        folder = 'key_prefix "web/" { policy = "read" }'
+        self.permit(folder)
+        for token in (self.token, ""):
+            for fewer_rules in ("", folder + ' key "web/workers" { policy = "deny" }'):
+                self.permit(folder)
+                self.put("/v1/kv/web/workers", "8")
+                self.put("/v1/kv/web/colour", "blue")
+                kv = self.program(token=token).client.kv
+                watch = kv.watch_config("web/", Settings)
+                self.assertEqual(self.cluster.result(watch.__anext__()), Settings(8, "blue"))
+                self.permit(fewer_rules)
+                self.put("/v1/kv/web/workers", "9")
+                for refused in (watch, watch, kv.watch_config("web/", Settings)):
+                    self.assertEqual(
+                        self.assertRaises(Refused, self.cluster.result, refused.__anext__(), 1).status, 403
+                    )
+                self.permit(folder)
+                self.assertEqual(self.cluster.result(watch.__anext__(), 1), Settings(9, "blue"))
+                self.put("/v1/kv/web/?recurse", "", "DELETE")
+                self.assertEqual(self.cluster.result(watch.__anext__(), 1), Settings())
+            self.permit("")
+            self.put("/v1/kv/web/workers", "8")
+            self.assertRaises(Refused, self.cluster.result, kv.watch_config("web/").__anext__(), 1)
+
+    def test_instancesWithoutPermission(self) -> None:
+        """A watch does not report that all instances are gone when they may no longer be read."""
+        self.permit('service "web" { policy = "read" } node_prefix "" { policy = "read" }')
+        registration = {"Node": "n", "Address": "10.0.0.9", "Service": {"Service": "web"}}
+        self.put("/v1/catalog/register", registration)
+        watch = self.program(token=self.token).client.services.watch("web")
+        self.assertEqual(len(self.cluster.result(watch.__anext__())), 1)
+        self.permit("")
+        self.put("/v1/catalog/register", {**registration, "Address": "10.0.0.10"})
+        self.assertRaises(Refused, self.cluster.result, watch.__anext__(), 1)
 
     def test_token(self) -> None:
         """The token of the client is sent with each request."""

@@ -14,7 +14,7 @@ from twisted.internet.testing import MemoryReactorClock
 from zope.interface.verify import verifyObject
 
 from tests.client.simulated import ClientTestCase, Program
-from txconsul.client import Refused, RegisteredServer, ServiceEndpoint
+from txconsul.client import ClientError, Refused, RegisteredServer, ServiceEndpoint
 
 LOG = "txconsul.client"
 
@@ -49,6 +49,14 @@ class DiscoveryTests(ClientTestCase):
         self.cluster.advance(10)
         self.assertNoResult(following)
         self.assertEqual(self.result(following), [])  # the TTL is over
+
+    def test_withoutPort(self) -> None:
+        """An instance without a port has the port 0."""
+        services = self.client.services
+        self.result(services.register("web", 80))
+        self.result(services.register("web", id="web2"))
+        for instances in (services.healthy("web"), services.watch("web").__anext__()):
+            self.assertEqual([instance.port for instance in self.result(instances)], [80, 0])
 
     def test_unknownDatacenter(self) -> None:
         """The agent's own text says what is wrong."""
@@ -186,6 +194,17 @@ class RegistrationTests(ClientTestCase):
         self.assertNoResult(serving)
         self.cluster.advance(2)
         self.failureResultOf(serving, CancelledError)
+
+    def test_openedTwice(self) -> None:
+        """The second use of one object is refused, so that nothing registers the instance after its end."""
+        registration = self.client.services.registered("web", 80)
+        first = registration.open()
+        self.failureResultOf(registration.open(), ClientError)
+        self.result(first)
+        self.failureResultOf(registration.open(), ClientError)
+        self.result(registration.close())
+        self.cluster.advance(60)
+        self.assertEqual(self.result(self.client.services.healthy("web")), [])
 
     def test_crash(self) -> None:
         """Without its program, the check fails, and later the agent forgets the instance."""

@@ -69,6 +69,11 @@ class Connection:
         self._tls = TLSOptions(OutgoingTLS(identity(*files), server_name), verify=settings.verify)
         self._url = f"{settings.scheme}://{settings.host}{settings.prefix}"
 
+    @property
+    def has_token(self) -> bool:
+        """Whether requests are sent with a token."""
+        return bool(self._settings.token)
+
     # ---- the event loop ----
 
     @property
@@ -194,3 +199,8 @@ def index_of(response: Response) -> int:
     """The index of an answer; 0 if it has none."""
     text = response.headers.get("x-consul-index", "")
     return int(text) if text.isdecimal() else 0
+
+
+def is_filtered(response: Response) -> bool:
+    """Whether results were left out for lack of a permission. The anonymous token is never told so."""
+    return response.headers.get("x-consul-results-filtered-by-acls") == "true"

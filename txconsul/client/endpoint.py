@@ -79,6 +79,9 @@ class ServiceEndpoint:
             shuffle(instances)
         failures = []
         for instance in instances:
+            if not instance.port:
+                failures.append(f"{instance.id} on {instance.node}: it has no port")
+                continue
             try:
                 target = Target(instance.address, instance.port)
                 return await dial(self._client.network, target, factory, self._timeout)

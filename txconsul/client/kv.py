@@ -11,11 +11,12 @@ import msgspec
 from msgspec import Struct
 
 from txconsul.client.async_results import starts
-from txconsul.client.connection import Connection
+from txconsul.client.connection import Connection, is_filtered
 from txconsul.client.errors import ClientError, InvalidValue
-from txconsul.client.typed_values import of_text, of_texts
+from txconsul.client.typed_values import field_names, of_text, of_texts
 from txconsul.client.watch import Watch
 from txconsul.codec.apipath import key_path
+from txconsul.net.http1_client import Response
 from txconsul.watches.plan import Plan
 
 T = TypeVar("T")
@@ -105,7 +106,8 @@ class KV:
             C{dict}. For a key, also a simple type such as C{int}. Types that are not simple are JSON in the key.
         @return: a value of this type, and a new one after each change. Keys that change together, by a transaction, are
             one change. If the first value is invalid, L{InvalidValue} is raised; a later one is only logged, so that a
-            typing error does not stop a program.
+            typing error does not stop a program. If the token may not read a key, C{Refused}
+            is raised, and the default is not used.
         """
         if name and not name.endswith("/"):
             plan = Plan("key", _path(name), {}, lambda entry: entry_of(entry).text, absent=True, single=True)
@@ -117,7 +119,10 @@ class KV:
             return {entry.key[start:]: entry.text for entry in found if not entry.key.endswith("/")}
 
         plan = Plan("keyprefix", _path(name), {"recurse": ""}, texts, absent=True)
-        return Watch(self._connection, plan, lambda found: _typed(name, kind, of_texts, found or {}))
+        missing_keys = _MissingKeys(self._connection, name.removeprefix("/"), field_names(kind))
+        return Watch(
+            self._connection, plan, lambda found: _typed(name, kind, of_texts, found or {}), missing_keys.verify
+        )
 
     async def _read(self, key: str, params: Mapping[str, str]) -> list[Entry]:
         response = await self._connection.request("GET", _path(key), params, allowed=(404,))
@@ -126,6 +131,36 @@ class KV:
     async def _change(self, method: str, key: str, params: Mapping[str, str], body: bytes = b"") -> bool:
         response = await self._connection.request(method, _path(key), params, body)
         return response.text.strip() == "true"
+
+
+class _MissingKeys:
+    """
+    Tells deleted keys of a folder from those that the token may not read. A list leaves out both, but the request for a
+    single key is refused without the permission.
+    """
+
+    def __init__(self, connection: Connection, folder: str, fields: list[str]) -> None:
+        """@param fields: the names in the folder that the program expects."""
+        self._connection = connection
+        self._folder = folder
+        self._fields = fields
+        self._keys: set[str] | None = None
+
+    async def verify(self, response: Response) -> None:
+        """@raise Refused: the token may not read a key that is missing in this list."""
+        keys = {entry.key for entry in entries_of(response.status, response.body)}
+        missing = (self._keys or set()) - keys
+        if is_filtered(response) or (self._keys is None and not self._connection.has_token):
+            missing |= self._expected_but_missing(keys)
+        for key in sorted(missing):
+            await self._connection.request("GET", key_path(key), allowed=(404,))
+        self._keys = keys
+
+    def _expected_but_missing(self, keys: set[str]) -> set[str]:
+        if not self._fields:
+            return {self._folder} if self._folder and not keys else set()
+        present = {key.removeprefix(self._folder).partition("/")[0] for key in keys}
+        return {self._folder + field for field in self._fields if field not in present}
 
 
 def _typed(name: str, kind: Any, convert: Callable[[Any, Any], Any], data: Any) -> Any:

@@ -69,12 +69,16 @@ class Lock:
         self._value = value
         self._ttl = ttl
         self._lock_delay = min(ttl, LOCK_DELAY_MAX) if lock_delay is None else lock_delay
+        # A holder with a hanging agent gives up after the TTL. If the lock delay cannot be as long, the session must
+        # not end earlier, with the node's check.
+        self._ends_with_node = lock_delay is not None or ttl <= LOCK_DELAY_MAX
         self._wait = wait
         self._obstacle = "no answer from the agent"
         self._session: RenewedSession | None = None
         self._watching: Deferred[None] | None = None
         self._body: Body | None = None
         self._is_cancelled = False
+        self._is_entered = False
 
     @property
     def is_held(self) -> bool:
@@ -88,13 +92,14 @@ class Lock:
         Wait for the lock.
 
         @raise NotAcquired: the time is over.
-        @raise ClientError: there is no agent, the token has no permission, or the key is not a lock.
+        @raise ClientError: there is no agent, the token has no permission, the key is not a lock, or another task has
+            entered this object.
         """
-        if self._session is not None:
+        if self._is_entered:
             raise ClientError(f"lock {self.key!r} is in use already")
-        self._is_cancelled = False
-        body = await current_body()
+        self._is_entered, self._is_cancelled = True, False
         try:
+            body = await current_body()
             await self._acquire()
             if not self.is_held:
                 raise self._lost()
@@ -168,7 +173,9 @@ class Lock:
         while True:
             self._session = session = RenewedSession(self._connection, self._ttl, self._cancel_body)
             try:
-                await session.open(lock_delay=self._lock_delay, name=f"lock {self.key}")
+                await session.open(
+                    lock_delay=self._lock_delay, name=f"lock {self.key}", ends_with_node=self._ends_with_node
+                )
             except ClientError as error:
                 if (is_first and not self._wait) or not is_temporary(error):
                     raise
@@ -265,6 +272,7 @@ class Lock:
     @starts
     async def _release(self) -> None:
         """Release the lock if it is held, and end the session. If that fails, the session ends after its TTL."""
+        self._is_entered = False
         session, self._session = self._session, None
         watching, self._watching = self._watching, None
         if watching is not None:

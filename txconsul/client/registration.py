@@ -48,6 +48,7 @@ class Registration:
         self._drain = drain
         self._failure = ""
         self._keeping: Deferred[None] | None = None
+        self._is_opening = False
 
     async def __aenter__(self) -> Registration:
         await self.open()
@@ -66,8 +67,11 @@ class Registration:
         Register the instance, and keep its check passing.
 
         @raise Refused: the agent does not accept the instance, as without a permission.
+        @raise ClientError: this object is open already.
         """
-        pause = TTL / 3
+        if self._is_opening or self._keeping is not None:
+            raise ClientError(f"the registration of service {self.id!r} is in use already")
+        self._is_opening, pause = True, TTL / 3
         try:
             await self._register()
         except ClientError as error:
@@ -75,6 +79,8 @@ class Registration:
                 raise
             self._failed("registered yet", error)
             pause = RETRY_SECONDS
+        finally:
+            self._is_opening = False
         self._keeping = Deferred.fromCoroutine(self._keep(pause))
         self._keeping.addErrback(lambda reason: reason.trap(CancelledError))  # type: ignore[arg-type]
 

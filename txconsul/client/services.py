@@ -10,11 +10,12 @@ import msgspec
 from msgspec import Struct
 
 from txconsul.client.async_results import starts
-from txconsul.client.connection import Connection
-from txconsul.client.errors import ClientError
+from txconsul.client.connection import Connection, is_filtered
+from txconsul.client.errors import ClientError, Refused
 from txconsul.client.registration import DRAIN, Registration
 from txconsul.client.watch import Watch
 from txconsul.codec.apipath import api_path
+from txconsul.net.http1_client import Response
 from txconsul.watches.plan import Plan
 
 
@@ -23,6 +24,7 @@ class Instance(Struct, frozen=True):
     One instance of a service.
 
     @ivar address: of the service, or else of its node.
+    @ivar port: 0 if it has none.
     """
 
     service: str
@@ -110,7 +112,12 @@ class Services:
     def watch(self, name: str, *, tag: str = "", datacenter: str = "") -> Watch[list[Instance]]:
         """@return: the healthy instances, and then whenever one appears, changes or fails; see L{healthy}."""
         path, params = _query(name, tag, datacenter, "")
-        return Watch(self._connection, Plan("service", path, params, _reduced), _instances)
+
+        async def verify(response: Response) -> None:
+            if is_filtered(response) and response.body.strip() == b"[]":
+                raise Refused(403, f"GET {path}: Permission denied: the token may not read the service or its nodes")
+
+        return Watch(self._connection, Plan("service", path, params, _reduced), _instances, verify)
 
 
 def _definition(
@@ -135,14 +142,20 @@ def _reduced(entries: Any) -> list[dict[str, Any]]:
         found.append({
             "service": service["Service"],
             "id": service["ID"],
-            "address": service["Address"] or node["Address"],
-            "port": service["Port"],
+            "address": service.get("Address") or node["Address"],
+            "port": _port(service),
             "node": node["Node"],
-            "datacenter": node["Datacenter"],
-            "tags": service["Tags"] or [],
-            "meta": service["Meta"] or {},
+            "datacenter": node.get("Datacenter", ""),
+            "tags": service.get("Tags") or [],
+            "meta": service.get("Meta") or {},
         })  # fmt: skip
     return found
+
+
+def _port(service: Mapping[str, Any]) -> Any:
+    """The port, or else the default one of the named ports, or else 0. Responses leave out a port that is 0."""
+    defaults = [port["Port"] for port in service.get("Ports") or () if port.get("Default")]
+    return service.get("Port") or next(iter(defaults), 0)
 
 
 def _instances(found: list[dict[str, Any]]) -> list[Instance]:

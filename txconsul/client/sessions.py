@@ -53,9 +53,18 @@ class Sessions:
         await destroy(self._connection, id)
 
 
-async def create(connection: Connection, *, ttl: float, lock_delay: float, behavior: str, name: str) -> str:
-    """See L{Sessions.create}."""
-    session = {"Name": name, "TTL": _duration(ttl), "LockDelay": _duration(lock_delay), "Behavior": behavior}
+async def create(
+    connection: Connection, *, ttl: float, lock_delay: float, behavior: str, name: str, ends_with_node: bool = True
+) -> str:
+    """See L{Sessions.create}. @param ends_with_node: whether the session ends when its node fails."""
+    session: dict[str, Any] = {
+        "Name": name,
+        "TTL": _duration(ttl),
+        "LockDelay": _duration(lock_delay),
+        "Behavior": behavior,
+    }
+    if not ends_with_node:
+        session["NodeChecks"] = []
     response = await connection.request("PUT", "/v1/session/create", body=json.dumps(session).encode())
     try:
         return str(response.json()["ID"])
@@ -106,14 +115,20 @@ class RenewedSession:
         """How long the session is certainly valid without a renewal; 0 if it is lost or closed."""
         return 0.0 if self._expiry is None else max(0.0, self._valid_until - self._connection.seconds())
 
-    async def open(self, *, lock_delay: float, name: str) -> None:
-        """Create the session. See L{Sessions.create}."""
+    async def open(self, *, lock_delay: float, name: str, ends_with_node: bool = True) -> None:
+        """Create the session. See L{create}."""
         sent = self._connection.seconds()
         self.id = await create(
-            self._connection, ttl=self._ttl, lock_delay=lock_delay, behavior=RELEASE, name=name
-        )  # fmt: skip
+            self._connection,
+            ttl=self._ttl,
+            lock_delay=lock_delay,
+            behavior=RELEASE,
+            name=name,
+            ends_with_node=ends_with_node,
+        )
         self._valid_until = sent + self._ttl
-        self._expiry = self._connection.network.clock.callLater(self._ttl, self._expire)
+        left = max(0.0, self._valid_until - self._connection.seconds())
+        self._expiry = self._connection.network.clock.callLater(left, self._expire)
         self._renewing = Deferred.fromCoroutine(self._renew())
         self._renewing.addCallbacks(self.lose, lambda reason: reason.trap(CancelledError))
 

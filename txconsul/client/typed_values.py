@@ -34,6 +34,18 @@ def of_texts(texts: Mapping[str, str], kind: Any) -> Any:
     return msgspec.convert(_object(texts, kind), kind, strict=False)
 
 
+def field_names(kind: Any) -> list[str]:
+    """The names of the keys or folders that L{of_texts} reads for this type; none for a C{dict}."""
+    kind = _without_none(kind)
+    return [] if dict in (kind, get_origin(kind)) else list(_fields(kind))
+
+
+def _without_none(kind: Any) -> Any:
+    if isinstance(kind, UnionType) or get_origin(kind) is Union:
+        return next(one for one in get_args(kind) if one is not type(None))
+    return kind
+
+
 def _plain(text: str, kind: Any) -> Any:
     """What L{msgspec.convert} can convert: the text itself if it can, else the JSON in it."""
     try:
@@ -48,8 +60,7 @@ def _plain(text: str, kind: Any) -> Any:
 
 
 def _object(texts: Mapping[str, str], kind: Any) -> dict[str, Any]:
-    if isinstance(kind, UnionType) or get_origin(kind) is Union:
-        kind = next(one for one in get_args(kind) if one is not type(None))
+    kind = _without_none(kind)
     if dict in (kind, get_origin(kind)):
         value = (*get_args(kind), Any, Any)[1]
         return {name: _plain(text, value) for name, text in texts.items()}

@@ -7,12 +7,13 @@ Requests, indexes and the detection of changes are those of C{consul watch}; see
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Generic, TypeVar
 
 from txconsul.client.async_results import Result, starts
 from txconsul.client.connection import Connection, index_of
 from txconsul.client.errors import ClientError, InvalidValue, is_temporary
+from txconsul.net.http1_client import Response
 from txconsul.watches.change_detection import BadAnswer, Change, Progress
 from txconsul.watches.plan import Plan
 
@@ -35,8 +36,18 @@ class Watch(Generic[T]):
     iteration can go on after them.
     """
 
-    def __init__(self, connection: Connection, plan: Plan, convert: Callable[[Any], T]) -> None:
-        """@param convert: makes a value of the data that the plan's shape gives. It may raise L{InvalidValue}."""
+    def __init__(
+        self,
+        connection: Connection,
+        plan: Plan,
+        convert: Callable[[Any], T],
+        verify: Callable[[Response], Awaitable[None]] | None = None,
+    ) -> None:
+        """
+        @param convert: makes a value of the data that the plan's shape gives. It may raise L{InvalidValue}.
+        @param verify: raises L{ClientError} for a response that lacks results because of a missing permission.
+        """
+        self._verify = verify
         self._connection = connection
         self._plan = plan
         self._convert = convert
@@ -82,4 +93,6 @@ class Watch(Generic[T]):
         params = dict(self._progress.question())
         index = int(str(params.pop("index", 0)))
         response = await self._connection.blocking(self._plan.path, params, index, allowed=(404,))
+        if self._verify is not None:
+            await self._verify(response)
         return self._progress.answered(response.status, index_of(response), response.body)
