@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke
 from txconsul.cli.api_client import Answer, Client, Request, TransportFailed
-from txconsul.cli.lock_session import create_session, keep_alive, watch_lock
+from txconsul.cli.lock_session import Renewal, create_session, watch_lock
 from txconsul.cli.locks import Clock, LockError, Mutex, Semaphore
 from txconsul.cli.settings import Settings
 
@@ -235,10 +235,10 @@ class KeepingTests(LockCase):
             asked.append(request.body)
             return answer('{"ID": "abc"}')
 
-        self.assertEqual(create_session(Client(Settings(), exchange), "n", "delete"), "abc")
-        self.assertEqual(json.loads(asked[0]), {"Name": "n", "TTL": "15s", "Behavior": "delete"})
+        self.assertEqual(create_session(Client(Settings(), exchange), "n", Semaphore.session_settings), "abc")
+        self.assertEqual(json.loads(asked[0]), {"Name": "n", "TTL": "15s", "Behavior": "delete", "NodeChecks": []})
         client = self.client(("PUT /v1/session/create", {}))
-        self.assertRaises(LockError, create_session, client, "n", None)
+        self.assertRaises(LockError, create_session, client, "n", {})
 
     def until(self, count: int) -> Callable[[float], bool]:
         """A wait that returns true after so many calls."""
@@ -250,17 +250,28 @@ class KeepingTests(LockCase):
 
         return wait
 
+    def renewal(self, *responses: Any) -> Renewal:
+        """For a session that was requested now."""
+        script = [("PUT /v1/session/renew/s", response) for response in responses]
+        return Renewal(self.client(*script), "s", self.now, self.clock.now)
+
     def test_renews(self) -> None:
-        """A session is renewed after half its time to live, and each second after a failure, until it has expired."""
-        renew = "PUT /v1/session/renew/s"
-        broken = TransportFailed("EOF")
-        keep_alive(self.client((renew, []), (renew, broken), (renew, [])), "s", self.until(3), self.clock.now)
-        self.assertEqual(self.waits, [7.5, 7.5, 1, 7.5])
-        self.waits.clear()
-        keep_alive(self.client((renew, answer("", 404))), "s", self.until(9), self.clock.now)
-        self.waits.clear()
-        keep_alive(self.client((renew, broken), (renew, broken)), "s", self.until(9), self.clock.now)
-        self.assertEqual(self.waits, [7.5, 1, 1])
+        """A session is renewed half its TTL after the last successful request was sent, and soon after a failure."""
+        renewal = self.renewal([], TransportFailed("EOF"), [])
+        renewal.keep_alive(self.until(3))
+        self.assertEqual((self.waits, renewal.seconds_left), ([7.5, 3.5, 1, 3.5], 7.5))
+
+    def test_ended(self) -> None:
+        """A session that has ended is not renewed again, and has no time left."""
+        renewal = self.renewal(answer("", 404))
+        renewal.keep_alive(self.until(9))
+        self.assertEqual((self.waits, renewal.seconds_left), ([7.5], 0))
+
+    def test_expiry(self) -> None:
+        """Without a renewal, the session expires a TTL after it was requested."""
+        self.assertTrue(self.renewal().wait_for_expiry(self.until(9)))
+        self.assertEqual(self.waits, [15])
+        self.assertFalse(self.renewal().wait_for_expiry(lambda _: True))
 
     def test_watches(self) -> None:
         """The lock is lost with its session, and after too many failed requests."""

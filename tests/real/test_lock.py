@@ -21,7 +21,7 @@ class LockTests(ProcessTestCase):
     def setUp(self) -> None:
         """The agent runs."""
         super().setUp()
-        self.agent = self.started()
+        self.agent = self.started(session_ttl_min="1s")
 
     def lock(self, *words: str) -> Process:
         """The command, with the prefix C{jobs}."""
@@ -87,6 +87,24 @@ class LockTests(ProcessTestCase):
         self.assertIn("Lock lost, killing child", process.lines)
         self.assertIn("TOLD", process.lines)
         self.gone()
+
+    def test_hangingAgent(self) -> None:
+        """Without a response to its renewals, the command ends the program, and then itself."""
+        program = "from txconsul.cli import lock_session as s, main; s.TTL_SECONDS = 5; raise SystemExit(main.run())"
+        environment = {"CONSUL_HTTP_ADDR": f"unix://{self.socket_path}", "SHELL": "/bin/sh"}
+        child = f"trap 'echo TOLD; exit' TERM; echo BEGIN; {FOR_EVER}"
+        processes = [
+            self.run_program(sys.executable, "-c", program, "lock", f"-n={n}", f"jobs{n}", child, env=environment)
+            for n in (1, 2)
+        ]
+        for process in processes:
+            process.wait_for("BEGIN")
+        self.agent.signal(signal.SIGSTOP)
+        self.addCleanup(self.agent.signal, signal.SIGCONT)
+        for process in processes:
+            self.assertEqual(process.wait(), 1, process.output)
+            self.assertIn("TOLD", process.lines)
+            self.assertIn("was not renewed in time", process.output)
 
     def test_signals(self) -> None:
         """A signal ends the program, and the lock is released."""

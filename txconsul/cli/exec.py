@@ -76,8 +76,9 @@ def run(call: Call) -> int | None:
         renewal = None
         try:
             with interruptions.defer():  # otherwise a new session could be left behind
+                requested_at = time.monotonic()
                 session = _create_session(call, client, own)
-                renewal = Renewal(call.client(), session)
+                renewal = Renewal(call.client(), session, requested_at)
                 renewal.start()
             call.print_verbose(f"Created remote execution session: {session}")
             return _run(call, client, session, spec, filters)
@@ -88,7 +89,8 @@ def run(call: Call) -> int | None:
             if renewal is not None:
                 renewal.finish(client)  # before the keys, so that no agent can write new ones
                 with suppress(ApiError):
-                    kv_requests.delete(client, f"{call.flags['prefix']}/{session}", {"recurse": ""})
+                    folder = f"{call.flags['prefix']}/{session}"
+                    renewal.call_until_expiry(lambda: kv_requests.delete(client, folder, {"recurse": ""}))
 
 
 def _command_spec(call: Call) -> CommandSpec | None:

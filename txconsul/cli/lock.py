@@ -21,6 +21,7 @@ from txconsul.language.goflags import BOOL, DURATION, INT, STRING, Flag
 _SECOND = 1_000_000_000
 #: The exit status for a program that failed, with -child-exit-code.
 _PROGRAM_FAILED = 2
+_EXPIRED = "the session has ended, or was not renewed in time"
 _CLOCK = Clock(time.monotonic, time.sleep)
 
 
@@ -54,8 +55,9 @@ def run(call: Call) -> int:
           $ txconsul lock -timeout=1m -child-exit-code jobs/nightly ./nightly
 
       The program and its child processes get a signal to end if the lock is lost,
-      for example because the agent cannot be reached, and if this command gets such
-      a signal. After 5 seconds they are killed. The lock is released after that.
+      for example because the agent has not responded for 15 seconds, and if this
+      command gets such a signal. After 5 seconds they are killed. The lock is
+      released after that.
     """
     flags = call.flags
     if flags["n"] <= 0:
@@ -97,27 +99,32 @@ def _hold(call: Call, client: Client, lock: Lock, name: str, words: list[str], i
     try:
         with failing("Lock acquisition failed", ApiError):
             with interruptions.defer():  # otherwise a new session could be left behind
-                session = create_session(client, name, lock.behavior)
-                renewal = Renewal(call.client(), session)
+                requested_at = _CLOCK.now()
+                session = create_session(client, name, lock.session_settings)
+                renewal = Renewal(call.client(), session, requested_at)
                 renewal.start()
             acquired = lock.acquire(client, session, seconds, _CLOCK)
         if not acquired:
             raise Failed("Shutdown triggered or timeout during lock acquisition")
-        status = _run_program(call, lock, session, words, interruptions)
+        if not renewal.seconds_left:
+            raise Failed(f"Lock acquisition failed: {_EXPIRED}")
+        status = _run_program(call, lock, session, renewal, words, interruptions)
         interruptions.ignore()
         with failing("Lock release failed", ApiError):
-            lock.release(client, session)
+            renewal.call_until_expiry(lambda: lock.release(client, session))
     finally:
         interruptions.ignore()
         if renewal is not None:
             renewal.finish(client)
     with failing("Lock cleanup failed", ApiError):
-        unused = lock.clean_up(client)
+        unused = renewal.call_until_expiry(lambda: lock.clean_up(client))
     call.print_verbose("Cleanup succeeded" if unused else "Cleanup aborted, lock in use")
     return status
 
 
-def _run_program(call: Call, lock: Lock, session: str, words: list[str], interruptions: Interruptions) -> int:
+def _run_program(
+    call: Call, lock: Lock, session: str, renewal: Renewal, words: list[str], interruptions: Interruptions
+) -> int:
     """
     Run the program until it ends or the lock is lost.
 
@@ -137,11 +144,17 @@ def _run_program(call: Call, lock: Lock, session: str, words: list[str], interru
             lost.set()
             interruptions.interrupt()
 
+    def watch_expiry() -> None:
+        if renewal.wait_for_expiry(done.wait) and not done.is_set():
+            lost.set()
+            interruptions.interrupt()
+
     try:
         with interruptions.defer():  # otherwise a program that was just started would go on
             child = Child(words, environment, None if call.flags["pass-stdin"] else subprocess.DEVNULL)
             child.guard()
-            threading.Thread(target=watch, daemon=True).start()
+            for target in (watch, watch_expiry):
+                threading.Thread(target=target, daemon=True).start()
         if child.wait() < 0:
             child.end(signal.SIGTERM)  # a signal killed it, but perhaps not its child processes
         interruptions.ignore()
@@ -155,6 +168,8 @@ def _run_program(call: Call, lock: Lock, session: str, words: list[str], interru
             call.print_error("Error ending handler: what it started cannot be ended; the lock is held until it ends")
             child.wait_for_all()
     done.set()
+    if lost.is_set() and not renewal.seconds_left:
+        call.print_error(f"Lock lost: {_EXPIRED}")
     problem = ended(child.status)
     if problem:
         call.print_error(f"Error running handler: {problem}")

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import json
 import posixpath
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple, Protocol
 
 from txconsul.cli import kv_requests
@@ -48,8 +48,8 @@ class Lock(Protocol):
     """L{Mutex} or L{Semaphore}. Each method may raise L{ApiError}."""
 
     @property
-    def behavior(self) -> str | None:
-        """What happens to the session's keys at its end; None for the default, which releases them."""
+    def session_settings(self) -> Mapping[str, object]:
+        """The fields of its session that differ from the defaults."""
 
     def acquire(self, client: Client, session: str, seconds: float | None, clock: Clock) -> bool:
         """
@@ -102,7 +102,7 @@ def _since(index: int) -> dict[str, str]:
 class Mutex:
     """A lock with one holder."""
 
-    behavior: str | None = None
+    session_settings: Mapping[str, object] = {}
 
     def __init__(self, prefix: str) -> None:
         self.key = posixpath.normpath(posixpath.join(prefix, _NAME))
@@ -177,7 +177,9 @@ class Semaphore:
     @param limit: their number; all contenders must use the same.
     """
 
-    behavior: str | None = "delete"
+    #: A semaphore has no lock delay. If its session ended with the node's check, the next holder would start before
+    #: one with a hanging agent has noticed the loss.
+    session_settings: Mapping[str, object] = {"Behavior": "delete", "NodeChecks": ()}
 
     def __init__(self, prefix: str, limit: int) -> None:
         if not prefix:
