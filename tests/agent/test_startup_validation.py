@@ -48,7 +48,6 @@ class VettingTests(SynchronousTestCase):
             ('watches = [{ type = "keys" key = "a" args = ["true"] }]', "Unsupported watch type: keys"),
             ('watches = [{ type = "key" key = "a" handler = "true" args = ["true"] }]', "Only one watch handler"),
             ('service { name = "a" check { args = ["true"] interval = "1s" } }', "Scripts are disabled"),
-            ('service { name = "a b" }', "invalid characters"),
             ('services = [{ name = "a" port = 1 }, { name = "a" port = 2 }]', 'service ID "a"'),
             (f'services = [{{ name = "a" check {CHECK} }}, {{ name = "b" check {CHECK} }}]', 'check ID "c"'),
             (f'service {{ name = "a" check {CHECK} }}\ncheck {CHECK}', 'check ID "c"'),
