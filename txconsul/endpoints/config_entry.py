@@ -16,6 +16,7 @@ from txconsul.codec.gohash import hashing
 from txconsul.connect.certificate_parsing import BadCertificate
 from txconsul.connect.envoy_validation import validate_entry
 from txconsul.connect.key_pair_validation import check_key_pair
+from txconsul.endpoints import long_reads
 from txconsul.endpoints.authorizer import Authorizer
 from txconsul.endpoints.leader_context import LeaderContext
 from txconsul.endpoints.long_reads import Steps
@@ -35,7 +36,6 @@ from txconsul.records.config_entry.requests import (
     ConfigEntryRequest,
 )
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
-from txconsul.records.filter import filter_for
 from txconsul.state.exported_services import EXPORTED, exported
 from txconsul.state.store import Store
 from txconsul.state.watches import config_entries, config_entry, table
@@ -130,11 +130,6 @@ def _require_read(kind: type[ConfigEntry], name: str, authorizer: Authorizer) ->
         authorizer.require("read", kind.READ, "" if kind.READ == "mesh" else name)
 
 
-def _seen(entries: tuple[ConfigEntry, ...], authorizer: Authorizer) -> list[ConfigEntry]:
-    """The entries that the token may read."""
-    return authorizer.permitted([*entries], _may_see)
-
-
 def _may_see(authorizer: Authorizer, entry: ConfigEntry) -> bool:
     try:
         _require_read(type(entry), entry.entry_name, authorizer)
@@ -161,17 +156,16 @@ def get(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> tupl
     lambda request: (config_entries(request.kind) if request.kind else table("config-entries"),),
     absent=lambda entries: not entries,
 )
-def list_(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> tuple[int, list[ConfigEntry]]:
+def list_(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> long_reads.Rows:
     """All entries of a kind, or all."""
     if request.kind:
         record_of(request.kind)
-    found: list[Any] = _seen(store.config_entries.list(request.kind), authorizer)
-    expression = request.options.filter
-    if expression:
-        if request.kind != ServiceConfigEntry.KIND:
-            raise InvalidRequest(f"filtering not supported for config entry kind={request.kind}")
-        found = filter_for(expression, ServiceConfigEntry).select(found)
-    return store.config_entries.index, found
+    if request.options.filter and request.kind != ServiceConfigEntry.KIND:
+        raise InvalidRequest(f"filtering not supported for config entry kind={request.kind}")
+    chosen = long_reads.filter_of(request, ServiceConfigEntry)
+    index, entries = store.config_entries.index, [*store.config_entries.list(request.kind)]
+    visible = yield from long_reads.permitted(authorizer, entries, _may_see)
+    return index, (yield from long_reads.choose(chosen, visible))
 
 
 @read(
@@ -193,8 +187,9 @@ def exported_services(
 
 
 @read("ConfigEntry.ListAll", ConfigEntryListAllRequest, lambda request: (table("config-entries"),))
-def list_all(store: Store, request: ConfigEntryListAllRequest, authorizer: Authorizer) -> tuple[int, list[ConfigEntry]]:
+def list_all(store: Store, request: ConfigEntryListAllRequest, authorizer: Authorizer) -> long_reads.Rows:
     """All entries of several kinds."""
     kinds = frozenset(request.kinds or _FIRST_KINDS)
-    found = _seen(store.config_entries.list(), authorizer)
-    return store.config_entries.index, [entry for entry in found if entry.KIND in kinds]
+    index, entries = store.config_entries.index, [*store.config_entries.list()]
+    visible = yield from long_reads.permitted(authorizer, entries, _may_see)
+    return index, [entry for entry in visible if entry.KIND in kinds]

@@ -10,8 +10,9 @@ Source: Consul's documentation of intentions, their precedence and matching. The
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from hashlib import blake2b
+from itertools import chain
 from typing import Any
 
 from msgspec.structs import replace
@@ -55,6 +56,10 @@ class Intentions:
     def all(self) -> list[Intention]:
         """All intentions, sorted by precedence."""
         return _ordered(intention for entry in self._entries.list(KIND) for intention in _of_entry(entry))
+
+    def each(self) -> Iterator[Intention]:
+        """All intentions, in no order. They are made as they are needed, from the present state."""
+        return chain.from_iterable(map(_of_entry, self._entries.list(KIND)))
 
     def with_id(self, id: str) -> Intention | None:
         """
@@ -250,13 +255,9 @@ def _hash(intention: Intention) -> bytes:
 
 
 def _ordered(found: Iterable[Intention]) -> list[Intention]:
-    """Sort by precedence, the highest first, then by names."""
-    return sorted(
-        found,
-        key=lambda intention: (
-            -intention.precedence,
-            intention.source_peer,
-            intention.source_name,
-            intention.destination_name,
-        ),
-    )
+    return sorted(found, key=precedence_order)
+
+
+def precedence_order(intention: Intention) -> tuple[int, str, str, str]:
+    """The key for sorting by precedence, the highest first, then by names."""
+    return -intention.precedence, intention.source_peer, intention.source_name, intention.destination_name
