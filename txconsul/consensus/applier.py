@@ -23,10 +23,10 @@ from txconsul.errors import LeadershipLost, UnknownCommand
 from txconsul.interfaces import ILogStore, IStateMachine
 from txconsul.records.raft import EntryType
 
-#: A slice ends after this many seconds, so that heartbeats are not delayed. The clock is read once per C{_LOOK_EVERY}
-#: entries.
+#: A slice ends after this many seconds, so that heartbeats are not delayed.
 _SLICE_SECONDS = 0.01
-_LOOK_EVERY = 16
+#: That includes the work at the end of a batch, such as waking watches. Entries get at least this share of the time.
+_APPLY_SHARE_MIN = 0.25
 #: Entries and bytes to read from the log at once.
 _READ_ENTRIES = 256
 _READ_BYTES_MAX = 1 << 20
@@ -82,6 +82,8 @@ class Applier:
         self._archive: tuple[int, Swap] | None = None
         self._stopped = False
         self._working = False
+        #: The share of the latest slice that applying its entries took.
+        self._apply_share = 1.0
         self._answers: list[tuple[Deferred[Any], object]] = []
         self._logged_at: float | None = None
         self._began_at = 0.0
@@ -184,7 +186,7 @@ class Applier:
         if self._paused or self._stopped or self._working or self.obstacle or self.applied >= self._reachable():
             return
         self._working = True
-        before = self.applied
+        before, began = self.applied, self._clock.seconds()
         try:
             try:
                 self._slice()
@@ -192,7 +194,7 @@ class Applier:
                 self.obstacle = f"log entry {self.applied + 1} needs a newer release of txconsul: {error}"
                 self.blocked_at = self._clock.seconds()
             if self.applied > before:
-                self._machine.applied(self.applied)
+                self._end_batch(began)
         except Exception:
             self._stopped = True
             self._failed(f"applying entry {self.applied + 1}", Failure())
@@ -215,6 +217,12 @@ class Applier:
             self._log_end()
         self._moved()
 
+    def _end_batch(self, began: float) -> None:
+        applying = self._clock.seconds() - began
+        self._machine.applied(self.applied)
+        total = self._clock.seconds() - began
+        self._apply_share = max(applying / total, _APPLY_SHARE_MIN) if total > 0 else 1.0
+
     def _reachable(self) -> int:
         """
         The last committed entry that is in the log. A full disk may have dropped later ones; they will be sent again.
@@ -231,8 +239,7 @@ class Applier:
         if self._committed_at is not None:
             self._waited(now - self._committed_at)
             self._committed_at = None
-        end = now + _SLICE_SECONDS
-        look = self.applied + _LOOK_EVERY
+        end = now + _SLICE_SECONDS * self._apply_share
         command = EntryType.COMMAND.value
         index = self.applied + 1
         committed = self._reachable()
@@ -254,10 +261,10 @@ class Applier:
                             apply(index, entry.data, None)
                     self.applied = index
                     index += 1
-            if index >= look:
-                look = index + _LOOK_EVERY
-                if seconds() >= end:
-                    break
+                    if seconds() >= end:
+                        return
+            if seconds() >= end:
+                return
 
     def _log_progress(self, before: int) -> None:
         now = self._clock.seconds()
