@@ -184,21 +184,43 @@ def at_once(work: Callable[[int], object], count: int) -> None:
         list(threads.map(work, range(count)))
 
 
+def look_up(host: str, name: str, kind: int) -> None:
+    """Send a DNS query. @raise OSError: there is no answer."""
+    message = dns.Message()  # type: ignore[no-untyped-call]
+    message.addQuery(name.encode(), kind)  # type: ignore[no-untyped-call]
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as link:
+        link.settimeout(60)
+        link.sendto(message.toStr(), (host, 8600))  # type: ignore[no-untyped-call]
+        message.fromStr(link.recv(4096))  # type: ignore[no-untyped-call]
+    if not message.answers:
+        raise OSError(f"no answer for {name}")
+
+
 def reverse_lookups(setup: Setup) -> str:
     """Ten PTR queries at once, at each agent."""
-
-    def look_up(host: str, number: int) -> None:
-        query = dns.Message(id=number)  # type: ignore[no-untyped-call]
-        query.addQuery(f"{number}.0.1.10.in-addr.arpa".encode(), dns.PTR)  # type: ignore[no-untyped-call]
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as link:
-            link.settimeout(60)
-            link.sendto(query.toStr(), (host, 8600))  # type: ignore[no-untyped-call]
-            if b"node-%d" % number not in link.recv(4096):
-                raise OSError(f"no name for 10.1.0.{number}")
-
-    at_once(lambda number: look_up(setup.server.host, number), 10)
-    at_once(lambda number: look_up(setup.client.host, number), 10)
+    at_once(lambda number: look_up(setup.server.host, f"{number}.0.1.10.in-addr.arpa", dns.PTR), 10)
+    at_once(lambda number: look_up(setup.client.host, f"{number}.0.1.10.in-addr.arpa", dns.PTR), 10)
     return ""
+
+
+def large_service_by_dns(setup: Setup) -> str:
+    """An SRV query for the large service, at each agent."""
+    for agent in (setup.server, setup.client):
+        look_up(agent.host, "large.service.consul", dns.SRV)
+    return ""
+
+
+def prepared_query(setup: Setup) -> str:
+    """Execute a query for the large service."""
+    setup.server.ask("POST", "/v1/query", {"Name": "large", "Service": {"Service": "large"}})
+    return read("/v1/query/large/execute")(setup)
+
+
+def read_tree(setup: Setup) -> str:
+    """A transaction that reads 1/64 of the keys, at each agent."""
+    operations = [{"KV": {"Verb": "get-tree", "Key": "service/01/"}}]
+    sizes = [len(agent.ask("PUT", "/v1/txn", operations, LIMITED)) for agent in (setup.server, setup.client)]
+    return f"{max(sizes) / 1e6:.1f} MB"
 
 
 def write_service_defaults(setup: Setup) -> str:
@@ -289,6 +311,7 @@ ROWS = (
     Row("keys: `?recurse&pretty` of 1/64", "keys", read("/v1/kv/service/01/?recurse&pretty")),
     Row("keys: `?keys`", "keys", read("/v1/kv/service?keys", [LIMITED])),
     Row("keys: `?keys&separator=/`", "keys", read("/v1/kv/service/?keys&separator=/")),
+    Row("keys: `get-tree` of 1/64", "keys", read_tree),
     Row("catalog: health of the large service", _CATALOG, read("/v1/health/service/large")),
     Row("catalog: its instances", _CATALOG, read("/v1/catalog/service/large")),
     Row("catalog: all services", _CATALOG, read("/v1/catalog/services")),
@@ -301,6 +324,8 @@ ROWS = (
     Row("catalog: `ui/node`", _CATALOG, read("/v1/internal/ui/node/crowded")),
     Row("catalog: `ui/services`", _CATALOG, read("/v1/internal/ui/services")),
     Row("catalog: `ui/catalog-overview`", _CATALOG, read("/v1/internal/ui/catalog-overview", [MANAGEMENT])),
+    Row("catalog: a prepared query for the large service", _CATALOG, prepared_query),
+    Row("catalog: the large service by DNS", _CATALOG, large_service_by_dns),
     Row("catalog: ten PTR queries", _CATALOG, reverse_lookups),
     Row("list tokens", _TOKENS, read("/v1/acl/tokens", [MANAGEMENT])),
     Row("list policies", _TOKENS, read("/v1/acl/policies", [MANAGEMENT])),

@@ -10,7 +10,7 @@ from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.driver import HOLD, Alarm, Driver, TimeSlicer, finish
+from txconsul.driver import HOLD, Alarm, Driver, FairQueue, TimeSlicer, finish
 
 
 class AlarmTests(SynchronousTestCase):
@@ -314,3 +314,42 @@ class SlicesTests(SynchronousTestCase):
         self.clock.advance(0)
         self.failureResultOf(mine[0], CancelledError)
         self.assertEqual(self.clock.getDelayedCalls(), [])
+
+
+class FairQueueTests(SynchronousTestCase):
+    """L{FairQueue}, with time for three jobs in a turn."""
+
+    def setUp(self) -> None:
+        self.clock = Clock()
+        self.queue = FairQueue(self.clock, 3.0)
+        self.done: list[str] = []
+
+    def job(self, name: str) -> None:
+        """Take a second."""
+        self.done.append(name)
+        self.clock.rightNow += 1.0
+
+    def turn(self) -> list[str]:
+        """Run the one delayed call. @return: the jobs that ran."""
+        (call,) = self.clock.calls
+        self.clock.calls.clear()
+        self.done = []
+        call.func()
+        return self.done
+
+    def test_turns(self) -> None:
+        """Jobs run at once until the time is used up. Then groups alternate, each in order, until none waits."""
+        for name in ["a1", "a2", "a3", "a4", "a5", "a6", "a7", "b1"]:
+            self.queue.run(name[0], self.job, name)
+        self.assertEqual((self.done, self.queue.has_waiting), (["a1", "a2", "a3"], True))
+        self.assertEqual(self.turn(), ["a4", "b1", "a5"])
+        self.assertEqual(self.turn(), ["a6", "a7"])
+        self.queue.run("a", self.job, "a8")
+        self.assertEqual((self.done[-1], self.clock.calls, self.queue.has_waiting), ("a8", [], False))
+
+    def test_error(self) -> None:
+        """The other jobs still run after one has failed."""
+        self.queue.run_later("a", lambda _: 1 / 0)
+        self.queue.run_later("a", self.job, "a2")
+        self.assertRaises(ZeroDivisionError, self.turn)
+        self.assertEqual(self.turn(), ["a2"])

@@ -9,7 +9,7 @@ are handled together at its end. This gives batches (group commit, several messa
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Hashable, Iterable, Mapping
 from typing import Any, Protocol, TypeVar
 
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -300,6 +300,61 @@ class TimeSlicer:
         if not self._waiting and self._call is not None:
             self._call.cancel()
             self._call = None
+
+
+class FairQueue:
+    """
+    Limits the time that many short jobs take in one turn of the reactor.
+
+    A job runs at once, until the jobs have used up the time. Later ones wait for the next turns. Groups of jobs take
+    turns then, so that a job does not wait behind thousands of another group.
+    """
+
+    def __init__(self, clock: IReactorTime, turn_seconds: float) -> None:
+        self._clock = clock
+        self._seconds = clock.seconds
+        self._turn_seconds = turn_seconds
+        #: The time of the jobs that ran at once. It adds up over turns, which costs less than a call after each turn.
+        self._spent = 0.0
+        self._groups: dict[Hashable, deque[tuple[Callable[[Any], object], Any]]] = {}
+        self._call: IDelayedCall | None = None
+
+    @property
+    def has_waiting(self) -> bool:
+        """Whether a job has not run yet."""
+        return bool(self._groups)
+
+    def run(self, group: Hashable, job: Callable[[Any], object], argument: Any = None) -> None:
+        """Call C{job(argument)}, now or later."""
+        if self._call is not None:
+            self.run_later(group, job, argument)
+            return
+        started = self._seconds()
+        job(argument)
+        self._spent += self._seconds() - started
+        if self._spent >= self._turn_seconds and self._call is None:
+            self._call = self._clock.callLater(0, self._run_waiting)
+
+    def run_later(self, group: Hashable, job: Callable[[Any], object], argument: Any = None) -> None:
+        """Call C{job(argument)} after the waiting jobs of its group, and not now."""
+        self._groups.setdefault(group, deque()).append((job, argument))
+        if self._call is None:
+            self._call = self._clock.callLater(0, self._run_waiting)
+
+    def _run_waiting(self) -> None:
+        groups = self._groups
+        end = self._seconds() + self._turn_seconds
+        try:
+            while groups and self._seconds() < end:
+                group = next(iter(groups))
+                jobs = groups.pop(group)
+                job, argument = jobs.popleft()
+                if jobs:
+                    groups[group] = jobs
+                job(argument)
+        finally:
+            self._spent = 0.0
+            self._call = self._clock.callLater(0, self._run_waiting) if groups else None
 
 
 def _pausing(steps: Generator[object, None, R]) -> Generator[object, None, R]:

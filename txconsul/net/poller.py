@@ -2,9 +2,12 @@
 Waits until descriptors are ready: with an epoll of our own below the reactor's, or with the reactor itself.
 
 A reactor spends more CPU time on calling one ready descriptor (log context, checks) than the kernel on finding it. So
-all connections share one epoll, and the reactor watches only that: it is a descriptor itself, readable while one of its
-descriptors is ready. This works with every L{IReactorFDSet}; on systems without epoll, L{ReactorPoller} adds each
-connection to the reactor.
+the connections of a port share one epoll, and the reactor watches only that: it is a descriptor itself, readable while
+one of its descriptors is ready. This works with every L{IReactorFDSet}; on systems without epoll, L{ReactorPoller} adds
+each connection to the reactor.
+
+Each port has a poller of its own, with its own time in each turn. So Raft, forwarded calls and gossip do not wait until
+all HTTP clients were served.
 
 Everything written in one turn is sent at its end, so a client wakes up once for several responses. This saves a third
 of the cost of a response.
@@ -25,7 +28,7 @@ from zope.interface import implementer
 #: Ready descriptors that are served in one turn of the reactor.
 TURN_EVENTS_MAX = 128
 #: Seconds spent on them in one turn: far below a Raft heartbeat (100 ms and more), far above the cost of a turn.
-TURN_SECONDS_MAX = 0.01
+TURN_SECONDS_MAX = 0.005
 
 _IN, _OUT, _GONE = 0x001, 0x004, 0x008 | 0x010  # EPOLLIN, EPOLLOUT, EPOLLERR | EPOLLHUP
 

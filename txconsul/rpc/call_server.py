@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Protocol
 
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IDelayedCall, IHalfCloseableProtocol, IPushProducer, IReactorTime
+from twisted.internet.interfaces import IHalfCloseableProtocol, IPushProducer, IReactorTime
 from twisted.internet.protocol import Protocol as BaseProtocol
 from twisted.internet.protocol import connectionDone
 from twisted.internet.task import deferLater
@@ -22,6 +22,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.codec.gomsgpack import BadMessage
+from txconsul.driver import FairQueue
 from txconsul.errors import NoLeader, RequestRefused, TakesTooLong, TxconsulError, UnknownMethod
 from txconsul.metrics.metrics import Metrics
 from txconsul.rpc import call
@@ -39,8 +40,10 @@ UNTAKEN_BYTES_MAX = 512 << 20
 #: Maximum number of streams of all connections. An idle one needs some 600 bytes. Ten thousand client agents keep 32
 #: each.
 STREAMS_MAX = 1 << 19
-#: Maximum time in seconds for making the pieces of a response in one turn.
-TURN_PIECES_SECONDS_MAX = 0.002
+#: Seconds of one turn for the calls of all streams. One connection may bring hundreds of calls at once.
+TURN_SECONDS_MAX = 0.004
+#: Maximum time in seconds for making the pieces of a response, before other streams have their turn.
+PIECES_SECONDS_MAX = 0.002
 #: Seconds for which a stopping server refuses calls before it closes its connections. A client whose call is lost with
 #: its connection cannot know whether it was carried out, and so does not repeat a write.
 REFUSING_SECONDS = 0.1
@@ -74,6 +77,7 @@ class CallServer:
     @ivar held: the size of requests that are incomplete, or queued behind another one: per stream at most two of the
         largest.
     @ivar untaken: the size of responses that clients have not read yet.
+    @ivar queue: runs calls, and makes the pieces of long responses. Methods take turns in it.
     @ivar streams: the number of streams on multiplexed connections.
     """
 
@@ -95,6 +99,7 @@ class CallServer:
         self.held = FairQuota(2 * request_bytes_max)
         self.untaken = FairQuota(UNTAKEN_BYTES_MAX)
         self.streams = FairQuota(STREAMS_MAX)
+        self.queue = FairQueue(clock, TURN_SECONDS_MAX)
         self.requests = metrics.counter("rpc.request")
         self.errors = metrics.counter("rpc.request_error")
         self.active: set[_Connection | _Single] = set()
@@ -118,7 +123,7 @@ class CallServer:
         until = self.clock.seconds() + seconds
         if self.active:  # calls may be on their way
             await deferLater(self.clock, REFUSING_SECONDS)
-        while (self._pending or self.untaken.taken) and self.clock.seconds() < until:
+        while (self._pending or self.untaken.taken or self.queue.has_waiting) and self.clock.seconds() < until:
             await deferLater(self.clock, _LOOK_SECONDS)
 
     def register(self, port: ServerPort) -> None:
@@ -187,11 +192,13 @@ class _Serving:
         "_answer",
         "_channel",
         "_held",
+        "_is_call_queued",
+        "_is_pump_queued",
         "_looping",
+        "_method",
         "_origin",
         "_over",
         "_pieces",
-        "_pumping",
         "_reader",
         "_remote_ended",
         "_server",
@@ -208,7 +215,10 @@ class _Serving:
         self._answer: Deferred[Body] | None = None
         #: The rest of a long response that is being sent.
         self._pieces: Iterator[bytes] | None = None
-        self._pumping: IDelayedCall | None = None
+        #: The method of that response.
+        self._method = ""
+        self._is_call_queued = False
+        self._is_pump_queued = False
         self._held = 0
         self._untaken = 0
         self._unconsumed = 0
@@ -228,6 +238,8 @@ class _Serving:
         except BadMessage as error:
             self._refuse(error)
             return
+        if self._is_pump_queued:  # the client may have the whole response, and its next call must not wait for that
+            self._pump()
         self._serve()
 
     def ended(self) -> None:
@@ -239,8 +251,8 @@ class _Serving:
         """The unsent data has been sent."""
         if self._pieces is None:
             self._serve()
-        elif self._pumping is None:
-            self._pump()
+        else:
+            self._queue_pump()
 
     def broken(self, why: str) -> None:
         """The stream was lost: cancel the pending call."""
@@ -261,11 +273,14 @@ class _Serving:
         self._looping = True
         try:
             while self._answer is None and self._pieces is None and not self._over and not channel.held_up:
+                if self._is_call_queued:
+                    return
                 request = self._reader.next()
                 if request is None:
                     self._wait_for_more()
                     return
-                self._call(request)
+                self._is_call_queued = True
+                self._server.queue.run(request.method, self._run_queued_call, request)
         except BadMessage as error:
             self._refuse(error)
         finally:
@@ -311,6 +326,13 @@ class _Serving:
         if size:
             self._channel.consumed(size)
 
+    def _run_queued_call(self, request: call.Request) -> None:
+        self._is_call_queued = False
+        if not self._over:
+            self._call(request)
+            if not self._looping:
+                self._serve()
+
     def _call(self, request: call.Request) -> None:
         server = self._server
         try:
@@ -340,19 +362,28 @@ class _Serving:
         if isinstance(body, bytes):
             self._write(call.reply(request.sequence, request.method, body))
             return
-        self._pieces = body
+        self._pieces, self._method = body, request.method
         self._server.begin()
         self._write(call.reply(request.sequence, request.method, b""))
+        self._queue_pump()
+
+    def _queue_pump(self, later: bool = False) -> None:
+        if not self._is_pump_queued:
+            self._is_pump_queued = True
+            queue = self._server.queue
+            (queue.run_later if later else queue.run)(self._method, self._run_queued_pump)
+
+    def _run_queued_pump(self, _: None) -> None:
+        self._is_pump_queued = False
         self._pump()
 
     def _pump(self) -> None:
         """Send more of a long response, as far as flow control and the time limit of a turn allow."""
-        self._pumping = None
         pieces, clock = self._pieces, self._server.clock
-        until = clock.seconds() + TURN_PIECES_SECONDS_MAX
+        until = clock.seconds() + PIECES_SECONDS_MAX
         while pieces is not None and not self._over and not self._channel.held_up:
             if clock.seconds() > until:
-                self._pumping = clock.callLater(0, self._pump)
+                self._queue_pump(later=True)
                 return
             try:
                 piece = next(pieces, None)
@@ -404,9 +435,6 @@ class _Serving:
     def _finish(self) -> None:
         self._over = True
         self._drop_pieces()
-        if self._pumping is not None:
-            self._pumping.cancel()
-            self._pumping = None
         if self._held:
             self._server.held.give(self._origin.host, self._held)
             self._held = 0

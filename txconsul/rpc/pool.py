@@ -1,6 +1,9 @@
 """
 Send calls to other servers, over one multiplexed connection to each.
 
+The responses on a connection wait behind each other. So while it has many calls, urgent ones, such as writes, use a
+second connection.
+
 A stream carries one call at a time and is reused. A call fails with
 
   - L{Unreachable}: it was not sent, and may be sent to another server;
@@ -12,6 +15,7 @@ Source: docs/internals/wire/rpc.md, section 2 and 4; Consul's connection pool fo
 
 from __future__ import annotations
 
+from collections.abc import Container
 from itertools import count
 
 from twisted.internet.defer import Deferred, succeed
@@ -34,6 +38,8 @@ from txconsul.rpc.yamux_stream import Stream
 CALL_TIMEOUT = 60.0
 #: Idle streams that are kept on each connection between servers. A client agent keeps half as many.
 IDLE_STREAMS_MAX = 64
+#: With this many pending calls on the first connection to a server, urgent calls use the second.
+CROWDED_CALLS = 32
 #: Seconds after which a connection without calls is closed.
 IDLE_SECONDS = 120.0
 
@@ -51,12 +57,15 @@ class ConnectionPool:
         idle_streams_max: int = IDLE_STREAMS_MAX,
         idle_seconds: float = IDLE_SECONDS,
         reply_bytes_max: int = MESSAGE_BYTES_MAX,
+        urgent_methods: Container[str] = (),
     ) -> None:
         """
         @param idle_streams_max: idle streams that are kept on each connection.
         @param idle_seconds: after this time, a connection without calls is closed.
         @param reply_bytes_max: the maximum size of a response.
+        @param urgent_methods: their calls do not wait behind those of other methods.
         """
+        self._urgent_methods = urgent_methods
         self.clock = clock
         self.dialer = dialer
         self.idle_streams_max = idle_streams_max
@@ -65,7 +74,8 @@ class ConnectionPool:
         self.deadlines = Deadlines(clock)
         #: Sequence numbers are unique for all connections of an agent.
         self.sequence = count(1)
-        self._links: dict[Peer, _Link] = {}
+        #: By server, and whether it is the second connection.
+        self._links: dict[tuple[Peer, bool], _Link] = {}
         #: Connections that accept no new calls, and close after the last pending one.
         self._retired: set[_Link] = set()
         self._stopping: Deferred[None] | None = None
@@ -90,13 +100,14 @@ class ConnectionPool:
     @property
     def peers(self) -> list[Peer]:
         """The servers with an open or pending connection."""
-        return list(self._links)
+        return list(dict.fromkeys([peer for peer, _ in self._links]))
 
     def disconnect(self, peer: Peer) -> None:
-        """Send no more calls on the connection to a server, and close it after the last pending one."""
-        link = self._links.get(peer)
-        if link is not None:
-            link.retire()
+        """Send no more calls on the connections to a server, and close each after its last pending one."""
+        for is_second in (False, True):
+            link = self._links.get((peer, is_second))
+            if link is not None:
+                link.retire()
 
     def give_up(self, peer: Peer) -> None:
         """A server has failed: its pending calls fail now, without waiting for the timeout."""
@@ -126,22 +137,26 @@ class ConnectionPool:
 
     def begin(self, peer: Peer, made: _Call) -> None:
         """Send a call, on a connection that accepts new ones."""
-        link = self._links.get(peer)
+        key = (peer, False)
+        link = self._links.get(key)
+        if link is not None and link.active >= CROWDED_CALLS and made.method in self._urgent_methods:
+            key = (peer, True)
+            link = self._links.get(key)
         if link is None:
-            link = self._links[peer] = _Link(self, peer)
+            link = self._links[key] = _Link(self, key)
             link.connect()
         link.begin(made)
 
     def retired(self, link: _Link) -> None:
         """A connection accepts no new calls."""
-        if self._links.get(link.peer) is link:
-            del self._links[link.peer]
+        if self._links.get(link.key) is link:
+            del self._links[link.key]
         self._retired.add(link)
 
     def gone(self, link: _Link) -> None:
         """A connection was closed."""
-        if self._links.get(link.peer) is link:
-            del self._links[link.peer]
+        if self._links.get(link.key) is link:
+            del self._links[link.key]
         self._retired.discard(link)
         if not self._links and not self._retired:
             self.deadlines.stop()
@@ -203,13 +218,16 @@ class _Call:
 
 class _Link:
     """
-    The connection to one server, and its streams.
+    A connection to a server, and its streams.
 
+    @ivar key: its key in the pool.
     @ivar peer: the server.
+    @ivar active: the number of calls that were sent and have not ended.
     """
 
-    def __init__(self, pool: ConnectionPool, peer: Peer) -> None:
-        self.peer = peer
+    def __init__(self, pool: ConnectionPool, key: tuple[Peer, bool]) -> None:
+        self.key = key
+        self.peer = key[0]
         self._pool = pool
         self._multiplex = Multiplex(pool.clock, True, gone_away=self.retire, closed=self._closed)
         self._connected = False
@@ -219,7 +237,7 @@ class _Link:
         self._waiting: dict[_Call, None] = {}
         #: Idle streams, the most recently used at the end.
         self._idle: list[_CallStream] = []
-        self._active = 0
+        self.active = 0
         self._idle_alarm = Alarm(pool.clock, self._rested)
         self._idle_since = 0.0
         self._connecting: Deferred[None] | None = None
@@ -246,7 +264,7 @@ class _Link:
             self.retire()
             self._pool.begin(self.peer, made)
             return
-        self._active += 1
+        self.active += 1
         stream.begin(made, next(self._pool.sequence))
 
     def abandoned(self, made: _Call) -> bool:
@@ -256,12 +274,12 @@ class _Link:
 
     def used(self, stream: _CallStream, again: bool) -> None:
         """The call of a stream has ended. @param again: whether the stream can be reused."""
-        self._active -= 1
+        self.active -= 1
         if again and not self._retired and len(self._idle) < self._pool.idle_streams_max:
             self._idle.append(stream)
         elif again:
             stream.end()
-        if not self._active:
+        if not self.active:
             self._idle_since = self._pool.clock.seconds()
             if self._retired:
                 self.close()
@@ -289,7 +307,7 @@ class _Link:
         idle, self._idle = self._idle, []
         for stream in idle:
             stream.end()
-        if not self._active and not self._waiting:
+        if not self.active and not self._waiting:
             self.close()
 
     def close(self) -> None:
@@ -308,7 +326,7 @@ class _Link:
         waiting, self._waiting = self._waiting, {}
         for made in waiting:
             self.begin(made)
-        if not self._active:
+        if not self.active:
             self._idle_since = self._pool.clock.seconds()
             self._idle_alarm.set(self._idle_since + self._pool.idle_seconds)
 
@@ -336,7 +354,7 @@ class _Link:
             made.fail(error)
 
     def _rested(self) -> None:
-        if self._active or self._over:
+        if self.active or self._over:
             return
         if self._idle_since + self._pool.idle_seconds <= self._pool.clock.seconds():
             self.retire()

@@ -18,13 +18,14 @@ from twisted.python.failure import Failure
 from txconsul.agent.timers import cancel
 from txconsul.caching.single_flight import CancelQuery, Deliver, DeliverError, SendQuery, SingleFlight, Waiter
 from txconsul.codec.gomsgpack import encode
-from txconsul.driver import Driver
+from txconsul.driver import Driver, TimeSlicer
 from txconsul.endpoints.blocking_query import bounded_seconds
 from txconsul.endpoints.cached_reads import View
 from txconsul.endpoints.method_registry import Answer, Read
 from txconsul.endpoints.methods import METHODS
 from txconsul.endpoints.request_routing import Destination
 from txconsul.endpoints.retries import RequestForwarder, blocking_seconds
+from txconsul.endpoints.server_context import SLICE_SECONDS
 from txconsul.errors import TxconsulError
 from txconsul.language.duration import SECOND
 from txconsul.records.query import Context, Relayed
@@ -54,10 +55,11 @@ class QueryCoalescer:
         self._core = SingleFlight()
         self._deadlines = Deadlines(clock)
         self._calls: dict[SendQuery, Deferred[Any]] = {}
+        self._slices = TimeSlicer(clock, SLICE_SECONDS)
         self._driver = Driver(
             self._core,
             clock,
-            {SendQuery: self._ask, CancelQuery: self._give_up, Deliver: _deliver, DeliverError: _refuse},
+            {SendQuery: self._ask, CancelQuery: self._give_up, Deliver: self._deliver, DeliverError: self._refuse},
         )
 
     def send(self, where: Destination, method: str, request: Any, context: Context) -> Deferred[Any]:
@@ -110,6 +112,18 @@ class QueryCoalescer:
     def _give_up(self, wish: CancelQuery) -> None:
         cancel(self._calls.pop(wish.ask, None))
 
+    def _deliver(self, output: Deliver) -> None:
+        """Thousands of clients may wait, so they get the response in slices."""
+        answer = output.answer
+        if len(output.askers) > 1 and isinstance(answer.value, list | tuple | dict):
+            answer = replace(answer, view=View(answer.value, _nothing))  # its renderings are shared
+        self._slices.result(waiting.callback(answer) for waiting in _waiting(output.askers))
+
+    def _refuse(self, refused: DeliverError) -> None:
+        error = refused.failure.value
+        # a shared traceback would grow each time
+        self._slices.result(waiting.errback(error.with_traceback(None)) for waiting in _waiting(refused.askers))
+
     def _answered(self, answer: Answer, ask: SendQuery) -> None:
         self._calls.pop(ask, None)
         self._core.answered(ask, answer.index, answer)
@@ -139,20 +153,6 @@ class _Person:
     def too_late(self) -> None:
         """See L{Deadlines}."""
         self._waits.time_up(self._asker)
-
-
-def _deliver(output: Deliver) -> None:
-    answer = output.answer
-    if len(output.askers) > 1 and isinstance(answer.value, list | tuple | dict):
-        answer = replace(answer, view=View(answer.value, _nothing))  # its renderings are shared
-    for waiting in _waiting(output.askers):
-        waiting.callback(answer)
-
-
-def _refuse(refused: DeliverError) -> None:
-    error = refused.failure.value
-    for waiting in _waiting(refused.askers):
-        waiting.errback(error.with_traceback(None))  # a shared traceback would grow each time
 
 
 def _waiting(askers: Iterable[Waiter]) -> Iterator[Deferred[Any]]:

@@ -15,6 +15,8 @@ from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import wide_name
 from txconsul.driver import Driver, TimeSlicer
+from txconsul.endpoints.method_registry import Read
+from txconsul.endpoints.methods import METHODS
 from txconsul.endpoints.server_context import SLICE_SECONDS
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
@@ -25,6 +27,7 @@ from txconsul.records.catalog_requests import DCSpecificRequest
 from txconsul.records.raft_status import RaftStats
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.forwarder import Forwarder
+from txconsul.rpc.methods import ASKED
 from txconsul.rpc.pool import IDLE_SECONDS, IDLE_STREAMS_MAX, ConnectionPool
 from txconsul.rpc.router import Ping, Router, by_distance
 from txconsul.rpc.snapshot_client import SnapshotClient
@@ -39,6 +42,8 @@ _CLIENT_STREAMS_MAX = 32
 _CLIENT_IDLE_SECONDS = 127.0
 
 _GONE = frozenset({EventKind.LEAVE, EventKind.REAP})
+#: All methods but the reads of the state, of which clients may send thousands.
+_URGENT_METHODS = frozenset(row.wire_name for name, row in ASKED.items() if not isinstance(METHODS[name], Read))
 
 
 class Routing(Service):
@@ -79,6 +84,7 @@ class Routing(Service):
             dialer,
             idle_streams_max=IDLE_STREAMS_MAX if configuration.server else _CLIENT_STREAMS_MAX,
             idle_seconds=IDLE_SECONDS if configuration.server else _CLIENT_IDLE_SECONDS,
+            urgent_methods=_URGENT_METHODS,
         )
         self.forwarder = Forwarder(
             self.calls,
