@@ -7,6 +7,7 @@ import json
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.served import ServedAgent
+from txconsul.records.kv import DirEntry, KVSRequest
 
 #: Each key is next to another one with which it must not be confused.
 KEYS = ["a/b", "a//b", "a b", "a+b", "a%20b", "a%2Fb", "a%2F%2Fb", "100%", "a?b", "a#b", "a;b", "é", "a/", "a//", "a"]
@@ -83,12 +84,12 @@ class KeyTests(NamesTestCase):
         self.assertEqual(other.run("kv", "export").out, exported)
 
     def test_unprintable(self) -> None:
-        """A key that cannot be printed is refused. If a transaction has created it, it can be deleted."""
+        """A key that cannot be printed is refused. If it exists all the same, it can be deleted."""
         refused = self.agent.run("kv", "put", "a\tb", "x")
         self.assertEqual(refused.status, 1)
         self.assertIn("cannot be printed", refused.err)
-        body = json.dumps([{"KV": {"Verb": "set", "Key": "a\tb", "Value": ""}}]).encode()
-        self.assertEqual(self.agent.asking.ask("PUT", "/v1/txn", body).status, 200)
+        self.agent.asking.served.call("KVS.Apply", KVSRequest(op="set", dir_ent=DirEntry(key=b"a\tb")))
+        self.assertEqual(self.keys(), ["a\tb"])
         self.done("kv", "delete", "a\tb")
         self.assertEqual(self.keys(), [])
 

@@ -60,7 +60,7 @@ def _convert(api: API, op: OpInput) -> TxnOp | None:
         size, limit = len(op.kv.value or b""), api.settings.kv_max_value_size
         if size > limit:
             raise TooLarge(f"Value for key {quote(op.kv.key)} is too large ({size} > {limit} bytes)")
-        # the key could not be named in the path of any other request
+        # other routes refuse such a key as part of their path
         is_checked = op.kv.verb in STORING_VERBS and not api.settings.keep_unprintable
         if is_checked and not op.kv.key.decode("utf-8", "replace").isprintable():
             raise BadRequest(
