@@ -12,6 +12,7 @@ import os
 import stat
 import time
 from collections.abc import Callable
+from contextlib import suppress
 
 from txconsul.errors import TxconsulError
 
@@ -109,6 +110,19 @@ class LogFile:
 
     def flush(self) -> None:
         """Nothing: there is no buffer."""
+
+    def reopen(self) -> None:
+        """
+        If the file was moved or deleted, as logrotate does, continue with the one that has its path.
+
+        @raise OSError: it cannot be opened, and the old file is still used.
+        """
+        with suppress(FileNotFoundError):
+            if not self._is_file or os.path.samestat(os.stat(self.path), os.fstat(self._file)):
+                return
+        old = self._file
+        self._open()
+        os.close(old)
 
     def close(self) -> None:
         """Close the file."""
