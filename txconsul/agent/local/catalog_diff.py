@@ -191,7 +191,8 @@ def repairs(local: LocalState, node: RegisterRequest, tokens: AgentTokens | None
     while batch := list(islice(former_spellings, REPAIRS_AT_ONCE)):
         yield batch
     # A service is registered before its checks, and the first request also registers the node.
-    for stage in (_service_repairs(local, node, tokens), _check_repairs(local, node, tokens)):
+    services = dict(local.services)
+    for stage in (_service_repairs(local, node, tokens), _check_repairs(local, node, tokens, services)):
         size = REPAIRS_AT_ONCE if local.node_in_sync else 1
         while batch := list(islice(stage, size)):
             yield batch
@@ -262,10 +263,16 @@ def _checks_by_service(local: LocalState) -> dict[str, list[str]]:
     return found
 
 
-def _check_repairs(local: LocalState, node: RegisterRequest, tokens: AgentTokens) -> Iterator[Repair]:
+def _check_repairs(
+    local: LocalState, node: RegisterRequest, tokens: AgentTokens, services: Mapping[str, LocalService]
+) -> Iterator[Repair]:
+    """@param services: those that this round has sent. The checks of later ones wait for the next round."""
     living = _LivingByKey(local.checks)
     for id, check in list(local.checks.items()):
         if local.checks.get(id) is not check:
+            continue
+        owner = local.services.get(check.check.service_id)
+        if not (check.deleted or owner is None or owner.in_sync or services.get(owner.service.id) is owner):
             continue
         if check.deleted and (other := living.get(id)) is not None:  # it takes the place in the catalog
             del local.checks[id]

@@ -1,0 +1,33 @@
+"""The order of the requests that bring the catalog up to date."""
+
+from __future__ import annotations
+
+from random import Random
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.agent.local_agent import NODE
+from txconsul.agent.local.catalog_diff import describe, repairs
+from txconsul.agent.local.state import LocalState
+from txconsul.records.health import HealthCheck
+from txconsul.records.service import NodeService
+
+
+class OrderTests(SynchronousTestCase):
+    """L{repairs}."""
+
+    def test_registeredDuringRound(self) -> None:
+        """The check of a service that is registered during a round is not sent before that service."""
+        local = LocalState(0.0, False, Random(1))
+        local.add_service(NodeService(id="first", service="first"))
+        sent = []
+        for _ in range(2):
+            for batch in repairs(local, NODE):
+                if local.service("late") is None:
+                    local.add_service(NodeService(id="late", service="late"))
+                    local.add_check(HealthCheck(check_id="of-late", service_id="late"), 0.0)
+                for repair in batch:
+                    sent.append(describe(repair.request))
+                    repair.done(0.0)
+        self.assertEqual(sent, ["Synced service: service=first", "Synced service: service=late"])
+        self.assertTrue(local.checks["of-late"].in_sync)
