@@ -131,6 +131,8 @@ def templated_policies(call: Call, prefix: str = "") -> list[Item]:
     """The values of L{template_flags}. @raise Failed: one is malformed, or the file is."""
     found: list[Item] = []
     name, file = call.flags[f"{prefix}templated-policy"], call.flags[f"{prefix}templated-policy-file"]
+    if file and call.flags["var"] and not name:
+        raise Failed("-var has no effect on a templated policy from a file: set the variables in the file")
     if name:
         found.append({"TemplateName": name, "TemplateVariables": _variables(call.flags["var"])})
     if file:

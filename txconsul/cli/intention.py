@@ -149,6 +149,8 @@ def create(call: Call) -> None:
     """
     if call.flags["allow"] and call.flags["deny"]:
         raise Failed("Only one of -allow or -deny may be specified.")
+    if call.flags["file"] and (given := [f"-{name}" for name in ("allow", "deny", "meta") if call.flags[name]]):
+        raise Failed(f"Only one of -file or {', '.join(given)} may be specified.")
     intentions = _read_files(call.rest) if call.flags["file"] else [_from_arguments(call)]
     client = call.client()
     for intention in intentions:

@@ -96,7 +96,7 @@ def _looks_like_ip(text: str) -> bool:
     return len(parts) > 4 and sum(part.isascii() and part.isdigit() for part in parts) > 2
 
 
-@command(
+_SERVICE_FLAGS = (
     Flag("address", STRING, "Address of the service. Without it, the node's."),
     Flag("id", STRING, "ID of the service, unique at the agent. Without it, the name."),
     Flag("kind", STRING, "Kind of the service, such as connect-proxy."),
@@ -106,14 +106,16 @@ def _looks_like_ip(text: str) -> bool:
     Flag("socket", STRING, "Path of a Unix socket, instead of address and port."),
     Flag("tag", LIST, "Tag of the service. May be repeated."),
     Flag("tagged-address", KEY_VALUES, "A further address, `name=address:port`. May be repeated."),
-    *HTTP_FLAGS,
 )
+
+
+@command(*_SERVICE_FLAGS, *HTTP_FLAGS)
 def register(call: Call) -> None:
     """
     Usage: txconsul services register [options] [FILE...]
 
       Registers services with an agent: those that configuration files (HCL or
-      JSON) define, or one from flags.
+      JSON) define, or one from flags, but not both.
 
           $ txconsul services register web.json
           $ txconsul services register -name=web -port=8080 -tag=v1
@@ -126,6 +128,8 @@ def register(call: Call) -> None:
         raise Failed("Service registration requires at least one argument or flags.")
     if call.rest and single["Name"]:
         raise Failed("Service registration requires arguments or -id, not both.")
+    if call.rest and (given := [f"-{flag.name}" for flag in _SERVICE_FLAGS if call.flags[flag.name]]):
+        raise Failed(f"Service registration requires arguments or {', '.join(given)}, not both.")
     services = _services_of_files(call) if call.rest else [single]
     if not services:
         call.print_error(f"No service is defined in {', '.join(call.rest)}")

@@ -1,0 +1,23 @@
+"""Flags that have no effect beside a file are refused."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.cli.invoking import invoke
+
+
+class FlagsBesideFilesTests(SynchronousTestCase):
+    """The commands that take their input from flags or from a file."""
+
+    def test_refused(self) -> None:
+        """The error names the flag."""
+        for line, text in (
+            ("services register -meta=a=b web.hcl", "arguments or -meta, not both"),
+            ("services register -id=a web.hcl", "arguments or -id, not both"),
+            ("intention create -deny -file web.json", "Only one of -file or -deny"),
+            ("intention create -meta=a=b -file web.json", "Only one of -file or -meta"),
+            ("acl templated-policy preview -var=name:a -file=web.hcl", "-var has no effect"),
+            ("acl token create -var=name:a -templated-policy-file=web.hcl", "-var has no effect"),
+        ):
+            self.assertIn(text, invoke(*line.split()).err)
