@@ -193,6 +193,9 @@ class AnswerTests(AgentTestCase):
             ("", b"disk full\n", "disk full"),
             ("?note=slow", b"disk full", "slow"),
             ("", b"{}", ""),
+            ("", b'{"Status": "critical", "Output": "disk full"}', "disk full"),
+            ("", b'{"output": "slow", "other": 1}', "slow"),
+            ("", b"{not JSON", "{not JSON"),
         ):
             for verb in ("pass", "warn", "fail"):
                 self.put(f"check/{verb}/c{query}", body)

@@ -40,6 +40,14 @@ class NumberTests(AgentTestCase):
                 if status == 400:
                     self.assertIn(b'write "5s"', answer.body)  # type: ignore[arg-type]
 
+    def test_checkInterval(self) -> None:
+        """The interval of an agent's check may be a small number, since it is raised to one second."""
+        check = {"Name": "c", "TCP": "127.0.0.1:1", "Interval": 10}
+        self.put("check/register", check)
+        self.put("service/register", {"Name": "a", "Checks": [check], "Connect": {"SidecarService": {"Check": check}}})
+        self.assertEqual(len(self.asking.get("/v1/agent/checks")), 3)
+        self.put("check/register", {**check, "Timeout": 5}, 400)
+
     def test_override(self) -> None:
         """The same for the overrides of a discovery chain."""
         answer = self.asking.ask("POST", "/v1/discovery-chain/a", b'{"OverrideConnectTimeout": 5}')

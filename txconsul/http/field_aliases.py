@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from txconsul.language.duration import SECOND
 from txconsul.records.field_declarations import fields_of
 from txconsul.records.health import HealthCheckDefinition
 
@@ -84,7 +85,16 @@ def _respelled_check(given: Any, spellings: Mapping[str, str]) -> Any:
         names = {name.lower(): value for name, value in found.items()}
         if names.get("h2ping") and "h2pingusetls" not in names:
             found["H2PingUseTLS"] = True
+        found = {name: _interval(value) if name.lower() == "interval" else value for name, value in found.items()}
     return found
+
+
+def _interval(given: Any) -> Any:
+    """
+    A number as a text with its unit. Other durations refuse a small number, but the agent raises a short interval to
+    one second. Some clients rely on that.
+    """
+    return f"{max(int(given), 1)}ns" if type(given) in (int, float) and 0 < given < SECOND else given
 
 
 def _check(given: Any) -> Any:

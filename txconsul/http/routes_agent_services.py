@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 
+from txconsul.codec.json import BadJSON, parse
 from txconsul.endpoints.agent_services import Verdict
 from txconsul.endpoints.method_registry import LocalAnswer
 from txconsul.errors import BadRequest, InvalidRequest
@@ -96,11 +97,23 @@ def _sets_status(status: str) -> Callable[[API, Call, Request], UpdateCheckReque
 
 def _note(body: bytes) -> str:
     """
-    The output of a TTL check from the body, if there is no C{?note}. Consul ignores bodies here. A JSON object does not
-    count: some clients send an empty one with every request.
+    The output of a TTL check from the body, if there is no C{?note}. Consul ignores bodies here. Of a JSON object, only
+    C{Output} counts, as for C{check/update}: some clients send an empty object with every request.
+
+    @raise BadRequest: C{Output} is not a text.
     """
     output = body.decode("utf-8", "replace").strip()
-    return "" if output.startswith("{") or output == "null" else output
+    if not output.startswith("{"):
+        return "" if output == "null" else output
+    try:
+        parse(body)
+    except BadJSON:
+        return output
+    return read_body(CheckUpdate, body, change=_only_output).output
+
+
+def _only_output(body: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in body.items() if name.lower() == "output"}
 
 
 def _update(api: API, call: Call, request: Request) -> UpdateCheckRequest:
