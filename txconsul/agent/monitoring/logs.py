@@ -6,10 +6,11 @@ Source: Consul's documentation of C{log_level}, C{log_json}, C{log_file} and its
 
 from __future__ import annotations
 
+import atexit
 import sys
+import time
 from collections.abc import Callable
 from datetime import UTC, datetime
-from typing import Protocol
 
 import msgspec
 from twisted.logger import (
@@ -23,6 +24,7 @@ from twisted.logger import (
 )
 from zope.interface import implementer
 
+from txconsul.agent.monitoring.log_thread import LogThread, Out
 from txconsul.errors import TxconsulError
 
 #: Consul's log levels, and those of twisted.logger, which has no trace level.
@@ -45,18 +47,6 @@ _SHOWN = {
 }
 
 _PACKAGE = "txconsul."
-
-
-class Out(Protocol):
-    """
-    The destination of log lines: standard output, a file, or a L{LogFile<txconsul.agent.monitoring.log_file.LogFile>}.
-    """
-
-    def write(self, text: str, /) -> object:
-        """Write a line."""
-
-    def flush(self) -> object:
-        """Flush the buffer."""
 
 
 def _module(event: LogEvent) -> str:
@@ -146,6 +136,27 @@ class JSONLines(TextLines):
     _line = staticmethod(json_line)
 
 
+@implementer(ILogObserver)
+class BackgroundLines:
+    """Writes lines in a thread. Warnings and errors wait briefly for it, since the process may be about to crash."""
+
+    def __init__(self, out: Out, json: bool) -> None:
+        self._line = json_line if json else text_line
+        self._thread = LogThread(out, self._describe_loss)
+        atexit.register(self._thread.close)
+
+    def __call__(self, event: LogEvent) -> None:
+        self._thread.write(self._line(event))
+        if event.get("log_level") in (LogLevel.warn, LogLevel.error, LogLevel.critical):
+            self._thread.flush()
+
+    def _describe_loss(self, count: int) -> str:
+        text = f"Log lines were lost, because their destination was too slow or failed: count={count}"
+        return self._line(
+            {"log_format": text, "log_level": LogLevel.warn, "log_namespace": __name__, "log_time": time.time()}
+        )
+
+
 def observer(out: Out, *, level: str, json: bool) -> ILogObserver:
     """
     Return an observer that writes the events of a level and above.
@@ -168,7 +179,7 @@ def begin(level: str, json: bool, file: Out | None = None, syslog: ILogObserver 
     """
     threshold = LogLevelFilterPredicate(defaultLogLevel=LEVELS[level.lower()])
     outs: list[Out] = [sys.stdout] if file is None else [sys.stdout, file]
-    observers: list[ILogObserver] = [JSONLines(out) if json else TextLines(out) for out in outs]
+    observers: list[ILogObserver] = [BackgroundLines(out, json) for out in outs]
     if syslog is not None:
         observers.append(syslog)
     globalLogBeginner.beginLoggingTo(
