@@ -51,6 +51,23 @@ class ChangedFilesTests(ConfigurationTestCase):
         self.write("web.pem", "newer", os.path.dirname(self.certificate))
         self.assertEqual([self.look(), self.look()], [1, 0])
 
+    def test_everyCertificate(self) -> None:
+        """The certificates, keys and authorities of every protocol are watched."""
+        for protocol in ("grpc", "https", "internal_rpc"):
+            files, authorities = self.directory(), self.directory()
+            paths = {key: self.write(key, "", files) for key in ("cert_file", "key_file", "ca_file")}
+            settings = " ".join(f'{key} = "{path}"' for key, path in {**paths, "ca_path": authorities}.items())
+            self.write("a.hcl", f"tls {{ {protocol} {{ {settings} }} }}", self.folder)
+            self.assertEqual([self.look(), self.look()], [1, 0])
+            changes = [
+                *[(key, "new", files) for key in paths],
+                ("ca", "new", authorities),
+                ("ca", "newer", authorities),
+            ]
+            for change in changes:
+                self.write(*change)
+                self.assertEqual([self.look(), self.look()], [1, 0], (protocol, change))
+
     def test_whileItIsRead(self) -> None:
         """A file that changes while it is read is read once more."""
         path = self.write("b.hcl", 'node_name = "b"', self.folder)

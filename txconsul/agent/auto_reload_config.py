@@ -1,7 +1,7 @@
 """
 C{auto_reload_config}: reload the configuration when one of its files changes.
 
-The files are polled. That costs some microseconds a second and works on every system and file system.
+The files are polled in a thread. That costs little, and works on every system and file system.
 
 Source: Consul's documentation of -auto-reload-config.
 """
@@ -10,21 +10,28 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 
+from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.timers import PeriodicService
+from txconsul.storage.disk_thread import Inline, Worker
 
 #: Seconds between two polls.
 INTERVAL_SECONDS = 1.0
 
 
 def files_of(configuration: Configuration) -> Iterator[str]:
-    """The files that a configuration was read from, and its certificates and keys."""
+    """The files that a configuration was read from, and its certificates and keys. This reads directories."""
     yield from configuration.files
-    for protocol in (configuration.tls.internal_rpc, configuration.tls.https):
-        yield from (file for file in (protocol.cert_file, protocol.key_file) if file)
+    tls = configuration.tls
+    for protocol in (tls.internal_rpc, tls.https, tls.grpc):
+        yield from filter(None, (protocol.cert_file, protocol.key_file, protocol.ca_file, protocol.ca_path))
+        if protocol.ca_path:
+            with suppress(OSError):
+                yield from [os.path.join(protocol.ca_path, name) for name in os.listdir(protocol.ca_path)]
 
 
 def _stamp(path: str) -> tuple[int, ...] | None:
@@ -39,14 +46,22 @@ def _stamp(path: str) -> tuple[int, ...] | None:
 class ChangedFiles(PeriodicService):
     """Polls files, and reports changes."""
 
-    def __init__(self, files: Callable[[], Iterator[str]], changed: Callable[[], object], clock: IReactorTime) -> None:
+    def __init__(
+        self,
+        files: Callable[[], Iterator[str]],
+        changed: Callable[[], object],
+        clock: IReactorTime,
+        worker: Worker | None = None,
+    ) -> None:
         """
         @param files: returns the paths to poll. They may differ after each change.
-        @param changed: called once for all changes since the last poll.
+        @param changed: called once for all changes since the last poll. It may return a Deferred.
+        @param worker: polls the files; None to do that in the caller's thread.
         """
         super().__init__(clock, INTERVAL_SECONDS, "Polling the configuration files failed", now=False)
         self._files = files
         self._changed = changed
+        self._worker = worker or Inline()
         self._seen: dict[str, tuple[int, ...] | None] = {}
 
     def startService(self) -> None:
@@ -57,9 +72,15 @@ class ChangedFiles(PeriodicService):
     def _stamps(self) -> dict[str, tuple[int, ...] | None]:
         return {path: _stamp(path) for path in self._files()}
 
-    def _act(self) -> None:
-        found = self._stamps()
-        if found != self._seen:
-            self._changed()
+    def _act(self) -> Deferred[None]:
+        return Deferred.fromCoroutine(self._poll())
+
+    async def _poll(self) -> None:
+        before = await self._worker.run(self._stamps)
+        if before == self._seen or not self.running:
+            return
+        await maybeDeferred(self._changed)
+        if self.running:
+            after = await self._worker.run(self._stamps)
             # A file that changes during the reload keeps its old stamp, so that the next poll reloads it.
-            self._seen = {path: found.get(path, stamp) for path, stamp in self._stamps().items()}
+            self._seen = {path: before.get(path, stamp) for path, stamp in after.items()}

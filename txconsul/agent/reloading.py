@@ -1,9 +1,9 @@
 """
 Reloading the configuration of a running agent.
 
-Each part first prepares its change, and may refuse the new configuration. Nothing changes before all parts have
-prepared. Services and checks change first, because one of them may still be refused then. Settings that no part here
-reloads keep their values until a restart.
+Each part first prepares its change, and may refuse the new configuration. That reads files, so it runs in a thread.
+Nothing changes before all parts have prepared. Services and checks change first, because one of them may still be
+refused then. Settings that no part here reloads keep their values until a restart.
 
 Source: Consul's page on agents, reloadable configuration.
 """
@@ -11,16 +11,19 @@ Source: Consul's page on agents, reloadable configuration.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
+from twisted.internet.defer import Deferred, DeferredLock
 from twisted.logger import Logger
+from twisted.python.failure import Failure
 
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.listeners.dns import dns_settings
 from txconsul.agent.monitoring.telemetry import Telemetry, rules_for
 from txconsul.consensus import SnapshotPolicy
-from txconsul.errors import TxconsulError
+from txconsul.errors import TxconsulError, Unavailable
+from txconsul.storage.disk_thread import Inline, Worker
 
 if TYPE_CHECKING:
     from twisted.internet.ssl import CertificateOptions
@@ -34,23 +37,29 @@ if TYPE_CHECKING:
 
 #: Makes a prepared change. Only the first change may raise L{TxconsulError}.
 Change = Callable[[], object]
-#: Prepares a L{Change} for a configuration. It raises L{TxconsulError} if the configuration cannot be used.
+#: Prepares a L{Change} for a configuration. It raises L{TxconsulError} if the configuration cannot be used. It
+#: runs in a thread, and must not change anything.
 Part = Callable[[Configuration], Change]
 
 
-def take_up(configuration: Configuration, parts: Iterable[Part]) -> None:
+def prepare_all(configuration: Configuration, parts: Iterable[Part]) -> list[Change]:
     """
-    Apply a configuration to all parts.
+    Prepare the changes of all parts.
 
-    @raise TxconsulError: a part refused it, and nothing changed.
+    @raise TxconsulError: a part refused the configuration.
     """
-    for change in [part(configuration) for part in parts]:
+    return [part(configuration) for part in parts]
+
+
+def take_up(configuration: Configuration, parts: Iterable[Part]) -> None:
+    """Prepare and apply a configuration at once."""
+    for change in prepare_all(configuration, parts):
         change()
 
 
 class Reloading:
     """
-    Reloads the configuration of one agent.
+    Reloads the configuration of one agent, one reload at a time. Requests during a reload share the next one.
 
     @ivar current: the configuration in use.
     """
@@ -62,38 +71,78 @@ class Reloading:
         configuration: Configuration,
         reread: Callable[[], Configuration] | None,
         parts: Callable[[], Iterable[Part]],
+        worker: Worker | None = None,
     ) -> None:
         """
         @param reread: reads the configuration; None if there are no files to read.
         @param parts: returns the parts to reload.
+        @param worker: reads the files; None to do that in the caller's thread.
         """
         self.current = configuration
         self._reread = reread
         self._parts = parts
+        self._worker = worker or Inline()
+        self._lock = DeferredLock()
+        self._stopped = False
+        #: The callers that wait for the next reload; None if none was requested.
+        self._waiting: dict[Deferred[Any], None] | None = None
 
-    def reload(self) -> None:
+    def stop(self) -> None:
+        """Apply no more changes."""
+        self._stopped = True
+
+    def reload(self) -> Deferred[None]:
         """
         Read the configuration, and apply it.
 
-        @raise TxconsulError: it cannot be used, and the agent keeps the old one.
+        @return: a Deferred that fires when that is done. It fails with L{TxconsulError} if the configuration cannot be
+            used, and the agent keeps the old one. Cancelling it does not stop the reload.
         """
-        if self._reread is None:
+        is_first = self._waiting is None
+        waiting = self._waiting = {} if self._waiting is None else self._waiting
+        done: Deferred[None] = Deferred(lambda cancelled: waiting.pop(cancelled))
+        waiting[done] = None
+        if is_first:
+            self._lock.run(self._reload).addBoth(self._report, waiting)
+        return done
+
+    async def _reload(self) -> None:
+        self._waiting = None
+        if self._reread is None or self._stopped:
             return
-        changed = self._reread()
-        take_up(changed, self._parts())
+        changed = await self._worker.run(self._reread)
+        await self._apply(changed, self._parts)
         self.current = changed
         for warning in changed.warnings:
             self._log.warn("{text}", text=warning)
         self._log.info("The configuration was read again")
 
-    def hang_up(self) -> None:
-        """Reload after a signal or a file change, and log an error."""
-        try:
-            self.reload()
-        except TxconsulError as error:
+    async def _apply(self, configuration: Configuration, parts: Callable[[], Iterable[Part]]) -> None:
+        changes = [] if self._stopped else await self._worker.run(prepare_all, configuration, list(parts()))
+        if self._stopped:
+            raise Unavailable("The agent is stopping")
+        for change in changes:
+            change()
+
+    def _report(self, outcome: Failure | None, waiting: Iterable[Deferred[Any]]) -> None:
+        if outcome is not None and outcome.check(TxconsulError):
             self._log.error(
-                "The configuration cannot be used, and the agent keeps the old one: error={error}", error=error
+                "The configuration cannot be used, and the agent keeps the old one: error={error}", error=outcome.value
             )
+        elif outcome is not None:
+            self._log.failure("The reload failed", outcome)
+        for done in list(waiting):
+            if not done.called:
+                done.callback(outcome)
+
+    def hang_up(self) -> Deferred[None]:
+        """Reload after a signal or a file change. @return: a Deferred that fires afterwards; errors are logged."""
+        return self.reload().addErrback(lambda _: None)
+
+    def renew(self, parts: Callable[[], Iterable[Part]]) -> None:
+        """Apply the current configuration to some parts again, as after a new certificate. Errors are logged."""
+        renewed = self._lock.run(lambda: Deferred.fromCoroutine(self._apply(self.current, parts)))
+        renewed.addErrback(lambda reason: self._log.failure("Cannot use the renewed certificate", reason))
 
 
 def at_once(change: Callable[[Configuration], object]) -> Part:

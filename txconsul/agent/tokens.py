@@ -12,11 +12,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from twisted.internet.defer import Deferred
 from twisted.logger import Logger
+from twisted.python.failure import Failure
 
 from txconsul.codec import json
-from txconsul.errors import NotFound, TxconsulError
-from txconsul.storage.directory import replace_text
+from txconsul.errors import NotFound
+from txconsul.storage.file_writer import Content, FileWriter, WriteFailed
 
 #: Each kind of token with its names in the HTTP API; the last one is its name in the configuration.
 _KINDS = {
@@ -48,9 +50,12 @@ class AgentTokens:
 
     _log = Logger("txconsul.agent")
 
-    def __init__(self, configured: Mapping[str, str] | None = None, file: Path | None = None) -> None:
+    def __init__(
+        self, configured: Mapping[str, str] | None = None, file: Path | None = None, writer: FileWriter | None = None
+    ) -> None:
         self._configured = dict(configured or {})
         self._file = file
+        self._writer = writer or FileWriter()
         self._set = self._read()
         self.changed: Callable[[], object] = lambda: None
         for name in sorted(self._set.keys() & self._configured.keys()):
@@ -92,12 +97,13 @@ class AgentTokens:
         """For DNS queries."""
         return self._of("dns") or self.default
 
-    def set(self, name: str, token: str) -> None:
+    def set(self, name: str, token: str) -> Deferred[None] | None:
         """
         Set a token. With an empty one, requests have none, whatever the configuration contains.
 
+        @return: None if tokens are not stored. Otherwise a Deferred that fires when this one is, or fails with
+            L{WriteFailed}; the token is in use in any case.
         @raise NotFound: there is no token of this name.
-        @raise TxconsulError: the token is in use, but could not be stored.
         """
         kind = _KINDS.get(name)
         if kind is None:
@@ -106,13 +112,13 @@ class AgentTokens:
         self._set[kind] = token
         if changed:
             self.changed()
-        self._write()
         self._log.info("Updated agent's ACL token: token={name}", name=name)
+        return self._write()
 
     def configure(self, configured: Mapping[str, str]) -> None:
         """Use the tokens of a reloaded configuration. Tokens that are stored in the file still take precedence."""
         self._configured = dict(configured)
-        self._set = self._read()
+        self._set = {} if self._file is None else self._stored()
         self.changed()
 
     # ---- the file ----
@@ -133,10 +139,15 @@ class AgentTokens:
         kept = {_KINDS[name]: token for name, token in found.items() if name in _KINDS and isinstance(token, str)}
         return {name: token for name, token in kept.items() if token}
 
-    def _write(self) -> None:
+    def _stored(self) -> dict[str, str]:
+        return {name: token for name, token in self._set.items() if token}
+
+    def _write(self) -> Deferred[None] | None:
         if self._file is None:
-            return
-        try:
-            replace_text(self._file, json.encode({name: token for name, token in self._set.items() if token}).decode())
-        except OSError as error:
-            raise TxconsulError(f"Failed to persist tokens - {error.strerror or error}") from error
+            return None
+        return self._writer.write({self._file: Content(json.encode(self._stored()), sync=True)}).addErrback(_not_stored)
+
+
+def _not_stored(reason: Failure) -> None:
+    reason.trap(WriteFailed)
+    raise WriteFailed(f"Failed to persist tokens - {reason.value}")

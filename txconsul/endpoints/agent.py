@@ -135,9 +135,9 @@ def leave(server: ServerContext, request: DCSpecificRequest, authorizer: Authori
 
 
 @server("Agent.Token", TokenRequest, Rule.AGENT)
-def token(server: ServerContext, request: TokenRequest, authorizer: Authorizer) -> None:
+def token(server: ServerContext, request: TokenRequest, authorizer: Authorizer) -> Deferred[None] | None:
     """Replace the token for one purpose."""
     if server.token_resolver is None:
         raise ACLDisabled()
     authorizer.require("write", "agent", server.own_name)
-    needed(server.agent.tokens, "This server has no agent around it").set(request.name, request.token)
+    return needed(server.agent.tokens, "This server has no agent around it").set(request.name, request.token)

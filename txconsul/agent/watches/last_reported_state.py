@@ -10,6 +10,7 @@ from pathlib import Path
 
 from twisted.logger import Logger
 
+from txconsul.storage.file_writer import Content, FileWriter
 from txconsul.watches.change_detection import Cursor
 
 _NAME = "watches.json"
@@ -25,7 +26,8 @@ class Cursors:
 
     _log = Logger("txconsul.agent.watch")
 
-    def __init__(self, directory: str | None) -> None:
+    def __init__(self, directory: str | None, writer: FileWriter | None = None) -> None:
+        self._writer = writer or FileWriter()
         self._path = None if directory is None else Path(directory, _NAME)
         self._cursors = self._read()
 
@@ -67,13 +69,4 @@ class Cursors:
         if self._path is None:
             return
         data = json.dumps({key: cursor.write() for key, cursor in self._cursors.items()}).encode()
-        beside = self._path.with_name(f"{_NAME}.tmp")
-        try:
-            beside.touch(0o600)
-            beside.write_bytes(data)
-            beside.replace(self._path)
-        except OSError as error:
-            self._log.error(
-                "Cannot store the state of the watches, so their handlers will run again after a restart: {error}",
-                error=error,
-            )
+        self._writer.write_unobserved({self._path: Content(data)})

@@ -1,0 +1,67 @@
+"""A reload reads its files in a worker."""
+
+from __future__ import annotations
+
+from tests.agent.configuring import ConfigurationTestCase
+from tests.storage.held_worker import HeldWorker
+from txconsul.agent.configuration import Configuration, ConfigurationError
+from txconsul.agent.reloading import Change, Reloading
+from txconsul.errors import Unavailable
+
+
+class ReloadingTests(ConfigurationTestCase):
+    """L{Reloading} on a disk that hangs."""
+
+    def setUp(self) -> None:
+        self.hcl = 'log_level = "debug"'
+        self.steps: list[str] = []
+        self.disk = HeldWorker()
+        self.reloading = Reloading(self.load(), self.read, lambda: [self.prepare], self.disk)
+
+    def read(self) -> Configuration:
+        """Read the configuration."""
+        self.steps.append("read")
+        return self.load(hcl=self.hcl)
+
+    def prepare(self, configuration: Configuration) -> Change:
+        """The only part."""
+        self.steps.append("prepare")
+        return lambda: self.steps.append(configuration.log.level)
+
+    def test_shared(self) -> None:
+        """Requests during a reload share the next one. A client that is gone does not stop a reload."""
+        first, *later = [self.reloading.reload() for _ in range(4)]
+        first.addErrback(lambda _: None).cancel()
+        self.assertEqual(self.steps, [])
+        self.disk.release_one()
+        self.disk.release_one()
+        self.hcl = 'log_level = "warn"'
+        self.assertNoResult(later[0])
+        self.disk.release()
+        for result in later:
+            self.successResultOf(result)
+        self.assertEqual(self.steps, ["read", "prepare", "debug", "read", "prepare", "warn"])
+
+    def test_refused(self) -> None:
+        """The caller gets the error, and the old configuration stays."""
+        self.hcl, before = "nonsense {", self.reloading.current
+        result = self.reloading.reload()
+        self.disk.release()
+        self.failureResultOf(result, ConfigurationError)
+        self.assertIs(self.reloading.current, before)
+
+    def test_renewedDuringReload(self) -> None:
+        """A new certificate is applied after the reload, with the new configuration."""
+        self.reloading.hang_up()
+        self.reloading.renew(lambda: [self.prepare])
+        self.disk.release()
+        self.assertEqual(self.steps, ["read", "prepare", "debug", "prepare", "debug"])
+
+    def test_stopped(self) -> None:
+        """Nothing is applied to an agent that is stopping."""
+        result = self.reloading.reload()
+        self.disk.release_one()
+        self.reloading.stop()
+        self.disk.release()
+        self.failureResultOf(result, Unavailable)
+        self.assertEqual(self.steps, ["read", "prepare"])
