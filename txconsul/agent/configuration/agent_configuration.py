@@ -249,9 +249,7 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     enable_agent_tls_for_checks: bool = setting(
         "Use the agent's certificate in checks.", "EnableAgentTLSForChecks", reload=True
     )
-    server_name: str = setting(
-        "Name that checks expect in certificates.", "ServerName", otherwise="`node_name`", reload=True
-    )
+    server_name: str = setting("", "ServerName")
     enable_central_service_config: bool = setting(
         "Apply `service-defaults` and `proxy-defaults` to proxies.", "EnableCentralServiceConfig", True
     )
