@@ -34,6 +34,7 @@ from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.goquote import quote
 from txconsul.language.gotime import format_time, pack_time, unpack_time
+from txconsul.leader.concurrency_limit import ConcurrencyLimit
 from txconsul.providers.builtin_ca import BuiltinCA, provider_state
 from txconsul.records.certificate_requests import IssuedCert
 from txconsul.records.command import Command
@@ -54,6 +55,8 @@ PRUNE_SECONDS = 3600.0
 LOOK_AGAIN_SECONDS = 300.0
 #: The longest time in seconds that a request waits because of the signing rate limit.
 TURN_SECONDS_MAX = 0.5
+#: Leaf certificates that are signed at the same time.
+SIGNING_MAX = 16
 
 
 class CertificateAuthority(Service):
@@ -101,6 +104,8 @@ class CertificateAuthority(Service):
         self._changing = DeferredLock()
         self._timer: IDelayedCall | None = None
         self._next_turn = 0.0
+        self._parsing = ConcurrencyLimit(SIGNING_MAX, clock)
+        self._signing = ConcurrencyLimit(SIGNING_MAX, clock)
 
     # ---- start and stop ----
 
@@ -305,15 +310,20 @@ class CertificateAuthority(Service):
     async def wanted(self, csr: str) -> LeafSubject:
         """See L{Authority<txconsul.endpoints.server_context.Authority>}."""
         await self._wait_until_initialized()
-        return read_leaf_subject(csr, self._datacenter, self._domain, self._trust())
+        async with self._parsing:
+            return await self._worker.run(read_leaf_subject, csr, self._datacenter, self._domain, self._trust())
 
     async def sign(self, wanted: LeafSubject) -> IssuedCert:
         """See L{Authority<txconsul.endpoints.server_context.Authority>}."""
+        await self._turn(AuthoritySettings.read(self._configured().config).csr_max_per_second)
+        async with self._signing:
+            return await self._sign(wanted)
+
+    async def _sign(self, wanted: LeafSubject) -> IssuedCert:
         configuration, root = self._configured(), self._active()
         if root is None:
             raise NotInitialized()
         self._check_time("root", root.not_after)
-        await self._turn(AuthoritySettings.read(configuration.config).csr_max_per_second)
         pem = await self._provider(configuration).sign(wanted.request, wanted.names)
         pem = _with_intermediates(pem, root)
         request = CALeafRequest(op="increment-index", datacenter=self._datacenter)

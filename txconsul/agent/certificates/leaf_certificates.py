@@ -41,6 +41,7 @@ from txconsul.errors import TxconsulError
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.language.gotime import unpack_time
+from txconsul.leader.concurrency_limit import ConcurrencyLimit
 from txconsul.records.catalog_requests import DCSpecificRequest
 from txconsul.records.certificate_requests import CASignRequest, IndexedCARoots, IssuedCert
 from txconsul.records.query import Context, QueryOptions
@@ -50,6 +51,8 @@ from txconsul.storage.disk_thread import Worker
 KEPT_SECONDS = 72 * 3600.0
 #: Maximum number of certificates: more than an agent has services. Beyond it, the least recently used is dropped.
 HELD_MAX = 4096
+#: Certificates that are requested at the same time. The default rate limit of the CA lets this many wait.
+REQUESTS_MAX = 16
 #: Seconds before a failed query for the CA's roots is repeated.
 ROOTS_PAUSE_SECONDS = 5.0
 #: Maximum duration of one blocking query for the roots, in seconds.
@@ -62,7 +65,7 @@ class SigningContext(NamedTuple):
     """
     What is needed to request certificates.
 
-    @ivar worker: creates keys in a thread.
+    @ivar worker: creates keys and signing requests in a thread.
     @ivar entropy: returns this many random bytes.
     @ivar now: returns the wall clock time, in seconds since 1970.
     """
@@ -135,6 +138,7 @@ class LeafCertificates(Service):
         self._clock = making.clock
         self._wait = wait
         self._held: dict[Subject, _Held] = {}
+        self._requesting = ConcurrencyLimit(REQUESTS_MAX, making.clock)
         self._roots = IndexedCARoots()
         self._watching: Deferred[None] | None = None
         self._ahead = self._time_of_day()
@@ -260,14 +264,13 @@ class LeafCertificates(Service):
 
     async def _sign(self, subject: Subject) -> IssuedCert:
         context = Context(token=subject.token)
-        options = QueryOptions(use_cache=True)
-        request = DCSpecificRequest(datacenter=self._datacenter, options=options)
-        roots: Answer = await maybeDeferred(self._cache.call, "ConnectCA.Roots", request, context)
-        key, pem = await self._making.worker.run(signing.new_key, "ec", 256, self._making.entropy)
-        id = subject.id(roots.value.trust_domain, self._datacenter)
-        csr = signing.new_request(id, key, subject.names, subject.addresses)
-        signing_request = CASignRequest(csr=csr, datacenter=self._datacenter)
-        issued: IssuedCert = await maybeDeferred(self._cache.call, "ConnectCA.Sign", signing_request, context)
+        request = DCSpecificRequest(datacenter=self._datacenter, options=QueryOptions(use_cache=True))
+        async with self._requesting:
+            roots: Answer = await maybeDeferred(self._cache.call, "ConnectCA.Roots", request, context)
+            id = subject.id(roots.value.trust_domain, self._datacenter)
+            csr, pem = await self._making.worker.run(_key_and_request, id, subject, self._making.entropy)
+            signing_request = CASignRequest(csr=csr, datacenter=self._datacenter)
+            issued: IssuedCert = await maybeDeferred(self._cache.call, "ConnectCA.Sign", signing_request, context)
         return replace(issued, private_key_pem=pem)
 
     def _take(self, held: _Held, issued: IssuedCert) -> None:
@@ -331,6 +334,12 @@ class LeafCertificates(Service):
                     held.life.root(signer, self._clock.seconds())
                     held.driver.schedule_drain()
                     self._notify(held)
+
+
+def _key_and_request(id: SpiffeID, subject: Subject, entropy: Callable[[int], bytes]) -> tuple[str, str]:
+    """Create a private key. @return: the signing request for it, and the key, both as PEM."""
+    key, pem = signing.new_key("ec", 256, entropy)
+    return signing.new_request(id, key, subject.names, subject.addresses), pem
 
 
 def _answer(issued: IssuedCert, cached: CacheStatus = CacheStatus(False, 0.0)) -> Answer:  # noqa: B008  # it is immutable
