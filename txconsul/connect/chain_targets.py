@@ -76,6 +76,7 @@ class ChainTargets:
     Collects the ends of one chain.
 
     @ivar protocol: the common protocol of the services so far.
+    @ivar protocol_sources: the kinds of the entries that it is taken from.
     @ivar nodes: the resolver nodes by key.
     @ivar targets: the targets by id.
     @ivar customized: the names of the fields of the L{Setting} that had an effect.
@@ -84,6 +85,7 @@ class ChainTargets:
     def __init__(self, chain: str, entries: Entries, setting: Setting) -> None:
         """@param chain: its name, for errors."""
         self.protocol = ""
+        self.protocol_sources: set[str] = set()
         self.nodes: dict[str, DiscoveryGraphNode] = {}
         self.targets: dict[str, DiscoveryTarget] = {}
         self.customized: set[str] = set()
@@ -103,6 +105,7 @@ class ChainTargets:
         @raise InvalidRequest: it differs from the others.
         """
         defaults = self._entry(DEFAULTS, service) or self._defaults
+        self.protocol_sources.add(defaults.KIND)
         protocol = defaults.protocol.lower() or "tcp"
         if self.protocol and protocol != self.protocol:
             raise InvalidRequest(

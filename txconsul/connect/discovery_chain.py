@@ -38,6 +38,7 @@ class Chain:
     """
     @ivar entries: the config entries that affect it.
     @ivar protocol: the protocol of all its services.
+    @ivar protocol_sources: the kinds of the entries that it is taken from.
     @ivar start: the key of the first node.
     @ivar nodes: all nodes by key, with each splitter as it was written.
     @ivar targets: all targets by id.
@@ -62,6 +63,7 @@ class Chain:
         self._ways: dict[str, int] = {}
         self.start = self._begin()
         self.protocol = self._ends.protocol
+        self.protocol_sources = self._ends.protocol_sources
         if self._ways:
             self._check_circles()
             self._check_ways()

@@ -110,7 +110,7 @@ class ChainSummaries:
             if entry is None:
                 continue
             try:
-                summary = self.summary(entry.name, self._read)
+                summary = self.cached(entry.name, self._read) or self._compile(entry.name)
             except InvalidRequest:
                 self.invalid.add(name)
                 continue
@@ -143,43 +143,37 @@ class ChainSummaries:
             names.update([name for kind, name in rows if kind == INTENTIONS and (DEFAULTS, name) not in rows])
         return names
 
-    def summary(self, service: str, read: Read) -> ChainSummary:
+    def cached(self, service: str, read: Read) -> ChainSummary | None:
         """
-        Return the summary of a chain, from the cache if possible.
+        Return the summary of a valid chain; None if the chain must be compiled.
 
         @param read: the entries. They may differ from the table only in ways that do not touch this chain.
-        @raise InvalidRequest: the chain is invalid.
         """
-        name = service.lower()
-        summary = self._summaries.get(name, {}).get(service)
+        summary = self._summaries.get(service.lower(), {}).get(service)
         if summary is None:
-            if not is_chained(service, read):
-                return _plain_summary(service, read)
-            chain = Chain(service, read)
-            summary = _summary_of(chain)
-            inherit = {entry is None for (kind, _), entry in chain.entries.items() if kind == DEFAULTS}
-            if len(inherit) > 1:
-                self._mixed.add(name)
-            self._summaries.setdefault(name, {})[service] = summary._replace(protocol="") if all(inherit) else summary
-        elif not summary.protocol:
-            summary = ChainSummary(default_protocol(read), summary.is_routed, summary.export_problem)
-            if summary.is_routed and summary.protocol not in HTTP_LIKE:
-                return compile_summary(service, read)  # for its error
+            return None if not service or is_chained(service, read) else _plain_summary(service, read)
+        protocol = summary.protocol or default_protocol(read)
+        if summary.is_routed and protocol not in HTTP_LIKE:
+            return None
+        return ChainSummary(protocol, summary.is_routed, summary.export_problem)
+
+    def _compile(self, service: str) -> ChainSummary:
+        """Compile a stored chain, and cache its summary. @raise InvalidRequest: it is invalid."""
+        chain, name = Chain(service, self._read), service.lower()
+        summary = summary_of(chain)
+        if len(chain.protocol_sources) > 1:
+            self._mixed.add(name)
+        inherits = DEFAULTS not in chain.protocol_sources
+        self._summaries.setdefault(name, {})[service] = summary._replace(protocol="") if inherits else summary
         return summary
 
 
-def compile_summary(service: str, read: Read) -> ChainSummary:
-    """Return the summary of a chain, without the cache. @raise InvalidRequest: the chain is invalid."""
-    return _summary_of(Chain(service, read)) if is_chained(service, read) else _plain_summary(service, read)
-
-
-def _summary_of(chain: Chain) -> ChainSummary:
+def summary_of(chain: Chain) -> ChainSummary:
+    """The summary of a compiled chain."""
     return ChainSummary(chain.protocol, not chain.start.startswith("resolver:"), export_problem(chain.entries))
 
 
 def _plain_summary(service: str, read: Read) -> ChainSummary:
-    if not service:
-        raise InvalidRequest("serviceName is required")
     defaults: Any = read(DEFAULTS, service)
     return ChainSummary(default_protocol(read) if defaults is None else _protocol(defaults))
 

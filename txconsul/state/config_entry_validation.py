@@ -8,15 +8,27 @@ Source: Consul's documentation of configuration entries. The error texts are Con
 
 from __future__ import annotations
 
+from functools import cached_property
 from typing import Any
 
-from txconsul.connect.chain_config_entries import CHAIN_KINDS, RESOLVER, entries_of_chain
+from txconsul.connect.chain_config_entries import CHAIN_KINDS, PROXY_DEFAULTS, entries_of_chain
 from txconsul.connect.discovery_chain import HTTP_LIKE, Chain
 from txconsul.errors import InvalidRequest, several
 from txconsul.language.goquote import quote
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.intentions import IntentionJWTRequirement, ServiceIntentionsConfigEntry
 from txconsul.records.discovery_chain import DiscoveryTarget
+from txconsul.state.chain_summaries import (
+    INTENTIONS,
+    ChainSummary,
+    affects_chains,
+    default_protocol,
+    export_problem,
+    exported_names,
+    has_permissions,
+    is_chained,
+    summary_of,
+)
 from txconsul.state.tables import Tables
 
 #: Kinds of gateways that must not have the same name.
@@ -35,6 +47,7 @@ class Change:
 
     def __init__(self, tables: Tables, entry: ConfigEntry, *, deleted: bool) -> None:
         self._tables = tables
+        self.summaries = tables.chain_summaries
         self._rows = tables.config_entries.rows
         self.kind, self.name = entry.KIND, entry.entry_name
         self.before = self.read_before(self.kind, self.name)
@@ -54,6 +67,15 @@ class Change:
     def present(self, kind: str) -> list[Any]:
         """The present entries of a kind."""
         return [self._rows[key] for key in self._tables.config_entries_by_kind.keys(kind)]
+
+    def present_among(self, kind: str, names: set[str]) -> list[Any]:
+        """Those of them with one of these names, which are in lower case."""
+        return [self._rows[kind, name] for name in sorted(names) if (kind, name) in self._rows]
+
+    @cached_property
+    def exported(self) -> set[str]:
+        """The names that are exported after the change; see L{exported_names}."""
+        return exported_names(self.read("exported-services", "default"))
 
     def leading_to(self, service: str) -> list[Any]:
         """The present entries that route requests to a service."""
@@ -117,7 +139,7 @@ def _check_providers(change: Change, entry: ServiceIntentionsConfigEntry) -> Non
 
 
 def _check_unused(change: Change, provider: str) -> None:
-    for entry in change.present("service-intentions"):
+    for entry in change.present(INTENTIONS):
         if provider in _providers(entry):
             raise InvalidRequest(
                 "cannot delete jwt provider config entry referenced by an intention."
@@ -129,24 +151,31 @@ def _check_unused(change: Change, provider: str) -> None:
 
 
 def _check_chains(change: Change) -> None:
-    """Check every discovery chain that the change may affect."""
+    """Check the discovery chains that Consul checks, except those that are valid and that the change does not touch."""
+    summaries = change.summaries
+    for _ in summaries.updating():
+        pass
+    if change.kind == "exported-services":
+        if change.after is not None:
+            _check_exports(change)
+        return
     after: Any = change.after
+    touched = _touched(change)
     services: dict[str, None] = {}
     gateways: list[Any] = []
     intentions: list[ServiceIntentionsConfigEntry] = []
-    if change.kind == "exported-services":
-        for service in _exported(change) if after is not None else ():
-            _check_exportable(change, service)
-        return
-    if change.kind in ("service-intentions", "ingress-gateway"):
+    if change.kind in (INTENTIONS, "ingress-gateway"):
         if after is None:
             return
-        (intentions if change.kind == "service-intentions" else gateways).append(after)
+        (intentions if change.kind == INTENTIONS else gateways).append(after)
     elif change.kind == "proxy-defaults":
-        services = {entry.name: None for kind in CHAIN_KINDS for entry in change.present(kind)}
-        gateways, intentions = change.present("ingress-gateway"), change.present("service-intentions")
+        names = {*summaries.invalid}
+        if affects_chains(change.kind, change.before, after):
+            names |= summaries.depending_on_default(default_protocol(change.read))
+        services = {entry.name: None for kind in CHAIN_KINDS for entry in change.present_among(kind, names)}
+        gateways, intentions = change.present("ingress-gateway"), change.present_among(INTENTIONS, names)
     else:
-        intentions = change.present("service-intentions")
+        intentions = change.present_among(INTENTIONS, summaries.invalid | touched | {change.name.lower()})
         services[change.name] = None
         for entry in change.leading_to(change.name):
             if entry.KIND in CHAIN_KINDS:
@@ -156,11 +185,10 @@ def _check_chains(change: Change) -> None:
     for gateway in gateways:
         services |= dict.fromkeys(gateway.related_services)
     # intentions without permissions are valid with every protocol, and most have none
-    strict = [entry for entry in intentions if _has_permissions(entry)]
-    chained = [entry for entry in intentions if any(change.read(kind, entry.name) for kind in CHAIN_KINDS)]
+    strict = [entry for entry in intentions if has_permissions(entry)]
+    chained = [entry for entry in intentions if is_chained(entry.name, change.read)]
     services |= dict.fromkeys([entry.name for entry in (*strict, *chained)])
-    exported = _exported(change)
-    chains = {service: _checked_chain(change, service, exported) for service in services}
+    chains = {service: _checked_chain(change, service, service.lower() in touched) for service in services}
     for gateway in gateways:
         _check_gateway(gateway, chains, strict=change.kind == "ingress-gateway")
     for entry in strict:
@@ -172,28 +200,36 @@ def _check_chains(change: Change) -> None:
             )
 
 
-def _has_permissions(entry: ServiceIntentionsConfigEntry) -> bool:
-    """Whether it has rules about the content of requests (L7 permissions)."""
-    return entry.name != "*" and any(source.permissions for source in entry.sources or () if source is not None)
+def _touched(change: Change) -> set[str]:
+    """The services, in lower case, whose cached summaries may not hold after the change."""
+    if not affects_chains(change.kind, change.before, change.after):
+        return set()
+    if change.kind == PROXY_DEFAULTS[0]:
+        return change.summaries.touched_by_default()
+    return change.summaries.touched_by([change.name.lower()])
 
 
-def _checked_chain(change: Change, service: str, exported: set[str]) -> Chain:
-    chain = Chain(service, change.read)
-    if service in exported:
-        _check_exportable(change, service)
-        if chain.protocol not in HTTP_LIKE:
-            _check_identities(change, chain)
-    return chain
+def _checked_chain(change: Change, service: str, is_touched: bool) -> ChainSummary:
+    summary = None if is_touched else change.summaries.cached(service, change.read)
+    chain = None
+    if summary is None:
+        chain = Chain(service, change.read)
+        summary = summary_of(chain)
+    if summary.export_problem and _is_exported(change, service):
+        raise _not_exportable(service, summary.export_problem)
+    if chain is not None and chain.protocol not in HTTP_LIKE and _is_exported(change, service):
+        _check_identities(change, chain)
+    return summary
 
 
-def _check_gateway(gateway: Any, chains: dict[str, Chain], strict: bool) -> None:
+def _check_gateway(gateway: Any, chains: dict[str, ChainSummary], strict: bool) -> None:
     """@param strict: whether the gateway itself is written."""
     for listener in gateway.listeners or ():
         for service in listener.services or ():
             if service.name == "*":
                 continue
             chain, wanted = chains[service.name], listener.protocol
-            bears = wanted == "tcp" and chain.start.startswith("resolver:") and not strict
+            bears = wanted == "tcp" and not chain.is_routed and not strict
             if chain.protocol != wanted and not bears:
                 raise InvalidRequest(
                     f"service {quote(service.name)} has protocol {quote(chain.protocol)},"
@@ -204,40 +240,32 @@ def _check_gateway(gateway: Any, chains: dict[str, Chain], strict: bool) -> None
 # ---- exported services ----
 
 
-def _exported(change: Change) -> set[str]:
-    """Names of the services that are exported to some peer."""
-    entry = change.read("exported-services", "default")
-    found: set[str] = set()
-    for service in (entry.services or ()) if entry is not None else ():
-        if not any(consumer.peer_name for consumer in service.consumers or ()):
-            continue
-        if service.name != "*":
-            found.add(service.name)
-            continue
-        chained = {entry.name for kind in CHAIN_KINDS for entry in change.present(kind)}
+def _is_exported(change: Change, service: str) -> bool:
+    """Whether a service is exported to some peer after the change."""
+    if service != "*" and service in change.exported:
+        return True
+    if "*" not in change.exported:
+        return False
+    if service == change.name:
         # for any kind, Consul treats the entry's name as a service with (or without) a discovery chain
-        found |= chained | {change.name} if change.after is not None else chained - {change.name}
-    return found
+        return change.after is not None
+    entries = [change.read_before(kind, service) for kind in CHAIN_KINDS]
+    return any(entry is not None and entry.entry_name == service for entry in entries)
 
 
-def _check_exportable(change: Change, service: str) -> None:
-    """@raise InvalidRequest: its discovery chain leads to other datacenters or peers."""
-    for (kind, _), entry in entries_of_chain(service, change.read).items():
-        problem = _abroad(entry) if kind == RESOLVER and entry is not None else ""
-        if problem:
-            raise InvalidRequest(f"peer exported service {quote(service)} contains {problem}")
+def _check_exports(change: Change) -> None:
+    """@raise InvalidRequest: the chain of an exported service leads to other datacenters or peers."""
+    names = change.summaries.invalid | change.summaries.not_exportable
+    spellings = {entry.name for kind in CHAIN_KINDS for entry in change.present_among(kind, names)}
+    for service in sorted({*spellings, *change.exported, change.name}):
+        if service.lower() in names and _is_exported(change, service):
+            problem = export_problem(entries_of_chain(service, change.read))
+            if problem:
+                raise _not_exportable(service, problem)
 
 
-def _abroad(resolver: Any) -> str:
-    to = resolver.redirect
-    if to is not None and to.datacenter:
-        return "cross-datacenter resolver redirect"
-    if to is not None and to.peer:
-        return "cross-peer resolver redirect"
-    for rule in (resolver.failover or {}).values():
-        if rule.datacenters or any(target.datacenter for target in rule.targets or ()):
-            return "cross-datacenter failover"
-    return ""
+def _not_exportable(service: str, problem: str) -> InvalidRequest:
+    return InvalidRequest(f"peer exported service {quote(service)} contains {problem}")
 
 
 def _check_identities(change: Change, chain: Chain) -> None:

@@ -38,6 +38,8 @@ STEP_RECORDS = 50
 _NOTHING = object()
 #: An index table entry for the data imported from a peer.
 _FOREIGN = re.compile(r"peer\.([^:]+):(.*)", re.DOTALL)
+#: Discovery chains compiled in one step.
+_STEP_CHAINS = 20
 
 
 def load(store: Store, source: BinaryIO) -> Iterator[float]:
@@ -72,6 +74,10 @@ def load(store: Store, source: BinaryIO) -> Iterator[float]:
             journal.clear()  # there are no watches yet, and nothing will be rolled back
             yield 0.99 * source.tell() / total if total else 0.0
     journal.clear()
+    # or else the first write of a config entry would compile all chains
+    for count, _ in enumerate(store.tables.chain_summaries.updating(), 1):
+        if count % _STEP_CHAINS == 0:
+            yield 0.99 if total else 0.0
 
 
 def _length(source: BinaryIO) -> int:

@@ -29,6 +29,7 @@ from txconsul.records.session import Session
 from txconsul.records.virtual_ip import FreeVirtualIP, ServiceVirtualIP
 from txconsul.state import catalog_order
 from txconsul.state.acl_tables import ACLTables
+from txconsul.state.chain_summaries import ChainSummaries
 from txconsul.state.chunked_commands import Chunks
 from txconsul.state.expiring_keys import ExpiringKeys
 from txconsul.state.gateways import ANY, TERMINATING, Gateways, led_to
@@ -192,6 +193,8 @@ class Tables:
             ),
             touches=self._config_entry_touched,
         )
+        self.chain_summaries = ChainSummaries(self.config_entries.rows)
+        self.config_entries.follow(self.chain_summaries)
         self.gateways = Gateways(self)
         self.ca_roots: Table[str, CARoot] = Table(
             "connect-ca-roots", journal, touches=lambda key, before, after: (("table", "connect-ca-roots"),)
