@@ -7,16 +7,25 @@ from __future__ import annotations
 
 import json
 import os
+import ssl
 import subprocess
 import sys
+from datetime import datetime
 from functools import cache
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from ipaddress import ip_address
+from pathlib import Path
 from threading import Thread
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 from urllib.request import Request, urlopen
 
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from twisted.internet import reactor
+from twisted.logger import capturedLogs
 from twisted.trial.unittest import TestCase
 
 from tests.agent.local_agent import NoNetwork, NoPrograms
@@ -24,6 +33,21 @@ from tests.isolation import require_isolation
 from txconsul.agent.joining.discovery import CannotDiscover, Discovery
 
 ADDRESS = "127.0.34.1"
+
+
+class QuietHandler(BaseHTTPRequestHandler):
+    """The base of the mocks' handlers."""
+
+    def respond(self, status: int, body: bytes) -> None:
+        """Send a response."""
+        self.send_response(status)
+        self.send_header("Content-Type", "application/json")
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *_: object) -> None:
+        """Print nothing."""
 
 
 class CloudCase(TestCase):
@@ -34,6 +58,15 @@ class CloudCase(TestCase):
         require_isolation()
         network: Any = NoNetwork(reactor)
         self.find = Discovery(network, NoPrograms().start).find
+
+    def serve(self, server: HTTPServer) -> int:
+        """Run a server until the test ends. @return: its port."""
+        thread = Thread(target=server.serve_forever)
+        thread.start()
+        self.addCleanup(server.server_close)
+        self.addCleanup(thread.join)
+        self.addCleanup(server.shutdown)
+        return server.server_port
 
     async def why(self, entry: str) -> str:
         """Return why there are no addresses."""
@@ -126,14 +159,54 @@ class AwsTests(CloudCase):
 
     async def test_refused(self) -> None:
         """Invalid settings are named."""
-        for more, why in (
-            ("addr_type=v4", "addr_type must be one of private_v4, public_v4, public_v6, not v4"),
-            ("service=s3", "service must be one of ec2, ecs, not s3"),
-            ("service=ecs addr_type=public_v4", "service=ecs has only addr_type=private_v4"),
-            ("region=x instance_role=perhaps", "instance_role must be true or false, not perhaps"),
-        ):
+        for more, why in (("region=x instance_role=perhaps", "instance_role must be true or false, not perhaps"),):
             self.assertEqual(await self.why(f"{self.entry} {more}"), f"discover-aws: {why}")
         self.assertEqual(await self.why("provider=aws region=x"), "discover-aws: tag_key is missing")
+        why = await self.why(f"provider=aws tag_key=x endpoint={ADDRESS}")
+        self.assertEqual(why, f"discover-aws: endpoint {ADDRESS} must begin with https:// or http://")
+
+    async def test_fallBack(self) -> None:
+        """An unknown type of address or service is replaced by the default, with a warning."""
+        with capturedLogs() as events:
+            addresses = await self.find(f"{self.entry} {self.keys} tag_value=client addr_type=v4 service=s3")
+        self.assertEqual(addresses, [self.instances[3]["PrivateIpAddress"]])
+        self.assertEqual([event["value"] for event in events if "choices" in event], ["s3", "v4"])
+
+    async def test_ownRegion(self) -> None:
+        """With C{instance_role=true}, and only then, a missing region is that of the instance or the task."""
+        from botocore.session import Session
+
+        bodies = {
+            "/latest/api/token": b"a-token",
+            "/latest/meta-data/placement/availability-zone/": b"eu-west-1-dub-1a",
+            "/v4/task": b'{"TaskARN": "arn:aws:ecs:eu-west-1:1:task/cluster/1"}',
+        }
+        paths: list[str] = []
+
+        class Metadata(QuietHandler):
+            """A mock of both metadata services."""
+
+            def do_GET(self) -> None:
+                """Respond to a request."""
+                paths.append(self.path)
+                self.respond(200 if self.path in bodies else 404, bodies.get(self.path, b""))
+
+            do_PUT = do_GET
+
+        url = f"http://{ADDRESS}:{self.serve(HTTPServer((ADDRESS, 0), Metadata))}"
+        mocked = {"AWS_EC2_METADATA_SERVICE_ENDPOINT": url, "AWS_EC2_METADATA_DISABLED": "false"}
+        self.patch(os, "environ", {**os.environ, **mocked})
+        self.assertEqual(Session().get_config_variable("ec2_metadata_service_endpoint"), url)
+        entry = f"{self.entry} access_key_id=a secret_access_key=b tag_value=server"
+        self.assertIn("or instance_role=true for that of this machine", await self.why(entry))
+        self.assertEqual(paths, [])
+        self.assertEqual(len(await self.find(f"{entry} instance_role=true")), 2)
+        del bodies["/latest/meta-data/placement/availability-zone/"]
+        self.assertIn("the instance's metadata has none", await self.why(f"{entry} instance_role=true"))
+        os.environ["ECS_CONTAINER_METADATA_URI_V4"] = f"{url}/v4"
+        self.assertEqual(len(await self.find(f"{entry} instance_role=true")), 2)
+        bodies["/v4/task"] = b"{}"
+        self.assertIn("no valid TaskARN", await self.why(f"{entry} instance_role=true"))
 
     async def test_metadataIsNotAsked(self) -> None:
         """Only with C{instance_role=true}, a source of credentials is used that asks a metadata address."""
@@ -188,7 +261,9 @@ class EcsTests(CloudCase):
                             "tags": [{"key": "consul", "value": "server" if name.endswith("0") else "client"}],
                             "desiredStatus": "RUNNING",
                             "attachments": [
-                                {"details": [{"name": "privateIPv4Address", "value": f"10.0.0.{name[1:]}"}]}
+                                {"type": "ServiceConnect"},
+                                {"details": [{"value": "x"}, {"name": "privateIPv4Address"}]},
+                                {"details": [{"name": "privateIPv4Address", "value": f"10.0.0.{name[1:]}"}]},
                             ],
                         }
                         for name in tasks
@@ -196,7 +271,7 @@ class EcsTests(CloudCase):
                 }
 
         self.patch(aws, "_client", lambda service, settings: Ecs())
-        found = await self.find("provider=aws service=ecs tag_key=consul tag_value=server")
+        found = await self.find("provider=aws service=ecs addr_type=public_v4 tag_key=consul tag_value=server")
         self.assertEqual(found, [f"10.0.0.{number}" for number in range(0, 150, 10)])
         self.assertEqual([len(tasks) for tasks in described], [100, 50])
 
@@ -216,6 +291,27 @@ def pod(address: str, ready: str = "True", phase: str = "Running", port: str = "
     }
 
 
+def write_old_certificates(path: str) -> None:
+    """Write a CA, and a certificate with its key to C{PATH.server}. Neither has a key identifier."""
+    keys = {name: ec.generate_private_key(ec.SECP256R1()) for name in ("ca", "server")}
+    extensions = {
+        "ca": x509.BasicConstraints(ca=True, path_length=None),
+        "server": x509.SubjectAlternativeName([x509.IPAddress(ip_address(ADDRESS))]),
+    }
+    pems = {}
+    for name, key in keys.items():
+        issuer, subject = (x509.Name.from_rfc4514_string(f"CN={text}") for text in ("ca", name))
+        builder = x509.CertificateBuilder(
+            issuer, subject, key.public_key(), 1, datetime(2020, 1, 1), datetime(2120, 1, 1)
+        )
+        pems[name] = (
+            builder.add_extension(extensions[name], False).sign(keys["ca"], SHA256()).public_bytes(Encoding.PEM)
+        )
+    Path(path).write_bytes(pems["ca"])
+    key_pem = keys["server"].private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    Path(f"{path}.server").write_bytes(pems["server"] + key_pem)
+
+
 class KubernetesTests(CloudCase):
     """C{provider=k8s} and a small API server."""
 
@@ -227,7 +323,7 @@ class KubernetesTests(CloudCase):
         self.refusal: dict[str, Any] = {"kind": "Status", "message": 'pods is forbidden: User "x" cannot list'}
         case = self
 
-        class Handler(BaseHTTPRequestHandler):
+        class Handler(QuietHandler):
             """Lists the pods of one namespace."""
 
             def do_GET(self) -> None:
@@ -237,25 +333,13 @@ class KubernetesTests(CloudCase):
                 known = url.path == "/api/v1/namespaces/consul/pods"
                 listed = {"kind": "PodList", "apiVersion": "v1", "items": case.pods}
                 body = json.dumps(listed if known else case.refusal).encode()
-                self.send_response(200 if known else 403)
-                self.send_header("Content-Type", "application/json")
-                self.send_header("Content-Length", str(len(body)))
-                self.end_headers()
-                self.wfile.write(body)
+                self.respond(200 if known else 403, body)
 
-            def log_message(self, *_: object) -> None:
-                """Print nothing."""
-
-        server = HTTPServer((ADDRESS, 0), Handler)
-        thread = Thread(target=server.serve_forever)
-        thread.start()
-        self.addCleanup(server.server_close)
-        self.addCleanup(thread.join)
-        self.addCleanup(server.shutdown)
+        self.handler = Handler
         self.path = os.path.abspath(self.mktemp())
-        self.write({"token": "secret"}, server.server_port)
+        self.write({"token": "secret"}, self.serve(HTTPServer((ADDRESS, 0), Handler)))
 
-    def write(self, user: dict[str, Any], port: int) -> None:
+    def write(self, user: dict[str, Any], port: int, **cluster: Any) -> None:
         """Write the kubeconfig. JSON is YAML too."""
         with open(self.path, "w") as file:
             json.dump(
@@ -263,7 +347,7 @@ class KubernetesTests(CloudCase):
                     "apiVersion": "v1",
                     "kind": "Config",
                     "current-context": "c",
-                    "clusters": [{"name": "k", "cluster": {"server": f"http://{ADDRESS}:{port}"}}],
+                    "clusters": [{"name": "k", "cluster": {"server": f"http://{ADDRESS}:{port}", **cluster}}],
                     "users": [{"name": "u", "user": user}],
                     "contexts": [{"name": "c", "context": {"cluster": "k", "user": "u"}}],
                 },
@@ -278,6 +362,38 @@ class KubernetesTests(CloudCase):
         self.assertEqual(path, "/api/v1/namespaces/consul/pods")
         self.assertEqual(query["labelSelector"], ["app=consul,component=server"])
         self.assertEqual(token, "Bearer secret")
+
+    async def test_withoutKeyIdentifier(self) -> None:
+        """Such a certificate is accepted, also with the strict defaults of Python 3.13. It is still verified."""
+        from urllib3 import connection
+        from urllib3.util import ssl_
+
+        create = ssl_.create_urllib3_context
+
+        def strict(*arguments: Any, **keywords: Any) -> ssl.SSLContext:
+            context = create(*arguments, **keywords)
+            context.verify_flags |= ssl.VERIFY_X509_STRICT
+            return context
+
+        for module in (ssl_, connection):
+            self.patch(module, "create_urllib3_context", strict)
+        own, other = self.mktemp(), self.mktemp()
+        for path in (own, other):
+            write_old_certificates(path)
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(f"{own}.server")
+        server = HTTPServer((ADDRESS, 0), self.handler)
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        port = self.serve(server)
+        entry = f"provider=k8s kubeconfig={self.path} namespace=consul"
+        cluster = {"server": f"https://{ADDRESS}:{port}", "certificate-authority": os.path.abspath(own)}
+        self.write({}, port, **cluster)
+        self.assertEqual(await self.find(entry), ["10.0.0.1"])
+        for wrong in ({"certificate-authority": os.path.abspath(other)}, {"tls-server-name": "other"}):
+            self.write({}, port, **(cluster | wrong))
+            self.assertIn("CERTIFICATE_VERIFY_FAILED", await self.why(entry))
+        self.write({}, port, server=cluster["server"], **{"insecure-skip-tls-verify": True})
+        self.assertEqual(await self.find(entry), ["10.0.0.1"])
 
     async def test_ports(self) -> None:
         """An annotation names a port, or has its number; C{host_network} selects those of the host."""

@@ -2,17 +2,22 @@
 Find other agents among the instances of Amazon EC2 or the tasks of ECS, by a tag: C{provider=aws}.
 
 The library botocore asks for credentials in many places. Those that are requests to a metadata address are removed,
-unless the settings have C{instance_role=true}. Only an AWS profile with C{credential_source} can still name one.
+unless the settings have C{instance_role=true}. Only an AWS profile with C{credential_source} can still name one. With
+that setting, a missing region is taken from the metadata too.
 
 Source: the documentation of Consul's cloud auto-join, and of go-discover.
 """
 
 from __future__ import annotations
 
+import json
 import os
-from collections.abc import Iterator, Mapping
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
+from twisted.logger import Logger
 from twisted.plugin import IPlugin
 from zope.interface import implementer
 
@@ -31,6 +36,10 @@ _METADATA_SOURCES = ("iam-role", "container-role")
 _TASKS_MAX = 100
 
 _ADDRESS_TYPES = ("private_v4", "public_v4", "public_v6")
+#: The region at the start of the name of a zone, such as C{us-west-2-lax-1a}.
+_REGION = re.compile(r"[a-z-]+\d+")
+
+_log = Logger("txconsul.agent")
 
 
 @implementer(IPlugin, IAddressProvider)
@@ -43,19 +52,33 @@ class AwsProvider:
         """Ask in a thread, since the library blocks. See L{IAddressProvider}."""
         if not settings.get("tag_key"):
             raise ValueError("tag_key is missing")
-        for key, known in (("addr_type", _ADDRESS_TYPES), ("service", ("ec2", "ecs"))):
-            if settings.get(key, known[0]) not in known:
-                raise ValueError(f"{key} must be one of {', '.join(known)}, not {settings[key]}")
-        if settings.get("service") == "ecs" and settings.get("addr_type", "private_v4") != "private_v4":
-            raise ValueError("service=ecs has only addr_type=private_v4")
-        return in_thread(network, lambda: _find(settings))
+        endpoint = settings.get("endpoint", "")
+        if endpoint and not endpoint.lower().startswith(("http://", "https://")):
+            raise ValueError(f"endpoint {endpoint} must begin with https:// or http://")
+        service = _choice(settings, "service", ("ec2", "ecs"))
+        address_type = _choice(settings, "addr_type", _ADDRESS_TYPES if service == "ec2" else _ADDRESS_TYPES[:1])
+        return in_thread(network, lambda: _find(service, address_type, settings))
 
 
-def _find(settings: Mapping[str, str]) -> list[str]:
-    service = settings.get("service", "ec2")
+def _choice(settings: Mapping[str, str], key: str, choices: Sequence[str]) -> str:
+    """The value of a key. The first choice is the default and, as in Consul, also replaces an unknown value."""
+    value = settings.get(key) or choices[0]
+    if value in choices:
+        return value
+    _log.warn(
+        "discover-aws: {key}={value} is not supported, so {default} is used: supported={choices}",
+        key=key,
+        value=value,
+        default=choices[0],
+        choices=",".join(choices),
+    )
+    return choices[0]
+
+
+def _find(service: str, address_type: str, settings: Mapping[str, str]) -> list[str]:
     client = _client(service, settings)
     try:
-        return list(_of_tasks(client, settings) if service == "ecs" else _of_instances(client, settings))
+        return list(_of_tasks(client, settings) if service == "ecs" else _of_instances(client, address_type, settings))
     finally:
         client.close()
 
@@ -69,9 +92,14 @@ def _client(service: str, settings: Mapping[str, str]) -> Any:
         raise ValueError("the library botocore is missing: pip install botocore") from None
     session = Session()
     region = settings.get("region") or os.environ.get("AWS_REGION") or session.get_config_variable("region")
-    if not region:
-        raise ValueError("region is missing: set region=..., AWS_REGION, or region in ~/.aws/config")
     has_role = _asks_for_role(settings)
+    if not region and has_role:
+        region = _own_region(session)
+    if not region:
+        raise ValueError(
+            "region is missing: set region=..., AWS_REGION, or region in ~/.aws/config"
+            + ("; the instance's metadata has none" if has_role else ", or instance_role=true for that of this machine")
+        )
     if not has_role:
         sources = session.get_component("credential_provider")
         for source in _METADATA_SOURCES:
@@ -100,6 +128,24 @@ def _client(service: str, settings: Mapping[str, str]) -> Any:
     )
 
 
+def _own_region(session: Any) -> str:
+    """The region of this task of ECS or instance of EC2, from its metadata; empty if it has none."""
+    from botocore.awsrequest import AWSRequest
+    from botocore.httpsession import URLLib3Session
+    from botocore.utils import IMDSRegionProvider
+
+    container = os.environ.get("ECS_CONTAINER_METADATA_URI_V4")
+    if not container:
+        region = _REGION.match(IMDSRegionProvider(session).provide() or "")
+        return region[0] if region else ""
+    with closing(URLLib3Session(timeout=_CONNECT_SECONDS)) as http:
+        body = http.send(AWSRequest("GET", f"{container}/task").prepare()).content
+    try:
+        return str(json.loads(body)["TaskARN"].split(":")[3])
+    except (AttributeError, LookupError, TypeError, ValueError):
+        raise ValueError("region is missing, and the task's metadata has no valid TaskARN") from None
+
+
 def _asks_for_role(settings: Mapping[str, str]) -> bool:
     text = settings.get("instance_role", "false")
     try:
@@ -108,19 +154,18 @@ def _asks_for_role(settings: Mapping[str, str]) -> bool:
         raise ValueError(f"instance_role must be true or false, not {text}") from None
 
 
-def _of_instances(client: Any, settings: Mapping[str, str]) -> Iterator[str]:
+def _of_instances(client: Any, address_type: str, settings: Mapping[str, str]) -> Iterator[str]:
     """The addresses of running instances of EC2 that have the tag."""
     filters = [
         {"Name": f"tag:{settings['tag_key']}", "Values": [settings.get("tag_value", "")]},
         {"Name": "instance-state-name", "Values": ["running"]},
     ]
-    kind = settings.get("addr_type", "private_v4")
     for page in client.get_paginator("describe_instances").paginate(Filters=filters):
         for instance in (one for reservation in page["Reservations"] for one in reservation["Instances"]):
-            if kind == "public_v6":
+            if address_type == "public_v6":
                 for interface in instance.get("NetworkInterfaces", ()):
                     yield from (address["Ipv6Address"] for address in interface.get("Ipv6Addresses", ()))
-            elif address := instance.get("PublicIpAddress" if kind == "public_v4" else "PrivateIpAddress"):
+            elif address := instance.get("PublicIpAddress" if address_type == "public_v4" else "PrivateIpAddress"):
                 yield address
 
 
@@ -135,8 +180,11 @@ def _of_tasks(client: Any, settings: Mapping[str, str]) -> Iterator[str]:
             some = tasks[start : start + _TASKS_MAX]
             for task in client.describe_tasks(cluster=cluster, tasks=some, include=["TAGS"])["tasks"]:
                 if tag in task.get("tags", ()) and task.get("desiredStatus") == "RUNNING":
-                    details = (one for attachment in task.get("attachments", ()) for one in attachment["details"])
-                    yield from [one["value"] for one in details if one["name"] == "privateIPv4Address"][:1]
+                    details = (
+                        one for attachment in task.get("attachments", ()) for one in attachment.get("details", ())
+                    )
+                    addresses = [one.get("value") for one in details if one.get("name") == "privateIPv4Address"]
+                    yield from [*filter(None, addresses)][:1]
 
 
 def _listed(client: Any, operation: str, **parameters: str) -> list[str]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import ssl
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -54,6 +55,7 @@ def _pods(settings: Mapping[str, str]) -> list[dict[str, Any]]:
     configuration.retries = False
     _configure(configuration, settings.get("kubeconfig", ""))
     with client.ApiClient(configuration) as connection:
+        connection.rest_client.pool_manager.connection_pool_kw["ssl_context"] = _tls_context(configuration)
         try:
             answer: Any = client.CoreV1Api(connection).list_namespaced_pod(
                 settings.get("namespace") or "default",
@@ -68,6 +70,20 @@ def _pods(settings: Mapping[str, str]) -> list[dict[str, Any]]:
             raise ValueError(f"error listing pods: {error}") from None
         pods: list[dict[str, Any]] = json.loads(answer.data).get("items") or []
         return pods
+
+
+def _tls_context(configuration: Any) -> ssl.SSLContext:
+    """
+    The context that the library would create, without the strict checks that it adds from Python 3.13 on. These refuse
+    certificates without a key identifier, which many clusters have and kubectl accepts. The library adds its files.
+    """
+    from urllib3.util.ssl_ import create_urllib3_context
+
+    context = create_urllib3_context(cert_reqs=ssl.CERT_REQUIRED if configuration.verify_ssl else ssl.CERT_NONE)
+    context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
+    if not configuration.ssl_ca_cert:
+        context.load_default_certs()
+    return context
 
 
 def _reason(error: Any) -> str:
