@@ -107,13 +107,15 @@ def server_options(
     """
     if not identity.chain:
         raise TLSUnusable("TLS needs both cert_file and key_file")
-    options = {**certificate_arguments(identity), **protocol_arguments(min_version, cipher_suites)}
+    options = protocol_arguments(min_version, cipher_suites)
     if verify_incoming:
         if not identity.trusted:
             raise TLSUnusable("verify_incoming is set, but neither ca_file nor ca_path names an authority")
         options["trustRoot"] = trust_root(identity)
     built = CertificateOptions(**options)
     context = built.getContext()
+    identity.load_into(context)
+    built.certificate = identity.chain[0]  # only to be read: the context exists already
     context.set_alpn_select_callback(partial(_chosen, tuple(protocols)))
     if verify_incoming:
         context.set_verify(SSL.VERIFY_PEER | SSL.VERIFY_FAIL_IF_NO_PEER_CERT, verify_callback)
@@ -134,17 +136,6 @@ def trust_partial_chains(context: SSL.Context) -> None:
     store = context.get_cert_store()
     assert store is not None
     store.set_flags(crypto.X509StoreFlags.PARTIAL_CHAIN)
-
-
-def certificate_arguments(identity: Identity) -> dict[str, Any]:
-    """The certificate, as arguments of L{CertificateOptions}."""
-    if not identity.chain:
-        return {}
-    return {
-        "certificate": identity.chain[0],
-        "extraCertChain": list(identity.chain[1:]),
-        "privateKey": identity.key,
-    }
 
 
 def trust_root(identity: Identity) -> Any:

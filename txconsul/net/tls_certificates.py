@@ -9,6 +9,9 @@ import re
 from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from OpenSSL import SSL, crypto
 
 from txconsul.errors import TxconsulError
@@ -31,8 +34,20 @@ class Identity(NamedTuple):
     """
 
     chain: tuple[crypto.X509, ...] = ()
-    key: crypto.PKey | None = None
+    key: PrivateKeyTypes | None = None
     trusted: tuple[crypto.X509, ...] = ()
+
+    def load_into(self, context: SSL.Context) -> None:
+        """Let the connections of a context present the certificate, if there is one."""
+        if not self.chain:
+            return
+        # Contexts take the objects of cryptography, whereas stores of authorities take only those of pyOpenSSL.
+        certificate, *intermediates = [one.to_cryptography() for one in self.chain]
+        context.use_certificate(certificate)
+        context.use_privatekey(self.key)  # type: ignore[arg-type]  # there is one where there is a chain
+        for intermediate in intermediates:
+            context.add_extra_chain_cert(intermediate)
+        context.check_privatekey()
 
 
 #: Without a certificate; trusts the system's authorities.
@@ -57,10 +72,11 @@ def certificates(pem: bytes) -> tuple[crypto.X509, ...]:
         raise TLSUnusable(f"a certificate is damaged: {_why(error)}") from error
 
 
-def _private_key(pem: bytes) -> crypto.PKey:
+def _private_key(pem: bytes) -> PrivateKeyTypes:
     try:
-        return crypto.load_privatekey(crypto.FILETYPE_PEM, pem, passphrase=b"")
-    except (crypto.Error, ValueError, TypeError) as error:
+        # The key is our own, and validating one of RSA would block the reactor for a tenth of a second.
+        return load_pem_private_key(pem, None, unsafe_skip_rsa_key_validation=True)
+    except (UnsupportedAlgorithm, ValueError, TypeError) as error:
         raise TLSUnusable(f"no usable PEM private key in it: {_why(error)}") from error
 
 
@@ -75,12 +91,12 @@ def pair(chain: bytes, key: bytes) -> Identity:
 
 
 def _matching(found: Identity) -> Identity:
-    context = SSL.Context(SSL.TLS_METHOD)
     try:
-        context.use_certificate(found.chain[0])
-        context.use_privatekey(found.key)  # type: ignore[arg-type]  # there is one where there is a chain
-    except SSL.Error as error:
+        found.load_into(SSL.Context(SSL.TLS_METHOD))
+    except (SSL.Error, TypeError) as error:  # the latter for a type of key that cannot sign
         raise TLSUnusable(f"certificate and key do not go together: {_why(error)}") from error
+    except ValueError as error:
+        raise TLSUnusable(f"a certificate is damaged: {error}") from error
     return found
 
 

@@ -26,7 +26,6 @@ from zope.interface import implementer
 from txconsul.net.tls import (
     UNLIMITED,
     TLSLimits,
-    certificate_arguments,
     protocol_arguments,
     trust_partial_chains,
     trust_root,
@@ -60,12 +59,13 @@ class ClientTLS:
         @param now: when certificates must be valid, in seconds since 1970; None for the time of each handshake.
         @raise TLSUnusable: a version or cipher suite is unknown.
         """
-        options = {**certificate_arguments(identity), **protocol_arguments(min_version, cipher_suites)}
+        options = protocol_arguments(min_version, cipher_suites)
         if verify:
             options["trustRoot"] = trust_root(identity) if identity.trusted else platformTrust()  # type: ignore[no-untyped-call]
         self._verify = verify
         self._protocols = list(protocols)
         self._context = CertificateOptions(**options).getContext()
+        identity.load_into(self._context)
         limits.apply(self._context)
         if verify:
             self._context.set_verify(SSL.VERIFY_PEER, verify_callback)

@@ -23,7 +23,7 @@ def _x509(certificate: Any) -> crypto.X509:
 
 #: Who trusts the tests' authority, and who also has a certificate of it.
 TRUSTING = Identity(trusted=(_x509(CA[0]),))
-AGENT = Identity((_x509(CLIENT[0]),), crypto.PKey.from_cryptography_key(CLIENT[1]), (_x509(CA[0]),))
+AGENT = Identity((_x509(CLIENT[0]),), CLIENT[1], (_x509(CA[0]),))
 
 
 def secure(
