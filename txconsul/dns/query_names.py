@@ -20,6 +20,8 @@ Address = IPv4Address | IPv6Address
 
 _KINDS = frozenset({"service", "connect", "virtual", "ingress", "node", "query", "addr"})
 _ARPA = b"arpa"
+#: The number of labels in the name of an address, by its domain.
+_REVERSED_LABELS: dict[Name, int] = {(b"in-addr", _ARPA): 6, (b"ip6", _ARPA): 34}
 _IPV4_DIGITS, _IPV6_DIGITS = 8, 32
 _DIGITS = re.compile(r"[0-9a-f]+")
 
@@ -173,7 +175,7 @@ def is_arpa(name: Name) -> bool:
 def is_reversed_network(name: Name) -> bool:
     """Whether a name is the end of names for reverse lookups, such as C{10.in-addr.arpa}."""
     labels = lower_name(name)
-    size = {(b"in-addr", _ARPA): 6, (b"ip6", _ARPA): 34}.get(labels[-2:])
+    size = _REVERSED_LABELS.get(labels[-2:])
     if size is None:
         return labels == (_ARPA,)
     return len(labels) < size and reversed_address((b"0",) * (size - len(labels)) + labels) is not None
