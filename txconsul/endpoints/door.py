@@ -17,6 +17,7 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.driver import TimeSlicer
 from txconsul.endpoints.authorizer import Authorizer, TokenUnresolved
 from txconsul.endpoints.blocking_query import BlockingQuery
 from txconsul.endpoints.cached_reads import Found
@@ -24,7 +25,7 @@ from txconsul.endpoints.method_registry import Answer, Endpoint, NoCommit, Read,
 from txconsul.endpoints.request_metrics import RequestMetrics, measured
 from txconsul.endpoints.request_routing import Destination, place
 from txconsul.endpoints.retries import Retry, blocking_seconds, may_repeat
-from txconsul.endpoints.server_context import ServerContext
+from txconsul.endpoints.server_context import SLICE_SECONDS, ServerContext
 from txconsul.errors import (
     InvalidRequest,
     NoKnownServers,
@@ -73,6 +74,8 @@ class Door:
         self._queries = self.counts.queries
         self._timers = self.counts.timers
         self._seconds = server.clock.seconds
+        #: The long work of forwarded calls does not wait behind that of this agent's own clients.
+        self._forwarded_slices = TimeSlicer(server.clock, SLICE_SECONDS)
         for name, timer in self._timers.items():
             endpoint = methods[name]
             if isinstance(endpoint, Read):
@@ -338,7 +341,8 @@ class Door:
         if isinstance(endpoint, ServerMethod):
             return self._timed(endpoint, request, authorizer)
         server = self.server
-        found: Any = server.views.read(endpoint, request, authorizer)
+        work = self._forwarded_slices.result if type(context) is Relayed else None
+        found: Any = server.views.read(endpoint, request, authorizer, work)
         if type(found) is Deferred:
             found.addCallback(self._counted, endpoint, request)
             if request.options.min_query_index > 0 and not server.closing:
@@ -375,7 +379,7 @@ class Door:
         asked = endpoint, request, context, retry
         prepared = endpoint.function(server.store, request, authorizer, server.leader)
         if type(prepared) is GeneratorType:
-            prepared = server.slices.result(prepared)
+            prepared = self._slices(context).result(prepared)
             if type(prepared) is Deferred:
                 return prepared.addCallback(self._propose, authorizer, began, asked)
         return self._propose(prepared, authorizer, began, asked)
@@ -394,7 +398,7 @@ class Door:
             done.addCallback(lambda result: after(prepared, result, server.leader))
         if endpoint.visible is not None:
             shown = endpoint.visible
-            done.addCallback(lambda value: server.slices.result(shown(value, authorizer)))
+            done.addCallback(lambda value: self._slices(asked[2]).result(shown(value, authorizer)))
         done.addCallbacks(
             self._measured,
             self._not_written,
@@ -417,6 +421,9 @@ class Door:
         done: Deferred[Any] = Deferred()
         proposal.addBoth(remove).chainDeferred(done)
         return done
+
+    def _slices(self, context: Context) -> TimeSlicer:
+        return self._forwarded_slices if type(context) is Relayed else self.server.slices
 
     def _measured(self, result: Any, timer: Sample | None, began: float) -> Any:
         if timer is not None:
