@@ -299,6 +299,42 @@ class RandomWriteTests(SynchronousTestCase):
             patch.restore()
 
 
+class TransactionTests(SynchronousTestCase):
+    """What a token for the service C{web} can do in transactions, on a node with the service C{db}."""
+
+    def setUp(self) -> None:
+        """The node and the token."""
+        self.datacenter = Datacenter(self, 1)
+        self.datacenter.put("catalog/register", {"Node": "n1", "Address": "10.9.0.1", "Service": {"Service": "db"}})
+        self.web = self.datacenter.add_token(frozenset({("service", "web")}))
+
+    def denied(self, *operations: Any, secret: str) -> list[int]:
+        """The positions of the operations that are denied."""
+        response = self.datacenter.cluster[AGENT].ask("PUT", "/v1/txn", [*operations], {"X-Consul-Token": secret})
+        errors = json.loads(response.body)["Errors"] or ()
+        self.assertEqual([error for error in errors if not error["What"].startswith("Permission denied")], [])
+        return [error["OpIndex"] for error in errors]
+
+    def test_otherName(self) -> None:
+        """A service is not deleted under another name, not even that of the servers."""
+        for name, secret in (("consul", ""), ("web", self.web)):
+            delete = {"Service": {"Verb": "delete", "Node": "n1", "Service": {"ID": "DB", "Service": name}}}
+            self.assertEqual(self.denied(delete, secret=secret), [0])
+
+    def test_checkOfNewService(self) -> None:
+        """A check belongs to the service that an earlier operation registers. Its own service name does not count."""
+        service = {"Service": {"Verb": "set", "Node": "n1", "Service": {"Service": "web"}}}
+        for id, name, denied in (("web", "", []), ("db", "web", [1])):
+            check = {"Node": "n1", "CheckID": id, "ServiceID": id, "ServiceName": name}
+            self.assertEqual(self.denied(service, {"Check": {"Verb": "set", "Check": check}}, secret=self.web), denied)
+
+    def test_unknownPeer(self) -> None:
+        """Reading with the name of a peer leaves nothing behind."""
+        get = {"Node": {"Verb": "get", "Node": {"Node": "n1", "PeerName": "unknown"}}}
+        self.assertEqual(self.datacenter.cluster[AGENT].ask("PUT", "/v1/txn", [get]).status, 409)
+        self.assertEqual(self.datacenter.server.store.tables.imported, {})
+
+
 class PendingWriteTests(SynchronousTestCase):
     """A write that is sent while an earlier one is not applied yet."""
 
