@@ -17,6 +17,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from txconsul.caching.entry import CachedType
 from txconsul.connect.envoy_validation import permissions_problem
 from txconsul.connect.spiffe import DEFAULT, BadSpiffeID, ServiceID, parse_spiffe_id
+from txconsul.endpoints import long_reads
 from txconsul.endpoints.authorizer import Authorizer
 from txconsul.endpoints.leader_context import LeaderContext
 from txconsul.endpoints.method_registry import Answer, NoCommit, Rule, read, server, write
@@ -28,7 +29,6 @@ from txconsul.language.gotime import pack_time
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import check_meta
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
-from txconsul.records.filter import filter_for
 from txconsul.records.intention import (
     ANY,
     DEFAULT_NAMESPACE,
@@ -45,7 +45,7 @@ from txconsul.records.intention import (
 )
 from txconsul.records.query import Context, QueryOptions
 from txconsul.records.virtual_ip import ServiceName
-from txconsul.state.intentions import KIND
+from txconsul.state.intentions import KIND, precedence_order
 from txconsul.state.store import Store
 from txconsul.state.watches import Key, config_entries, config_entry
 
@@ -219,9 +219,11 @@ def _problems(wanted: Intention) -> list[str]:
 
 def seen_intentions(found: Iterable[Intention], authorizer: Authorizer) -> list[Intention]:
     """The intentions of which the token may read the source or the destination."""
-    return authorizer.permitted(
-        [*found], lambda authorizer, row: any(authorizer.may("read", "intention", name) for name in _sides(row))
-    )
+    return authorizer.permitted([*found], _may_see)
+
+
+def _may_see(authorizer: Authorizer, intention: Intention) -> bool:
+    return any(authorizer.may("read", "intention", name) for name in _sides(intention))
 
 
 def _sides(intention: Intention) -> tuple[str, ...]:
@@ -265,11 +267,12 @@ def get(store: Store, request: IntentionQueryRequest, authorizer: Authorizer) ->
 
 
 @read("Intention.List", IntentionListRequest, lambda request: (config_entries(KIND),))
-def list_(store: Store, request: IntentionListRequest, authorizer: Authorizer) -> tuple[int, list[Intention]]:
+def list_(store: Store, request: IntentionListRequest, authorizer: Authorizer) -> long_reads.Rows:
     """All intentions, by precedence."""
-    found = [] if request.legacy else seen_intentions(store.intentions.all(), authorizer)
-    expression = request.options.filter
-    return store.config_entries.index, filter_for(expression, Intention).select(found) if expression else found
+    index, chosen = store.config_entries.index, long_reads.filter_of(request, Intention)
+    intentions = yield from long_reads.gather(() if request.legacy else store.intentions.each())
+    visible = yield from long_reads.permitted(authorizer, intentions, _may_see)
+    return index, (yield from long_reads.ordered((yield from long_reads.choose(chosen, visible)), precedence_order))
 
 
 def _of_matches(request: IntentionQueryRequest) -> list[Key]:
