@@ -7,8 +7,10 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.storage.held_worker import HeldWorker
 from txconsul.agent.tokens import AgentTokens, token_file
 from txconsul.errors import NotFound
+from txconsul.storage.file_writer import FileWriter, WriteFailed
 
 
 class AgentTokensTests(SynchronousTestCase):
@@ -53,6 +55,19 @@ class AgentTokensTests(SynchronousTestCase):
         self.assertEqual(AgentTokens({"replication": "c", "agent": "a"}, file).replication, "r")
         self.assertIsNone(token_file(directory, False))
         self.assertIsNone(token_file("", True))
+
+    def test_slowDisk(self) -> None:
+        """A token is used at once, also after a reload. The result says when it is stored, or that it is not."""
+        disk, blocker = HeldWorker(), Path(self.mktemp())
+        blocker.touch()
+        tokens = AgentTokens({"agent": "old"}, blocker / "tokens", FileWriter(disk))
+        stored = tokens.set("agent", "new")
+        assert stored is not None
+        tokens.configure({"agent": "reloaded"})
+        self.assertEqual(tokens.agent, "new")
+        self.assertNoResult(stored)
+        disk.release()
+        self.assertIn("Failed to persist tokens", self.failureResultOf(stored, WriteFailed).getErrorMessage())
 
     def test_olderFile(self) -> None:
         """Older versions had another name for the token for recovery; what is no such file is passed over."""

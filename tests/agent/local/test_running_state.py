@@ -99,3 +99,16 @@ class RegistrationTests(RunningState, SynchronousTestCase):
     def define(self, service: dict[str, Any]) -> None:
         """Register, and replace the checks."""
         self.own.register_service(from_configuration(ServiceDefinition, service), "", True)
+
+    def test_afterRestart(self) -> None:
+        """A restored check is the same as the one that was registered."""
+        service = {"name": "web", "check": {"id": "c", "ttl": "10s"}}
+        self.define(service)
+        self.own.update_check("c", PASSING, "")
+        restarted = LocalAgent(self.directory)
+        restarted.wall += 9
+        self.own = restarted.registrations
+        self.own.load((), ())
+        self.define(service)
+        restarted.clock.advance(1)
+        self.assertEqual(self.own.checks()["c"].status, CRITICAL)

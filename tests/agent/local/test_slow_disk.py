@@ -90,6 +90,7 @@ class SlowDiskTests(SynchronousTestCase):
     def test_undone(self) -> None:
         """A registration that cannot be stored fails, and the agent runs what it ran before."""
         self.register("web", "old", port=1)
+        self.own.update_check("old", PASSING, "fine")
         self.disk.release()
         before = self.own.services(), self.own.checks()
         self.break_services()

@@ -61,8 +61,6 @@ REAP_SECONDS = 30.0
 #: The minimum seconds in the critical state before a service is deregistered, whatever its definition has
 #: (C{check_deregister_interval_min}).
 REAP_AFTER_SECONDS_MIN = 60.0
-
-
 #: The maximum number of registrations that wait for the disk. More are refused.
 UNSTORED_MAX = 4096
 #: Maximum seconds for which the update of a TTL check waits for the disk. A service that waited longer might miss its
@@ -590,7 +588,10 @@ class Registrations(PeriodicService):
         if registered is None:
             return
         if self._replaced is not None:
-            self._replaced.checks.setdefault(id, registered)
+            # It would come back with its present status, not with its first one.
+            self._replaced.checks.setdefault(
+                id, msgspec.structs.replace(registered, check=self._local.checks[id].check)
+            )
         self._exposure.forget(id)
         self._running.stop(id)
         self._local.remove_check(id)
@@ -676,5 +677,5 @@ def _not_stored(reason: Failure) -> None:
     raise WriteFailed(f"failed persisting the change in the data directory: {reason.value}")
 
 
-def _ignore_timeout(outcome: object, seconds: float) -> object:
-    return None if isinstance(outcome, Failure) and outcome.check(CancelledError) else outcome
+def _ignore_timeout(outcome: Failure | None, seconds: float) -> Failure | None:
+    return None if outcome is not None and outcome.check(CancelledError) else outcome
