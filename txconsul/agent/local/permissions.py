@@ -100,6 +100,8 @@ class Permissions:
         if authorizer.decision is None:  # everything is allowed, so TTL updates need no search
             return
         lower_ids = {id.lower() for id in ids}
+        if SERF_HEALTH.lower() in lower_ids:  # in the catalog, it is the node's check
+            authorizer.require("write", "node", self._node)
         for id, entry in self._local.checks.items():
             if id.lower() not in lower_ids:
                 continue
