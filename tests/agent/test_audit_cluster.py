@@ -260,6 +260,21 @@ class AuditTests(SynchronousTestCase):
         cluster.advance(1)
         self.assertEqual(other.read_text().count("\n"), 4)
 
+    def test_reopen(self) -> None:
+        """After a reload with the same sinks, a file that was moved gets no more events."""
+        cluster = self.start(acl=False)
+        server = cluster["server1"]
+        self.reload(server, str(self.path))
+        server.ask("GET", "/v1/status/leader")
+        cluster.advance(1)
+        moved = self.path.rename(self.path.with_name("audit.json.1"))
+        server.ask("GET", "/v1/status/leader")
+        self.reload(server, str(self.path))
+        self.assertEqual(self.path.stat().st_mode & 0o777, 0o600)
+        server.ask("GET", "/v1/status/peers")
+        self.assertEqual([event["request"]["endpoint"] for event in self.events(cluster)], ["/v1/status/peers"] * 2)
+        self.assertEqual(moved.read_text().count("\n"), 4)
+
     def reload(self, server: MemoryAgent, path: str) -> None:
         """Reload with a sink for this file, or without one."""
         agent = server.agent

@@ -53,7 +53,7 @@ class Auditing:
 
     def prepare(self, configuration: Configuration, is_checked: bool = True) -> Callable[[], object]:
         """
-        Prepare the change to other sinks, or to none.
+        Prepare the change to other sinks, or to none. The same sinks are reopened.
 
         @param is_checked: whether every sink must be writable now.
         @return: makes the change. Call L{serve} after it.
@@ -62,7 +62,7 @@ class Auditing:
         audit = configuration.audit
         sinks = audit.sinks if audit.enabled else ()
         if sinks == self._used:
-            return lambda: None
+            return self.reopen
         from txconsul.agent.monitoring.audit_sinks import AuditSinks, opener
         from txconsul.http.audit_log import AuditLog
 
@@ -94,6 +94,11 @@ class Auditing:
         else:
             http.application, http.refused = log.before(application), log.refused(refused)
             http.unreadable = log.unreadable(refuse_unreadable)
+
+    def reopen(self) -> None:
+        """Continue with new files where the old ones were moved, as logrotate does."""
+        if self._sinks is not None:
+            self._sinks.reopen()
 
     def close(self) -> None:
         """Write the last events."""

@@ -40,6 +40,9 @@ class Destination(Protocol):
     def put(self, lines: bytes) -> int:
         """Write lines. @return: how many of the bytes are written. @raise OSError: none, and this is why."""
 
+    def reopen(self) -> None:
+        """If it was moved, continue with a new one. @raise OSError: the old one is still used."""
+
     def close(self) -> object:
         """Release it."""
 
@@ -61,7 +64,7 @@ class _File:
             mode=sink.mode,
             setting=setting,
         )
-        self.close = self._file.close
+        self.reopen, self.close = self._file.reopen, self._file.close
 
     def put(self, lines: bytes) -> int:
         """See L{Destination}."""
@@ -84,6 +87,9 @@ class _Syslog:
                 break
             done += len(line)
         return done
+
+    def reopen(self) -> None:
+        """See L{Destination}. The connection is renewed whenever syslog restarts."""
 
 
 def opener(sink: AuditSink, facility: str) -> Callable[[], Destination]:
@@ -149,6 +155,14 @@ class _Sink:
                 reason=reason,
             )
 
+    def reopen(self) -> None:
+        """See L{Destination}."""
+        try:
+            if self._destination is not None:
+                self._destination.reopen()
+        except OSError as error:
+            self._log.error("Cannot reopen the audit log: sink={name} error={error}", name=self._name, error=error)
+
     def close(self) -> None:
         """Release the destination."""
         if self._destination is not None:
@@ -175,6 +189,12 @@ class AuditSinks:
         if not self._sinks and self._call is not None:
             self._call.cancel()
             self._call = None
+
+    def reopen(self) -> None:
+        """Write the collected events, and continue with new files where the old ones were moved."""
+        self._flush()
+        for sink in self._sinks:
+            sink.reopen()
 
     def write(self, event: bytes) -> None:
         """Write an event soon."""
