@@ -34,6 +34,7 @@ from twisted.names import dns
 from benchmarks import large_state
 from benchmarks.agents import ROOT, address
 from benchmarks.startup import build
+from txconsul.driver import finish
 from txconsul.serf.tags import write_tags
 from txconsul.swim.messages import NodeState
 from txconsul.swim.packet import Wrapping
@@ -293,7 +294,7 @@ def push_pull(setup: Setup) -> str:
             )
             for number in range(setup.count(5000))
         ]
-        request = write_stream(PushPull(True, nodes, b""), Wrapping(entropy=os.urandom), compress=False)
+        request = finish(write_stream(PushPull(True, nodes, b""), Wrapping(entropy=os.urandom), compress=False))
         for agent in (setup.client, setup.server) * 2:
             with socket.create_connection((agent.host, 8301), timeout=60) as link:
                 link.sendall(request)

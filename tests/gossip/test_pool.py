@@ -14,6 +14,7 @@ from twisted.internet.protocol import Factory, Protocol
 from twisted.trial.unittest import TestCase
 
 from tests.waiting import eventually, working_seconds
+from txconsul.driver import finish
 from txconsul.gossip import GossipPool
 from txconsul.gossip import protocol as protocols
 from txconsul.gossip.pool import JoinFailed
@@ -207,7 +208,7 @@ class HostileTests(PoolCase):
         pool = yield self.open("a")
         for data in (b"\x0a\xff\xff\xff\xff", b"\x63", b"GET / HTTP/1.1\r\n\r\n"):
             answer = yield self.send(pool, data)
-            message = StreamReader(Wrapping(entropy=bytes)).feed(answer)
+            message = finish(StreamReader(Wrapping(entropy=bytes)).feed(answer))
             self.assertIsInstance(message, ErrorMessage)
         other = yield self.open("b")
         yield other.join(*pool.address)

@@ -17,6 +17,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from inspect import isgeneratorfunction
 from random import Random
 from typing import Any
 from unittest.mock import patch
@@ -29,6 +30,7 @@ from twisted.internet.testing import StringTransport
 from twisted.logger import LogLevel, globalLogPublisher
 
 from tests.swim.hostile import PEERS, TARGET, VSN, Attacker
+from txconsul.driver import finish
 from txconsul.gossip.pool import GossipPool
 from txconsul.serf import keyring_queries, queries, query
 from txconsul.serf import node as serf_node
@@ -55,7 +57,7 @@ ASKING = 1000
 _DECODERS: tuple[tuple[str, Any, str], ...] = (
     ("packet", Wrapping, "open"),
     ("key", Keyring, "open"),
-    ("compression", packet, "decompressed"),
+    ("compression", packet, "decompressing"),
     ("compound", packet, "parts"),
     ("message", packet, "read_message"),
     ("serf message", serf_node, "read_any"),
@@ -68,7 +70,7 @@ _DECODERS: tuple[tuple[str, Any, str], ...] = (
     ("key message", keyring_queries, "read"),
     ("stream", StreamReader, "feed"),
     ("stream record", stream, "read_record"),
-    ("stream compression", stream, "decompressed"),
+    ("stream compression", stream, "decompressing"),
 )
 
 
@@ -89,7 +91,15 @@ def census() -> Iterator[Counter[str]]:
                 counts[f"{name}: {type(found).__name__}"] += 1
             return found
 
-        return counted
+        def counted_steps(*given: Any) -> Any:
+            counts[name] += 1
+            try:
+                return (yield from decode(*given))
+            except Exception:
+                counts[f"{name}: refused"] += 1
+                raise
+
+        return counted_steps if isgeneratorfunction(decode) else counted
 
     with ExitStack() as patches:
         for name, place, attribute in _DECODERS:
@@ -171,7 +181,7 @@ class Target:
             NodeState(addr=bytes([10, 0, 0, number]), incarnation=1, name=name, port=7946, vsn=VSN)
             for number, name in enumerate(PEERS)
         ]
-        self.say(write_stream(PushPull(True, nodes, b""), self.wrapping, compress=False))
+        self.say(finish(write_stream(PushPull(True, nodes, b""), self.wrapping, compress=False)))
 
     def ask(self) -> None:
         """The target asks all members for their keys."""

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, Generic, TypeVar
 
+from txconsul.driver import finish
 from txconsul.swim.delegate import Delegate
 from txconsul.swim.members import Address
 from txconsul.swim.messages import State
@@ -205,12 +206,12 @@ class Pool(Generic[N]):
         if target is None or self._is_cut(self.cut_streams, asker.label, target.label):
             self._after(min(0.05, request.deadline - self.now), asker.label, fail)
             return
-        data = write_stream(request.message, self._wrapping, compress=False)
+        data = finish(write_stream(request.message, self._wrapping, compress=False))
 
         def arrive() -> None:
             if self.nodes.get(target.label) is not target:
                 return
-            message = StreamReader(self._wrapping).feed(data)
+            message = finish(StreamReader(self._wrapping).feed(data))
             assert message is not None
             answer = target.serve(message, self.now)
             self.drain(target)

@@ -8,6 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.swim.fuzzing import LABEL, Target, attack, census
 from tests.swim.hostile import VSN
+from txconsul.driver import finish
 from txconsul.serf.messages import Destination, Query, RelayHeader, UserEvent, write, write_relay
 from txconsul.swim import membership_state
 from txconsul.swim.keyring import KEYS_MAX, BadKey, Keyring
@@ -48,7 +49,7 @@ class StrangerTests(SynchronousTestCase):
         node = NodeState(addr=me.addr, incarnation=1, name="stranger", port=7946, vsn=VSN)
         for wrapping in (STRANGER, Wrapping(LABEL, entropy=bytes), Wrapping(b"other", STRANGER.keyring, entropy=bytes)):
             target.packet(wrapping.seal(write_message(me)))
-            answer = target.say(write_stream(PushPull(True, [node], b""), wrapping, compress=True))
+            answer = target.say(finish(write_stream(PushPull(True, [node], b""), wrapping, compress=True)))
             self.assertNotIn(b"peer-1", answer)
         self.assertEqual(len(target.pool.core.members), known)
         target.packet(target.wrapping.seal(write_message(me)))

@@ -27,7 +27,7 @@ from txconsul.swim.messages import (
     Suspect,
     User,
 )
-from txconsul.swim.node import SwimNode
+from txconsul.swim.node import MERGES_MAX, SwimNode
 from txconsul.swim.outputs import (
     Change,
     Conflict,
@@ -43,7 +43,7 @@ from txconsul.swim.outputs import (
     UserState,
 )
 from txconsul.swim.packet import Wrapping
-from txconsul.swim.stream import PushPull
+from txconsul.swim.stream import STEP_NODES, PushPull, Steps
 from txconsul.swim.timing import LAN, Timing
 
 HOME: Address = (b"\x0a\0\0\1", 8301)
@@ -434,8 +434,30 @@ class ExchangeTests(NodeCase):
         self.node.answered(number, answer, self.now)
         outputs = self.out()
         self.assertEqual(self.of(outputs, Exchanged), [Exchanged(number, THERE, "")])
-        self.assertEqual(self.of(outputs, UserState), [UserState(b"above", True)])
+        self.assertEqual(self.of(outputs, UserState), [UserState(b"above", True, number)])
         self.assertEqual((self.state("b"), self.state("c")), ((State.ALIVE, 1), (State.ALIVE, 4)))
+
+    def test_large(self) -> None:
+        """A large state is merged in steps. The user state and the end of the exchange follow the last one."""
+        self.node = self.make(Timing(probe_interval=0, gossip_interval=0, push_pull_interval=0))
+        nodes = [state_of(alive(f"n{number}")) for number in range(5 * STEP_NODES)]
+        number = self.node.exchange(THERE, self.now, join=True)
+        self.node.answered(number, PushPull(True, nodes, b"above"), self.now)
+        self.out()
+        turns = []
+        while (deadline := self.node.next_deadline()) is not None:
+            self.node.wake(deadline)
+            turns.append(self.out())
+        self.assertEqual([len(self.of(outputs, MemberChanged)) for outputs in turns], [STEP_NODES] * 5 + [0])
+        self.assertEqual(turns[-1], [UserState(b"above", True, number), Exchanged(number, THERE, "")])
+
+    def test_tooManyLarge(self) -> None:
+        """Only some large states wait. Requests are accepted again when these are merged."""
+        request = PushPull(False, [state_of(alive(f"n{number}")) for number in range(STEP_NODES + 1)], b"")
+        responses = [type(self.node.serve(request, self.now)) for _ in range(MERGES_MAX + 1)]
+        self.assertEqual(responses, [PushPull] * MERGES_MAX + [ErrorMessage])
+        self.until(0.5)
+        self.assertIsInstance(self.node.serve(request, self.now), PushPull)
 
     def test_fails(self) -> None:
         """It fails without a response, with another response, or with a refusal."""
@@ -476,7 +498,8 @@ class ExchangeTests(NodeCase):
         """The layer above can refuse a join, but not an exchange between members."""
 
         class Picky(Delegate):
-            def refuse_merge(self, nodes: Sequence[NodeState]) -> str:
+            def refuse_merge(self, nodes: Sequence[NodeState]) -> Steps[str]:
+                yield
                 return "other datacenter"
 
         self.node = self.make(delegate=Picky())

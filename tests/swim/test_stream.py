@@ -14,6 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import vectors
 from tests.swim.recorded import fields, node_fields, plain
 from txconsul.codec import gomsgpack
+from txconsul.driver import finish
 from txconsul.swim import stream as streams
 from txconsul.swim.keyring import Keyring
 from txconsul.swim.messages import Ack, BadGossip, ErrorMessage, NodeState, Ping, User
@@ -33,7 +34,7 @@ def read(pool: Wrapping, data: bytes, size: int = 1 << 20) -> StreamMessage | No
     """Decode a stream that arrives in pieces of this size."""
     reader = StreamReader(pool)
     for begin in range(0, len(data), size):
-        message = reader.feed(data[begin : begin + size])
+        message = finish(reader.feed(data[begin : begin + size]))
         if message is not None:
             return message
     return None
@@ -99,7 +100,7 @@ class RecordedTests(SynchronousTestCase):
             message = read(pool, data)
             assert message is not None
             compress = compress or "compressed" in vector["name"]
-            self.assertEqual(write_stream(message, pool, compress=compress), data, vector["name"])
+            self.assertEqual(finish(write_stream(message, pool, compress=compress)), data, vector["name"])
 
 
 MESSAGES = st.one_of(
@@ -135,21 +136,21 @@ class StreamTests(SynchronousTestCase):
     def test_roundTrip(self, message: StreamMessage, compress: bool, keys: bool, label: bool, size: int) -> None:
         """Any message in any layers, in pieces of any size, is decoded when it is complete, and not before."""
         pool = wrapping(Keyring([KEY]) if keys else None, b"pool" if label else b"")
-        data = write_stream(message, pool, compress=compress)
+        data = finish(write_stream(message, pool, compress=compress))
         self.assertEqual(read(pool, data, size), message)
         self.assertIs(read(pool, data[:-1], size), None)
 
     def test_largeStatesAreNotCompressed(self) -> None:
         """A large state is not compressed, since that takes too long."""
         large = PushPull(False, [], bytes(streams.COMPRESSED_BYTES_MAX))
-        self.assertGreater(len(write_stream(large, wrapping(), compress=True)), streams.COMPRESSED_BYTES_MAX)
+        self.assertGreater(len(finish(write_stream(large, wrapping(), compress=True))), streams.COMPRESSED_BYTES_MAX)
         small = PushPull(False, [], bytes(streams.COMPRESSED_BYTES_MAX // 2))
-        self.assertLess(len(write_stream(small, wrapping(), compress=True)), 2000)
+        self.assertLess(len(finish(write_stream(small, wrapping(), compress=True))), 2000)
 
     def test_pools(self) -> None:
         """Encrypted and unencrypted pools, and pools with different labels, refuse each other with a reason."""
         message = Ping(node="a", seq_no=1)
-        sealed = write_stream(message, wrapping(Keyring([KEY]), b"us"), compress=False)
+        sealed = finish(write_stream(message, wrapping(Keyring([KEY]), b"us"), compress=False))
         for pool, reason in (
             (wrapping(label=b"us"), "encryption is not configured"),
             (wrapping(Keyring([bytes(16)]), b"us"), "no installed keys"),
@@ -159,7 +160,7 @@ class StreamTests(SynchronousTestCase):
         ):
             error = self.assertRaises(BadGossip, read, pool, sealed)
             self.assertIn(reason, str(error))
-        naked = write_stream(message, wrapping(), compress=False)
+        naked = finish(write_stream(message, wrapping(), compress=False))
         error = self.assertRaises(BadGossip, read, wrapping(Keyring([KEY])), naked)
         self.assertIn("not encrypted", str(error))
         self.assertEqual(read(wrapping(Keyring([KEY]), verify_incoming=False), naked), message)
@@ -193,7 +194,7 @@ class HostileTests(SynchronousTestCase):
 
     def test_compressedTwice(self) -> None:
         """One layer of compression is accepted, a second one is refused."""
-        data = write_stream(Ping(node="a", seq_no=1), wrapping(), compress=True)
+        data = finish(write_stream(Ping(node="a", seq_no=1), wrapping(), compress=True))
         self.assertEqual(read(wrapping(), data), Ping(node="a", seq_no=1))
         self.assertRaises(BadGossip, read, wrapping(), compressed(data))
 
@@ -201,7 +202,7 @@ class HostileTests(SynchronousTestCase):
         """
         An encrypted frame or a compressed layer with an incomplete message is refused, since no more data follows.
         """
-        whole = streams._write(PushPull(False, [STATE], b"state"))
+        whole = b"".join(streams._pieces(PushPull(False, [STATE], b"state")))
         pool = wrapping(Keyring([KEY]))
         for size in range(1, len(whole)):
             self.assertRaises(BadGossip, read, wrapping(), compressed(whole[:size]))
@@ -211,7 +212,7 @@ class HostileTests(SynchronousTestCase):
     def test_mutated(self) -> None:
         """Changed streams, encrypted again so that they reach the decoders, are refused or decoded to other data."""
         random, pool = Random(13), wrapping(Keyring([KEY]))
-        plain_state = streams._write(PushPull(True, [STATE] * 3, b"user state"))
+        plain_state = b"".join(streams._pieces(PushPull(True, [STATE] * 3, b"user state")))
         whole = [plain_state, compressed(plain_state), streams._write(User(payload=b"long message"))]
         outcomes = {"read": 0, "refused": 0}
         for _ in range(3000):

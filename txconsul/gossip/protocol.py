@@ -11,7 +11,7 @@ from functools import lru_cache
 from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, Any
 
-from twisted.internet.defer import inlineCallbacks
+from twisted.internet.defer import CancelledError, Deferred, inlineCallbacks
 from twisted.internet.error import CannotListenError, ConnectionDone, InvalidAddressError, MessageLengthError
 from twisted.internet.interfaces import IListeningPort, IReactorTime
 from twisted.internet.protocol import DatagramProtocol, Factory, Protocol, connectionDone
@@ -19,11 +19,12 @@ from twisted.logger import Logger
 from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 
+from txconsul.driver import TimeSlicer
 from txconsul.net.dial_errors import dial_error
 from txconsul.swim import outputs as swim
 from txconsul.swim.messages import Alive, BadGossip, ErrorMessage
 from txconsul.swim.packet import Wrapping
-from txconsul.swim.stream import PushPull, StreamMessage, StreamReader, write_stream
+from txconsul.swim.stream import PushPull, Steps, StreamMessage, StreamReader, write_stream
 
 if TYPE_CHECKING:
     from txconsul.gossip.pool import GossipPool
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
 _PORT_TRIES = 10
 #: Incoming streams that may be open at a time: memberlist's limit of push/pull exchanges.
 STREAMS_MAX = 128
+#: Seconds of one turn for writing and reading long messages.
+SLICE_SECONDS = 0.004
 
 _log = Logger()
 
@@ -91,6 +94,8 @@ class GossipProtocol(DatagramProtocol):
         self._compress = compress
         self._allowed = [ip_network(network) for network in allowed]
         self._listening: list[IListeningPort] = []
+        self._slices = TimeSlicer(self.clock, SLICE_SECONDS)
+        self._running: set[Deferred[None]] = set()
         self._push_pulls: dict[int, float] = {}
         self._sending_since: float | None = None
 
@@ -116,6 +121,8 @@ class GossipProtocol(DatagramProtocol):
         """Close the ports, and abort the streams. @return: a Deferred that fires when nothing is received any more."""
         for stream in list(self.streams):
             stream.abandon()
+        for work in list(self._running):
+            work.cancel()
         listening, self._listening = self._listening, []
         for port in listening:
             yield port.stopListening()
@@ -175,18 +182,30 @@ class GossipProtocol(DatagramProtocol):
 
     # ---- streams ----
 
-    def written(self, message: StreamMessage) -> bytes:
+    def run(self, steps: Steps[None]) -> None:
+        """Do the work of a stream in slices. The first one runs at once, and is enough for a small pool."""
+        work = self._slices.result(steps)
+        if isinstance(work, Deferred):
+            self._running.add(work)
+            work.addBoth(self._work_ended, work)
+
+    def _work_ended(self, result: Failure | None, work: Deferred[None]) -> None:
+        self._running.discard(work)
+        if result is not None and not result.check(CancelledError):
+            _log.failure("a gossip stream failed", result)
+
+    def written(self, message: StreamMessage) -> Steps[bytes]:
         """The bytes of a message for a stream."""
-        data = write_stream(message, self.wrapping, compress=self._compress)
+        data = yield from write_stream(message, self.wrapping, compress=self._compress)
         self.counts["tcp.sent"] += len(data)
         if type(message) is PushPull:
             self.state_bytes["local"] = len(data)
         return data
 
-    def serve(self, request: StreamMessage) -> bytes | None:
-        """A request was received on a stream. @return: the bytes of the response, if there is one."""
-        answer = self._pool.do(lambda node, now: node.serve(request, now))
-        return None if answer is None else self.written(answer)
+    def serve(self, request: StreamMessage) -> StreamMessage | None:
+        """A request was received on a stream. @return: the response, if there is one."""
+        response: StreamMessage | None = self._pool.do(lambda node, now: node.serve(request, now))
+        return response
 
     def request(self, request: swim.Request) -> None:
         """Send a request of the node."""
@@ -225,6 +244,8 @@ class Stream(TimeoutMixin, Protocol):
         self._owner = owner
         self._reader = StreamReader(owner.wrapping)
         self._received = 0
+        #: A long message has arrived completely, and is being decoded.
+        self._is_reading = False
         self.callLater = owner.clock.callLater  # type: ignore[assignment, method-assign]
         self.setTimeout(seconds)
 
@@ -237,10 +258,14 @@ class Stream(TimeoutMixin, Protocol):
         self._owner.streams.discard(self)
         self.setTimeout(None)
 
-    def read(self, data: bytes) -> StreamMessage | None:
+    def read(self, data: bytes) -> Steps[StreamMessage | None]:
         """@return: the message, when it is complete. @raise BadGossip: see L{StreamReader.feed}."""
         self._received += len(data)
-        message = self._reader.feed(data)
+        self._is_reading = True
+        try:
+            message = yield from self._reader.feed(data)
+        finally:
+            self._is_reading = False
         if type(message) is PushPull:
             self._owner.state_bytes["remote"] = self._received
         return message
@@ -262,26 +287,28 @@ class IncomingStream(Stream):
 
     def dataReceived(self, data: bytes) -> None:
         """See L{Protocol}."""
-        if self._is_served:
-            return
+        if not self._is_served and not self._is_reading:
+            self._owner.run(self._serve(data))
+
+    def _serve(self, data: bytes) -> Steps[None]:
+        peer = self.transport.getPeer()
         try:
-            request = self.read(data)
-            answer = None if request is None else self._owner.serve(request)
+            request = yield from self.read(data)
+            if request is None:
+                return
+            response = self._owner.serve(request)
         except BadGossip as error:
-            peer = self.transport.getPeer()
             _log.warn(
                 "gossip stream from {host}:{port} is refused: {error}",
                 host=peer.host,
                 port=peer.port,
                 error=printable(error),
             )
-            request, answer = None, self._owner.written(ErrorMessage(error=str(error)))
-            self._is_served = True
-        if answer is not None:
-            self.transport.write(answer)
-        if request is not None or self._is_served:
-            self._is_served = True
-            self.transport.loseConnection()
+            response = ErrorMessage(error=str(error))
+        self._is_served = True
+        if response is not None:
+            self.transport.write((yield from self._owner.written(response)))
+        self.transport.loseConnection()
 
 
 class StreamFactory(Factory):
@@ -316,17 +343,22 @@ class OutgoingStream(Stream):
             self.transport.abortConnection()
             return
         self._owner.counts["tcp.connect"] += 1
-        self.transport.write(self._owner.written(self._request.message))
+        self._owner.run(self._send_request())
+
+    def _send_request(self) -> Steps[None]:
+        self.transport.write((yield from self._owner.written(self._request.message)))
         if not self._request.wants_answer:
             self._end(lambda: self._owner.answered(self._request.number, None))
             self.transport.loseConnection()
 
     def dataReceived(self, data: bytes) -> None:
         """See L{Protocol}."""
-        if self._ended:
-            return
+        if not self._ended and not self._is_reading:
+            self._owner.run(self._read_response(data))
+
+    def _read_response(self, data: bytes) -> Steps[None]:
         try:
-            answer = self.read(data)
+            answer = yield from self.read(data)
         except BadGossip as error:
             self._fail(str(error))
             self.transport.abortConnection()
@@ -338,7 +370,8 @@ class OutgoingStream(Stream):
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         """See L{Protocol}."""
         super().connectionLost(reason)
-        self._fail("EOF" if reason.check(ConnectionDone) else reason.getErrorMessage())
+        if not self._is_reading:
+            self._fail("EOF" if reason.check(ConnectionDone) else reason.getErrorMessage())
 
     def not_connected(self, failure: Failure) -> None:
         """The connection attempt failed."""

@@ -7,7 +7,7 @@ docs/internals/wire/gossip.md, sections 5 and 6; Serf's documentation for the me
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from ipaddress import ip_address
 from random import Random
 
@@ -52,7 +52,7 @@ from txconsul.swim.members import Address, Base
 from txconsul.swim.members import Member as SwimMember
 from txconsul.swim.messages import Message
 from txconsul.swim.node import SwimNode
-from txconsul.swim.stream import StreamMessage
+from txconsul.swim.stream import STEP_NODES, Steps, StreamMessage
 from txconsul.swim.timers import Alarms
 from txconsul.swim.timing import transmit_limit
 
@@ -129,7 +129,6 @@ class SerfNode:
         self._sent = sent
         self._outputs: list[Event | swim.Output] = []
         self._joining: dict[int, bool] = {}
-        self._ignores_old = False
         self._leaving: GracefulLeave | None = None
         self.swim = SwimNode(
             name,
@@ -184,10 +183,8 @@ class SerfNode:
 
     def answered(self, number: int, answer: StreamMessage | None, now: float) -> None:
         """Handle the answer to a request of the SWIM node."""
-        self._ignores_old = self._joining.get(number, False)
         self.swim.answered(number, answer, now)
         self._handle_swim_outputs(now)
-        self._ignores_old = False
 
     def failed(self, number: int, reason: str, now: float) -> None:
         """A request of the SWIM node failed."""
@@ -337,13 +334,18 @@ class SerfNode:
         """Why to refuse one member; empty to accept it."""
         if self._allows is not None and member.name != self.name and not self._allows(member.addr):
             return f"{ip_address(member.addr)} is not allowed"
-        return self.refuse([member])
+        return "" if self._refuse is None else self._refuse([self._member(member)])
 
-    def refuse(self, members: list[SwimMember]) -> str:
-        """Why to refuse members; empty to accept them."""
+    def refuse_all(self, members: Iterable[SwimMember]) -> Steps[str]:
+        """Why to refuse the members of a pool; empty to accept them."""
         if self._refuse is None:
             return ""
-        return self._refuse([self._member(member) for member in members])
+        with_tags: list[Member] = []
+        for member in members:
+            with_tags.append(self._member(member))
+            if len(with_tags) % STEP_NODES == 0:
+                yield
+        return self._refuse(with_tags)
 
     # ---- outputs of the SWIM node ----
 
@@ -357,7 +359,7 @@ class SerfNode:
                     case swim.UserMessage():
                         self._on_message(output.payload, now)
                     case swim.UserState():
-                        self._merge(output.state, output.join, now)
+                        self._merge(output, now)
                     case swim.Ponged():
                         self._on_pong(output)
                     case swim.Exchanged():
@@ -463,10 +465,10 @@ class SerfNode:
             if len(queue) > 2 * most:  # in case the queue grows between two runs of C{_check_queues}
                 queue.prune(most)
 
-    def _merge(self, raw: bytes, join: bool, now: float) -> None:
+    def _merge(self, remote: swim.UserState, now: float) -> None:
         """Merge Serf's part of a push/pull."""
         try:
-            state = read(PushPullState, raw)
+            state = read(PushPullState, remote.state)
         except BadSerfMessage as error:
             self._emit(swim.Problem(f"Ignored invalid Serf state in push/pull: {error}", True))
             return
@@ -478,7 +480,7 @@ class SerfNode:
             if time > 0:
                 clock.witness(time - 1)
         self._intents.receive_times(state.status_l_times or {}, state.left_members or (), now)
-        if join and self._ignores_old:
+        if remote.number is not None and self._joining.get(remote.number):  # this join ignores old events
             self._user_events.seen.minimum = max(self._user_events.seen.minimum, state.event_l_time)
         self._user_events.receive_recent(state.events or ())
 

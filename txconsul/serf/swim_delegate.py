@@ -9,6 +9,7 @@ from txconsul.serf.messages import write, write_coordinate
 from txconsul.swim.delegate import Delegate
 from txconsul.swim.members import Member
 from txconsul.swim.messages import Kind, NodeState, State
+from txconsul.swim.stream import Steps
 
 if TYPE_CHECKING:
     from txconsul.serf.node import SerfNode
@@ -39,19 +40,10 @@ class SwimDelegate(Delegate):
     def refuse_alive(self, member: Member) -> str:
         return self._node.refuse_one(member)
 
-    def refuse_merge(self, nodes: Sequence[NodeState]) -> str:
-        return self._node.refuse(
-            [
-                Member(
-                    node.name,
-                    node.addr,
-                    node.port,
-                    node.meta or b"",
-                    node.vsn,
-                    node.incarnation,
-                    State(node.state),
-                    0.0,
-                )
-                for node in nodes
-            ]
+    def refuse_merge(self, nodes: Sequence[NodeState]) -> Steps[str]:
+        return self._node.refuse_all(
+            Member(
+                node.name, node.addr, node.port, node.meta or b"", node.vsn, node.incarnation, State(node.state), 0.0
+            )
+            for node in nodes
         )

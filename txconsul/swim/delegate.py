@@ -10,6 +10,7 @@ from collections.abc import Sequence
 
 from txconsul.swim.members import Member
 from txconsul.swim.messages import NodeState
+from txconsul.swim.stream import Steps
 
 
 class Delegate:
@@ -35,6 +36,7 @@ class Delegate:
         """Why to refuse a member; empty to accept it."""
         return ""
 
-    def refuse_merge(self, nodes: Sequence[NodeState]) -> str:
-        """Why to refuse merging with another pool; empty to accept it."""
+    def refuse_merge(self, nodes: Sequence[NodeState]) -> Steps[str]:
+        """Why to refuse merging with another pool; empty to accept it. A large pool needs steps."""
+        yield from ()
         return ""

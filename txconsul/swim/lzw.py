@@ -7,6 +7,8 @@ Technique for High-Performance Data Compression" (1984); docs/internals/wire/gos
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from txconsul.errors import PeerMisbehaved
 
 _CLEAR = 256
@@ -17,6 +19,8 @@ _WIDTH_MIN = 9
 _WIDTH_MAX = 12
 
 _LITERALS = [bytes([value]) for value in range(256)]
+#: The input for one piece: a millisecond of work.
+_STEP_BYTES = 4096
 
 
 class BadCompression(PeerMisbehaved):
@@ -25,36 +29,44 @@ class BadCompression(PeerMisbehaved):
 
 def compress(data: bytes) -> bytes:
     """Compress. Takes about 0.2 us per byte."""
+    return b"".join(compressing(data))
+
+
+def compressing(data: bytes) -> Iterator[bytes]:
+    """As L{compress}, in pieces."""
     table: dict[int, int] = {}
     out = bytearray()
     waiting, held = _CLEAR, _WIDTH_MIN  # bits that are not written yet, and their number
     width, newest, overflow = _WIDTH_MIN, _END, 1 << _WIDTH_MIN
     code = data[0] if data else -1
-    for literal in data[1:]:
-        key = code << 8 | literal
-        longer = table.get(key)
-        if longer is not None:
-            code = longer
-            continue
-        waiting |= code << held
-        held += width
-        while held >= 8:
-            out.append(waiting & 255)
-            waiting >>= 8
-            held -= 8
-        code = literal
-        newest += 1
-        if newest == overflow:
-            width += 1
-            overflow <<= 1
-        if newest < _CODES - 1:
-            table[key] = newest
-            continue
-        # All codes are used: write a clear code, and start with an empty table.
-        waiting |= _CLEAR << held
-        held += width
-        table.clear()
-        width, newest, overflow = _WIDTH_MIN, _END, 1 << _WIDTH_MIN
+    for start in range(1, len(data), _STEP_BYTES):
+        for literal in data[start : start + _STEP_BYTES]:
+            key = code << 8 | literal
+            longer = table.get(key)
+            if longer is not None:
+                code = longer
+                continue
+            waiting |= code << held
+            held += width
+            while held >= 8:
+                out.append(waiting & 255)
+                waiting >>= 8
+                held -= 8
+            code = literal
+            newest += 1
+            if newest == overflow:
+                width += 1
+                overflow <<= 1
+            if newest < _CODES - 1:
+                table[key] = newest
+                continue
+            # All codes are used: write a clear code, and start with an empty table.
+            waiting |= _CLEAR << held
+            held += width
+            table.clear()
+            width, newest, overflow = _WIDTH_MIN, _END, 1 << _WIDTH_MIN
+        yield bytes(out)
+        out.clear()
     if code >= 0:
         waiting |= code << held
         held += width
@@ -68,7 +80,7 @@ def compress(data: bytes) -> bytes:
     waiting |= _END << held
     held += width
     out += waiting.to_bytes((held + 7) // 8, "little")
-    return bytes(out)
+    yield bytes(out)
 
 
 def decompress(data: bytes | memoryview, bytes_max: int) -> bytes:
@@ -78,41 +90,50 @@ def decompress(data: bytes | memoryview, bytes_max: int) -> bytes:
     @param bytes_max: larger output is refused before it takes memory.
     @raise BadCompression: the data ends early, uses an undefined code, or is too large.
     """
+    return b"".join(decompressing(data, bytes_max))
+
+
+def decompressing(data: bytes | memoryview, bytes_max: int) -> Iterator[bytes]:
+    """As L{decompress}, in pieces."""
     table: list[bytes] = [*_LITERALS, b"", b""]
     pieces: list[bytes] = []
     total = 0
     last = b""  # the previous piece; empty after a clear code
     width, limit = _WIDTH_MIN, 1 << _WIDTH_MIN
     waiting = held = 0
-    for byte in data:
-        waiting |= byte << held
-        held += 8
-        if held < width:
-            continue
-        code = waiting & (limit - 1)
-        waiting >>= width
-        held -= width
-        if code == _END:
-            return b"".join(pieces)
-        if code == _CLEAR:
-            del table[_END + 1 :]
-            last = b""
-            width, limit = _WIDTH_MIN, 1 << _WIDTH_MIN
-            continue
-        if code < len(table):
-            piece = table[code]
-        elif code == len(table) and last:
-            piece = last + last[:1]
-        else:
-            raise BadCompression(f"compressed data uses code {code}, of {len(table)}")
-        pieces.append(piece)
-        total += len(piece)
-        if total > bytes_max:
-            raise BadCompression(f"compressed data holds more than {bytes_max} bytes")
-        if last and len(table) < _CODES:
-            table.append(last + piece[:1])
-        last = piece
-        if len(table) >= limit and width < _WIDTH_MAX:
-            width += 1
-            limit <<= 1
+    for start in range(0, len(data), _STEP_BYTES):
+        for byte in data[start : start + _STEP_BYTES]:
+            waiting |= byte << held
+            held += 8
+            if held < width:
+                continue
+            code = waiting & (limit - 1)
+            waiting >>= width
+            held -= width
+            if code == _END:
+                yield b"".join(pieces)
+                return
+            if code == _CLEAR:
+                del table[_END + 1 :]
+                last = b""
+                width, limit = _WIDTH_MIN, 1 << _WIDTH_MIN
+                continue
+            if code < len(table):
+                piece = table[code]
+            elif code == len(table) and last:
+                piece = last + last[:1]
+            else:
+                raise BadCompression(f"compressed data uses code {code}, of {len(table)}")
+            pieces.append(piece)
+            total += len(piece)
+            if total > bytes_max:
+                raise BadCompression(f"compressed data holds more than {bytes_max} bytes")
+            if last and len(table) < _CODES:
+                table.append(last + piece[:1])
+            last = piece
+            if len(table) >= limit and width < _WIDTH_MAX:
+                width += 1
+                limit <<= 1
+        yield b"".join(pieces)
+        pieces.clear()
     raise BadCompression("compressed data ends early")

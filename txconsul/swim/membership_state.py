@@ -277,9 +277,12 @@ class MembershipState:
 
         Each member uses one version of the protocol and one of the delegate protocol. All others must support both.
         """
-        mine = [(member.name, member.vsn) for member in self.members if member.state is State.ALIVE]
-        theirs = [(node.name, node.vsn) for node in nodes if node.state == State.ALIVE]
-        versions = [(name, vsn) for name, vsn in mine + theirs if len(vsn) == _VSN_BYTES]
+        first_names: dict[bytes, str] = {}  # thousands of members have only a few versions
+        members: list[Member | NodeState] = [*self.members, *nodes]
+        for member in members:
+            if member.vsn not in first_names and member.state == State.ALIVE:
+                first_names[member.vsn] = member.name
+        versions = [(name, vsn) for vsn, name in first_names.items() if len(vsn) == _VSN_BYTES]
         for what, at in (("protocol", 0), ("delegate protocol", 3)):
             least = max((vsn[at] for _, vsn in versions), default=0)
             most = min((vsn[at + 1] for _, vsn in versions), default=255)

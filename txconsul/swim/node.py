@@ -8,7 +8,7 @@ members. Sources: SWIM section 4; docs/internals/wire/gossip.md, sections 3 and 
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable
 from random import Random
 
@@ -45,7 +45,7 @@ from txconsul.swim.outputs import (
 )
 from txconsul.swim.packet import COMPOUND_OVERHEAD_BYTES, PARTS_MAX, compound
 from txconsul.swim.probing import Prober, tick_after
-from txconsul.swim.stream import PushPull, StreamMessage
+from txconsul.swim.stream import STEP_NODES, PushPull, Steps, StreamMessage
 from txconsul.swim.timers import Alarms
 from txconsul.swim.timing import Timing, push_pull_interval, transmit_limit
 
@@ -54,6 +54,10 @@ _TRIES = 3
 #: The size of a packet's checksum.
 _CHECKSUM_BYTES = 5
 _COMPOUND_BYTES, _PART_BYTES = COMPOUND_OVERHEAD_BYTES
+#: Large states that wait to be merged. Each takes megabytes; more requests are refused.
+MERGES_MAX = 64
+#: Seconds between two steps of a merge, so that each has a turn of its own.
+_MERGE_PAUSE = 0.001
 
 
 class SwimNode:
@@ -101,6 +105,9 @@ class SwimNode:
         self.unanswered = self._prober.unanswered
         self._requests = 0
         self._exchanges: dict[int, tuple[Address, bool]] = {}
+        #: The merges of large states that have not ended, and the time of the present step.
+        self._merges: deque[Steps[None]] = deque()
+        self._merge_time = now
         self._gossip_phase = now
         self._gossip_is_set = False
         if self.members.get(name) is None:
@@ -238,10 +245,12 @@ class SwimNode:
         match request:
             case PushPull():
                 # The answer has the state before the merge. If the merge is refused, only this node's log shows it.
-                answer = PushPull(request.join, self._states(), self.delegate.local_state(request.join))
-                problem = self._merge(request, request.join, now)
-                if problem:
-                    self.emit(Problem(f"Push/pull failed: {problem}", True))
+                if len(self._merges) < MERGES_MAX:
+                    answer = PushPull(request.join, self._states(), self.delegate.local_state(request.join))
+                    self._start_merge(request, None, now)
+                else:
+                    answer = ErrorMessage(error="too many pending push/pull requests")
+                    self.emit(Problem(f"Push/pull failed: {answer.error}", True))
             case Ping():
                 if request.node in ("", self.name):
                     answer = Ack(seq_no=request.seq_no)
@@ -259,12 +268,12 @@ class SwimNode:
         if number in self._exchanges:
             to, join = self._exchanges.pop(number)
             if type(answer) is PushPull:
-                problem = self._merge(answer, join, now)
+                self._start_merge(answer._replace(join=join), Exchanged(number, to, ""), now)
             else:
                 problem = (
                     answer.error if type(answer) is ErrorMessage else f"unexpected answer to a push/pull: {answer}"
                 )
-            self.emit(Exchanged(number, to, problem))
+                self.emit(Exchanged(number, to, problem))
         self._prober.answered(number, answer)
         self.schedule_gossip(now)
 
@@ -299,17 +308,44 @@ class SwimNode:
         for member in self.random_members(1, lambda member: member.state is State.ALIVE and member.name != self.name):
             self.exchange(member.address, now, join=False)
 
-    def _merge(self, remote: PushPull, join: bool, now: float) -> str:
-        """@return: why it was not merged; empty if it was."""
+    def _start_merge(self, remote: PushPull, exchange: Exchanged | None, now: float) -> None:
+        """
+        Merge a state. A large one waits for earlier large ones, and is merged with a timer for each step.
+
+        @param exchange: what to report at the end; None if the other node has started the push/pull.
+        """
+        self._merge_time = now
+        steps = self._merge(remote, exchange)
+        if len(remote.nodes) <= STEP_NODES:
+            deque(steps, maxlen=0)
+            return
+        self._merges.append(steps)
+        if len(self._merges) == 1:
+            self.alarms.set(now + _MERGE_PAUSE, self._continue_merge)
+
+    def _continue_merge(self, now: float) -> None:
+        self._merge_time = now
+        try:
+            next(self._merges[0])
+        except StopIteration:
+            self._merges.popleft()
+        if self._merges:
+            self.alarms.set(now + _MERGE_PAUSE, self._continue_merge)
+
+    def _merge(self, remote: PushPull, exchange: Exchanged | None) -> Steps[None]:
         problem = self.membership.versions_clash(remote.nodes)
-        if not problem and join:
-            problem = self.delegate.refuse_merge(remote.nodes)
-        if problem:
-            return problem
-        self.membership.merge(remote.nodes, now)
-        if remote.user_state:
-            self.emit(UserState(remote.user_state, join))
-        return ""
+        if not problem and remote.join:
+            problem = yield from self.delegate.refuse_merge(remote.nodes)
+        if not problem:
+            for start in range(0, len(remote.nodes), STEP_NODES):
+                self.membership.merge(remote.nodes[start : start + STEP_NODES], self._merge_time)
+                yield
+            if remote.user_state:
+                self.emit(UserState(remote.user_state, remote.join, exchange and exchange.number))
+        if exchange is not None:
+            self.emit(exchange._replace(problem=problem))
+        elif problem:
+            self.emit(Problem(f"Push/pull failed: {problem}", True))
 
     def _states(self) -> list[NodeState]:
         return [member.node_state() for member in self.members]

@@ -70,10 +70,11 @@ class UserMessage(NamedTuple):
 
 
 class UserState(NamedTuple):
-    """The user state of a push/pull."""
+    """The user state of a push/pull. @ivar number: of the exchange, if this node has started it."""
 
     state: bytes
     join: bool
+    number: int | None = None
 
 
 class Ponged(NamedTuple):

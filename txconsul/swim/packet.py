@@ -7,7 +7,7 @@ the framing (L{txconsul.swim.stream}), for streams. Source: docs/internals/wire/
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from struct import unpack_from
 from typing import NamedTuple
 from zlib import crc32
@@ -60,12 +60,17 @@ def compound(messages: list[bytes]) -> bytes:
 
 def compressed(data: bytes) -> bytes:
     """Add a layer of compression."""
-    return bytes([Kind.COMPRESS]) + gomsgpack.encode(Compressed(buf=lzw.compress(data)))
+    return compression_layer(lzw.compress(data))
 
 
-def decompressed(fields: object, bytes_max: int) -> bytes:
+def compression_layer(data: bytes) -> bytes:
+    """The layer for data that is compressed already."""
+    return bytes([Kind.COMPRESS]) + gomsgpack.encode(Compressed(buf=data))
+
+
+def decompressing(fields: object, bytes_max: int) -> Iterator[bytes]:
     """
-    Remove a layer of compression.
+    Remove a layer of compression, and yield the data in pieces.
 
     @param fields: the layer's unpacked map.
     @raise BadGossip: malformed, an unknown algorithm, or more than C{bytes_max}.
@@ -74,7 +79,7 @@ def decompressed(fields: object, bytes_max: int) -> bytes:
     if layer.algo != _ALGORITHM_LZW:
         raise BadGossip(f"unknown compression algorithm {layer.algo}")
     try:
-        return lzw.decompress(layer.buf, bytes_max)
+        yield from lzw.decompressing(layer.buf, bytes_max)
     except lzw.BadCompression as error:
         raise BadGossip(str(error)) from None
 
@@ -219,7 +224,7 @@ def _unpack(data: bytes, opened: Opened, depth: int, room: int) -> int:
             if kind == Kind.COMPOUND:
                 inner = parts(data, opened.damage)
             else:
-                whole = decompressed(gomsgpack.unpack(data[1:]), room)
+                whole = b"".join(decompressing(gomsgpack.unpack(data[1:]), room))
                 room -= len(whole)
                 inner = (whole,)
             for part in inner:

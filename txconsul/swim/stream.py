@@ -2,17 +2,21 @@
 Streams: push/pull of full states, pings if packets are lost, and long user messages.
 
 A connection carries one request and at most one answer. Only encryption adds a frame, so a L{StreamReader} takes bytes
-as they arrive and returns the request when it is complete. Source: docs/internals/wire/gossip.md, section 2.3.
+as they arrive and returns the request when it is complete. The state of a large pool has megabytes, so messages are
+written and read in steps.
+
+Source: docs/internals/wire/gossip.md, section 2.3.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import NamedTuple
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from typing import NamedTuple, TypeVar
 
 import msgpack
 
 from txconsul.codec import gomsgpack
+from txconsul.swim import lzw
 from txconsul.swim.keyring import NotDecrypted
 from txconsul.swim.messages import (
     Ack,
@@ -28,7 +32,7 @@ from txconsul.swim.messages import (
     read_record,
     write_message,
 )
-from txconsul.swim.packet import Wrapping, compressed, decompressed, with_label
+from txconsul.swim.packet import Wrapping, compression_layer, decompressing, with_label
 
 #: The largest encrypted frame, and the largest user message or user state: memberlist's own limit.
 FRAME_BYTES_MAX = 20 << 20
@@ -36,17 +40,22 @@ FRAME_BYTES_MAX = 20 << 20
 UNPACKED_BYTES_MAX = 2 * FRAME_BYTES_MAX
 #: The most members in one push/pull. More would not fit into a frame.
 NODES_MAX = 1 << 20
-#: Larger states are sent uncompressed: compression takes 0.2 us per byte and blocks everything else. Receivers accept
-#: both.
+#: Larger states are sent uncompressed: compression takes 0.2 us per byte. Receivers accept both.
 COMPRESSED_BYTES_MAX = 1 << 18
 
 #: The header of an encrypted frame: type byte and length.
 _FRAME_HEAD_BYTES = 5
 #: The longest list or map in a message. The unpacker allocates memory for the announced length, true or not.
 _FIELDS_MAX = 1 << 10
-#: The unpacker's initial buffer: most streams carry a few kilobytes.
+#: The unpacker's initial buffer, and the bytes that are read in one step. Most streams carry a few kilobytes.
 _BUFFER_BYTES = 1 << 14
 _SMALL = (Kind.PING, Kind.ACK, Kind.ERROR)
+#: Members that are written, read or merged in one step.
+STEP_NODES = 100
+
+R = TypeVar("R")
+#: Long work, with the type of its result.
+Steps = Generator[None, None, R]
 
 
 class PushPull(NamedTuple):
@@ -65,26 +74,37 @@ class PushPull(NamedTuple):
 StreamMessage = PushPull | Ping | Ack | User | ErrorMessage
 
 
-def write_stream(message: StreamMessage, wrapping: Wrapping, *, compress: bool) -> bytes:
+def write_stream(message: StreamMessage, wrapping: Wrapping, *, compress: bool) -> Steps[bytes]:
     """Encode a request or an answer."""
-    data = _write(message)
+    data = yield from _joined(_pieces(message))
     if compress and len(data) <= COMPRESSED_BYTES_MAX:
-        data = compressed(data)
+        data = compression_layer((yield from _joined(lzw.compressing(data))))
     if wrapping.keyring is not None and wrapping.encrypts:
         head = bytes([Kind.ENCRYPT]) + wrapping.sealed_bytes(len(data)).to_bytes(4, "big")
         data = head + wrapping.encrypt(data, head + wrapping.label)
     return with_label(wrapping.label, data)
 
 
-def _write(message: StreamMessage) -> bytes:
+def _pieces(message: StreamMessage) -> Iterator[bytes]:
     if type(message) is PushPull:
         header = PushPullHeader(join=message.join, nodes=len(message.nodes), user_state_len=len(message.user_state))
-        nodes = b"".join([gomsgpack.encode(node) for node in message.nodes])
-        return bytes([Kind.PUSH_PULL]) + gomsgpack.encode(header) + nodes + message.user_state
-    if type(message) is User:
-        header_bytes = gomsgpack.encode(UserHeader(user_msg_len=len(message.payload)))
-        return bytes([Kind.USER]) + header_bytes + message.payload
-    return write_message(message)  # type: ignore[arg-type]
+        yield bytes([Kind.PUSH_PULL]) + gomsgpack.encode(header)
+        for start in range(0, len(message.nodes), STEP_NODES):
+            yield b"".join([gomsgpack.encode(node) for node in message.nodes[start : start + STEP_NODES]])
+        yield message.user_state
+    elif type(message) is User:
+        yield bytes([Kind.USER]) + gomsgpack.encode(UserHeader(user_msg_len=len(message.payload))) + message.payload
+    else:
+        yield write_message(message)  # type: ignore[arg-type]
+
+
+def _joined(pieces: Iterable[bytes]) -> Steps[bytes]:
+    """Join pieces, with a step for each."""
+    ready = []
+    for piece in pieces:
+        ready.append(piece)
+        yield
+    return b"".join(ready)
 
 
 class StreamReader:
@@ -97,49 +117,49 @@ class StreamReader:
     def __init__(self, wrapping: Wrapping) -> None:
         self._wrapping = wrapping
         self._data = bytearray()
-        # These are functions, not bound methods: a reference cycle would keep the reader and its data in memory.
-        self._step = StreamReader._label
+        self._has_label = False
         self._plain: _PlainReader | None = None
 
-    def feed(self, data: bytes) -> StreamMessage | None:
+    def feed(self, data: bytes) -> Steps[StreamMessage | None]:
         """
+        Only the last bytes of a message take more than one step.
+
         @return: the message, when it is complete.
         @raise BadGossip: another pool's label, a malformed message, or a limit is exceeded. Stop reading then.
         """
         if self._plain is not None:
-            return self._plain.feed(data)
+            return (yield from self._plain.feed(data))
         self._data += data
-        while True:
-            before = self._step
-            message = self._step(self)
-            if message is not None or before is self._step:
-                return message
+        self._has_label = self._has_label or self._read_label()
+        if not self._has_label or not self._data:
+            return None
+        if self._data[0] == Kind.ENCRYPT:
+            plain = self._decrypt()
+            return None if plain is None else (yield from _read_whole(plain, "encrypted"))
+        if self._wrapping.keyring is not None and self._wrapping.verify_incoming:
+            raise BadGossip("encryption is configured but remote state is not encrypted")
+        self._plain = _PlainReader()
+        return (yield from self._plain.feed(bytes(self._data)))
 
-    def _label(self) -> StreamMessage | None:
+    def _read_label(self) -> bool:
+        """@return: whether enough has arrived to verify the label, or that there is none."""
         data, wrapping = self._data, self._wrapping
         if not data:
-            return None
+            return False
         label = b""
         if data[0] == Kind.LABEL:
             if len(data) < 2 or len(data) < 2 + data[1]:
-                return None
+                return False
             label = bytes(data[2 : 2 + data[1]])
             if not label:
                 raise BadGossip("empty label")
             del data[: 2 + len(label)]
         wrapping.check_label(label)
-        self._step = StreamReader._encryption
-        return None
+        return True
 
-    def _encryption(self) -> StreamMessage | None:
+    def _decrypt(self) -> bytes | None:
+        """@return: the content of the encrypted frame, when it is complete."""
         data, wrapping = self._data, self._wrapping
-        if not data:
-            return None
-        if data[0] != Kind.ENCRYPT:
-            if wrapping.keyring is not None and wrapping.verify_incoming:
-                raise BadGossip("encryption is configured but remote state is not encrypted")
-            self._step = StreamReader._begin_plain
-            return None
         if wrapping.keyring is None:
             raise BadGossip("remote state is encrypted and encryption is not configured")
         if len(data) < _FRAME_HEAD_BYTES:
@@ -152,17 +172,20 @@ class StreamReader:
         head = bytes(data[:_FRAME_HEAD_BYTES])
         sealed = bytes(data[_FRAME_HEAD_BYTES : _FRAME_HEAD_BYTES + size])
         try:
-            plain = wrapping.keyring.open(sealed, head + wrapping.label)
+            return wrapping.keyring.open(sealed, head + wrapping.label)
         except NotDecrypted as error:
             raise BadGossip(str(error)) from None
-        message = _PlainReader().feed(plain)
-        if message is None:
-            raise BadGossip("truncated encrypted message")
-        return message
 
-    def _begin_plain(self) -> StreamMessage | None:
-        self._plain = _PlainReader()
-        return self._plain.feed(bytes(self._data))
+
+def _read_whole(data: bytes, layer: str) -> Steps[StreamMessage]:
+    """Read the content of a layer. @param layer: C{encrypted} or C{compressed}."""
+    reader = _PlainReader(compressed=layer != "compressed")
+    for start in range(0, len(data), _BUFFER_BYTES):
+        message = yield from reader.feed(data[start : start + _BUFFER_BYTES])
+        if message is not None:
+            return message
+        yield
+    raise BadGossip(f"truncated {layer} message")
 
 
 class _PlainReader:
@@ -183,9 +206,9 @@ class _PlainReader:
         self._header: PushPullHeader | None = None
         self._user: UserHeader | None = None
         self._nodes: list[NodeState] = []
-        self._rest = b""
+        self._rest = bytearray()
 
-    def feed(self, data: bytes) -> StreamMessage | None:
+    def feed(self, data: bytes) -> Steps[StreamMessage | None]:
         """@raise BadGossip: malformed, or a limit is exceeded."""
         if self._kind is None:
             if not data:
@@ -193,13 +216,13 @@ class _PlainReader:
             self._kind, data = data[0], data[1:]
         try:
             self._unpacker.feed(data)
-            return self._read()
+            return (yield from self._read())
         except msgpack.OutOfData:
             return None
         except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
             raise BadGossip(f"malformed msgpack: {error or type(error).__name__}") from None
 
-    def _read(self) -> StreamMessage | None:
+    def _read(self) -> Steps[StreamMessage | None]:
         kind, unpack = self._kind, self._unpacker.unpack
         if kind == Kind.PUSH_PULL:
             return self._read_push_pull()
@@ -210,10 +233,8 @@ class _PlainReader:
             payload = self._read_rest(self._user.user_msg_len)
             return None if payload is None else User(payload=payload)
         if kind == Kind.COMPRESS and self._may_compress:
-            message = _PlainReader(compressed=False).feed(decompressed(unpack(), UNPACKED_BYTES_MAX))
-            if message is None:
-                raise BadGossip("truncated compressed message")
-            return message
+            data = yield from _joined(decompressing(unpack(), UNPACKED_BYTES_MAX))
+            return (yield from _read_whole(data, "compressed"))
         if kind in _SMALL:
             return read_fields(kind, unpack())  # type: ignore[return-value]
         raise BadGossip(f"message type {kind} is not allowed in streams")
@@ -232,7 +253,7 @@ class _PlainReader:
     def _read_rest(self, size: int) -> bytes | None:
         """Return C{size} raw bytes when all have arrived, else None."""
         self._rest += self._unpacker.read_bytes(size - len(self._rest))
-        return self._rest if len(self._rest) == size else None
+        return bytes(self._rest) if len(self._rest) == size else None
 
 
 def _within(value: int, most: int, what: str) -> None:
