@@ -235,6 +235,32 @@ def write_service_defaults(setup: Setup) -> str:
     return ""
 
 
+def write_other_entries(setup: Setup) -> str:
+    """64 concurrent writes of each other kind of config entry that is validated with discovery chains."""
+    kinds: list[Callable[[int], dict[str, Any]]] = [
+        lambda n: {"Kind": "proxy-defaults", "Config": {"protocol": ("http", "http2")[n % 2], "number": n}},
+        lambda n: {"Kind": "service-resolver", "Name": f"api-{n}", "ConnectTimeout": "3s"},
+        lambda n: {"Kind": "service-router", "Name": f"routed-{n}"},
+        lambda n: {"Kind": "terminating-gateway", "Name": f"out-{n}"},
+        lambda n: {
+            "Kind": "exported-services",
+            "Name": "default",
+            "Services": [{"Name": "*", "Consumers": [{"Peer": f"peer-{n}"}]}],
+        },
+    ]
+    for entry in kinds:
+        at_once(lambda n, entry=entry: setup.client.ask("PUT", "/v1/config", entry(n)), 64)  # type: ignore[misc]
+    return ""
+
+
+def rotate_root(setup: Setup) -> str:
+    """A new root certificate, after which the agents replace the certificates of L{sign_leaves} within 30 seconds."""
+    config = json.loads(setup.server.ask("GET", "/v1/connect/ca/configuration"))
+    config["Config"]["PrivateKeyBits"] = 384
+    setup.server.ask("PUT", "/v1/connect/ca/configuration", config)
+    return ""
+
+
 def sign_leaves(setup: Setup) -> str:
     """300 concurrent requests for leaf certificates, at each agent."""
     config = json.loads(setup.server.ask("GET", "/v1/connect/ca/configuration"))
@@ -336,7 +362,9 @@ ROWS = (
     Row("list intentions", _INTENTIONS, read("/v1/connect/intentions")),
     Row("list config entries", _INTENTIONS, read("/v1/config/service-intentions")),
     Row("64 writes of `service-defaults`", _INTENTIONS, write_service_defaults),
+    Row("64 writes of other config entries", _INTENTIONS, write_other_entries),
     Row("leaf certificates", None, sign_leaves),
+    Row("leaf certificates: a new root", None, rotate_root, 32.0),
     Row("readers at the server", None, write_behind_readers("server")),
     Row("readers at the client agent", None, write_behind_readers("client")),
     Row("remove a node with sessions", _SESSIONS, remove("sessions")),
