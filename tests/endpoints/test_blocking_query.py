@@ -46,6 +46,7 @@ from txconsul.records.catalog_requests import (
 from txconsul.records.config_entry.requests import ConfigEntryListAllRequest, ConfigEntryQuery
 from txconsul.records.consul_rpc_bodies import ServiceDumpBody
 from txconsul.records.discovery_chain import DiscoveryChainRequest
+from txconsul.records.dns_lookups import NameSuffixRequest, ReverseLookupRequest
 from txconsul.records.federation import FederationStateOf
 from txconsul.records.intention import (
     IntentionListRequest,
@@ -77,6 +78,8 @@ REQUESTS: dict[type[Record], list[Any]] = {
     ],
     ChecksInStateRequest: [ChecksInStateRequest(state=state) for state in ("any", "passing", "critical")],
     DiscoveryChainRequest: [DiscoveryChainRequest(datacenter="dc1", name="web")],
+    ReverseLookupRequest: [ReverseLookupRequest(address=address) for address in ("10.0.0.1", "10.0.0.2")],
+    NameSuffixRequest: [NameSuffixRequest(kind=kind, suffix="example") for kind in ("node", "query")],
     FederationStateOf: [FederationStateOf()],
     IntentionListRequest: [IntentionListRequest()],
     IntentionQueryRequest: [
