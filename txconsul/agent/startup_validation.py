@@ -27,7 +27,7 @@ from txconsul.agent.local.config_file_definitions import configured as configure
 from txconsul.agent.local.persistence import DefinitionFiles
 from txconsul.agent.local.running_checks import vet_check
 from txconsul.agent.monitoring.log_file import log_path
-from txconsul.agent.snapshots.storage import storage_of
+from txconsul.agent.snapshots.storage import storages_of
 from txconsul.agent.unsupported_settings import check
 from txconsul.agent.watches.watch_definitions import configured_watches
 from txconsul.dns.message import make_name
@@ -149,7 +149,7 @@ def _scheduled_snapshots(configuration: Configuration, _: INetwork, warn: Callab
         return
     settings = configuration.snapshot_agent
     asked = any(key.startswith("snapshot_agent.") for key in configuration.origins)
-    if storage_of(settings) is None and settings.interval and asked:
+    if not storages_of(settings) and settings.interval and asked:
         warn("snapshot_agent takes no snapshots: neither local_storage.path nor aws_storage.s3_bucket is set in it")
 
 
@@ -165,5 +165,13 @@ _MACHINE_RULES: Rules = (
     (("log_file",), _log_file),
     (("pid_file",), _pid_file),
     (("unix_sockets.user", "unix_sockets.group"), _socket_owner),
-    (("snapshot_agent.aws_storage.s3_bucket", "snapshot_agent.local_storage.path"), _scheduled_snapshots),
+    (
+        (
+            "snapshot_agent.aws_storage.s3_bucket",
+            "snapshot_agent.local_storage.path",
+            "snapshot_agent.backup_destinations.aws_storage",
+            "snapshot_agent.backup_destinations.local_storage",
+        ),
+        _scheduled_snapshots,
+    ),
 )

@@ -9,6 +9,7 @@ import os
 import subprocess
 import sys
 from typing import Any
+from unittest.mock import Mock
 from urllib.request import Request, urlopen
 
 from twisted.internet import reactor
@@ -19,10 +20,11 @@ from tests.agent.snapshots.test_storage import settings
 from tests.isolation import require_isolation
 from tests.waiting import eventually
 from txconsul.agent.snapshots.bucket import Bucket
-from txconsul.agent.snapshots.schedule import Names
+from txconsul.agent.snapshots.schedule import Archiving, Names
 from txconsul.agent.snapshots.storage import StorageFailed
 from txconsul.testing import TestServer
 
+NAMES = Names("dc1")
 ADDRESS = "127.31.0.1"
 KEYS = {"access_key_id": "an-id", "secret_access_key": "a-secret"}
 
@@ -64,7 +66,7 @@ class BucketTests(TestCase):
 
     def bucket(self, **more: Any) -> Bucket:
         """The storage with these settings."""
-        return Bucket(settings({"aws_storage": self.keys(**more)}))
+        return Bucket(settings({"aws_storage": self.keys(**more)}).buckets[0])
 
     def stored(self) -> list[str]:
         """All keys of the bucket."""
@@ -98,6 +100,30 @@ class BucketTests(TestCase):
         self.assertEqual(found["ServerSideEncryption"], "aws:kms")
         self.assertIn(found["SSEKMSKeyId"], ("a-key", "arn:aws:kms:a-key"))
 
+    def versions(self, bucket: str = "backups") -> list[str]:
+        """The name of each version and delete marker."""
+        listed = self.s3.list_object_versions(Bucket=bucket)
+        keys = [one["Key"] for kind in ("Versions", "DeleteMarkers") for one in listed.get(kind, ())]
+        return sorted(key.removeprefix("consul-snapshot/") for key in keys)
+
+    def archive(self, bucket: Bucket, *times: int) -> list[str]:
+        """Store archives as the schedule does, and keep two. @return: the problems."""
+        archiving = Archiving(bucket, NAMES, Mock(), 2)
+        for taken in times:
+            bucket.put(NAMES.name(taken, ".unproven"), iter([b"archive"]))
+            bucket.rename(NAMES.name(taken, ".unproven"), NAMES.name(taken))
+        return archiving.clean(max(times))
+
+    def test_versions(self) -> None:
+        """Nothing is left of old archives. The versions of other files and of recent archives stay."""
+        self.s3.put_bucket_versioning(Bucket="backups", VersioningConfiguration={"Status": "Enabled"})
+        bucket = self.bucket()
+        for name in ("notes", NAMES.name(1), NAMES.name(4)):
+            bucket.put(name, iter([b"deleted by a user"]))
+            self.s3.delete_object(Bucket="backups", Key=f"consul-snapshot/{name}")
+        self.assertEqual(self.archive(bucket, 2, 3, 5), [])
+        self.assertEqual(self.versions(), [*map(NAMES.name, (3, 4, 4, 5)), "notes", "notes"])
+
     def test_refused(self) -> None:
         """Errors name the bucket and the cause, but no secret."""
         error = self.assertRaises(StorageFailed, self.bucket(s3_bucket="none").sizes)
@@ -105,6 +131,10 @@ class BucketTests(TestCase):
         error = self.assertRaises(StorageFailed, self.bucket(s3_endpoint=f"http://{ADDRESS}:1").put, "a", iter([b"1"]))
         self.assertIn("Could not connect to the endpoint URL", str(error))
         self.assertNotIn("a-secret", str(error))
+        error = self.assertRaises(StorageFailed, self.bucket, s3_endpoint=f"{ADDRESS}:9000")
+        self.assertEqual(str(error), f"s3_endpoint {ADDRESS}:9000 must begin with https:// or http://")
+        error = self.assertRaises(StorageFailed, self.bucket(s3_endpoint="http://").sizes)
+        self.assertIn("Invalid endpoint", str(error))
         error = self.assertRaises(StorageFailed, self.bucket, s3_region="")
         self.assertIn("the region is missing", str(error))
         error = self.assertRaises(StorageFailed, self.bucket(access_key_id="", secret_access_key="").sizes)
@@ -112,8 +142,9 @@ class BucketTests(TestCase):
 
     async def test_server(self) -> None:
         """A server's archive is proved, and the command line restores it. No answer has the secret."""
-        names = Names("dc1")
-        server = await TestServer(reactor, {"snapshot_agent": {"aws_storage": self.keys()}}).start()
+        server = await TestServer(
+            reactor, {"snapshot_agent": {"backup_destinations": {"aws_storage": [self.keys()]}}}
+        ).start()
         self.addCleanup(server.stop)
 
         async def proved() -> bool:
@@ -121,7 +152,7 @@ class BucketTests(TestCase):
 
         await eventually(proved, pause=0.5)
         (key,) = await deferToThread(self.stored)
-        self.assertEqual(len(names.times({key.removeprefix("consul-snapshot/"): 1})), 1)
+        self.assertEqual(len(NAMES.times({key.removeprefix("consul-snapshot/"): 1})), 1)
         path = self.mktemp()
         with open(path, "wb") as file:
             file.write(self.s3.get_object(Bucket="backups", Key=key)["Body"].read())

@@ -52,3 +52,20 @@ class MinioTests(bucket_cases.BucketTests):
 
         await eventually(lambda: deferToThread(runs), pause=0.1)
         return f"http://{where}"
+
+    def test_objectLock(self) -> None:
+        """Archives are stored in a bucket with Object Lock. Locked versions are deleted when their lock has ended."""
+        self.s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+        rule = {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 1}}
+        self.s3.put_object_lock_configuration(
+            Bucket="locked", ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", "Rule": rule}
+        )
+        bucket, name = self.bucket(s3_bucket="locked"), bucket_cases.NAMES.name
+        self.assertEqual(self.archive(bucket, 1, 2, 3), [])
+        self.assertEqual([*bucket.sizes()], [name(2), name(3)])
+        self.assertIn(name(1), self.versions("locked"))
+        for version in self.s3.list_object_versions(Bucket="locked")["Versions"]:
+            which = {"Bucket": "locked", "Key": version["Key"], "VersionId": version["VersionId"]}
+            self.s3.put_object_retention(**which, Retention={}, BypassGovernanceRetention=True)
+        self.assertEqual(self.archive(bucket, 4), [])
+        self.assertEqual(self.versions("locked"), [name(3), name(4), name(4, ".unproven"), name(4, ".unproven")])

@@ -46,8 +46,8 @@ class NamesTests(SynchronousTestCase):
 class ScheduleTests(SynchronousTestCase):
     """A snapshot every minute; the last three are kept."""
 
-    def begin(self, servers: int = 1) -> None:
-        """Start the servers."""
+    def begin(self, servers: int = 1, **more: Any) -> None:
+        """Start the servers. @param more: keys of C{snapshot_agent}."""
         self.path = os.path.abspath(self.mktemp())
         os.makedirs(self.path)
         self.cluster = MemoryCluster(
@@ -56,6 +56,7 @@ class ScheduleTests(SynchronousTestCase):
                 "snapshot_agent": {
                     "snapshot": {"interval": f"{INTERVAL}s", "retain": 3},
                     "local_storage": {"path": self.path},
+                    **more,
                 },
                 "disable_coordinates": True,
                 "telemetry": {"prometheus_retention_time": "1m", "disable_hostname": True},
@@ -107,6 +108,21 @@ class ScheduleTests(SynchronousTestCase):
         with open(os.path.join(self.path, Names("dc1").name(self.times()[0])), "rb") as file:
             self.assertEqual(self.leader().ask("PUT", "/v1/snapshot", file.read()).status, 200)
         self.assertEqual(self.leader().ask("GET", "/v1/kv/a?raw").text, "1")
+
+    def test_destinations(self) -> None:
+        """Each destination gets its snapshots, also while another fails. The metric shows the one that is behind."""
+        other = os.path.abspath(self.mktemp())
+        os.makedirs(other)
+        self.begin(backup_destinations={"local_storage": [{"path": other}]})
+        (first,) = self.times()
+        self.assertEqual(os.listdir(other), os.listdir(self.path))
+        os.rename(self.path, f"{self.path}.away")
+        self.cluster.advance(2 * INTERVAL)
+        self.assertEqual((len(os.listdir(other)), self.metric("last_success")), (3, first))
+        os.rename(f"{self.path}.away", self.path)
+        self.cluster.advance(INTERVAL / 2)
+        self.assertEqual(len(self.times()), 2)
+        self.assertGreaterEqual(self.metric("last_success"), first + 2 * INTERVAL)
 
     def test_newLeader(self) -> None:
         """The next leader goes on at the same times."""

@@ -11,8 +11,9 @@ from unittest.mock import patch
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.configuration import agent_flags, load
+from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.configuration.snapshot_agent import SnapshotAgent
-from txconsul.agent.snapshots.storage import Directory, StorageFailed, storage_of
+from txconsul.agent.snapshots.storage import Directory, StorageFailed, storages_of
 from txconsul.storage.file_system import Files
 
 
@@ -29,15 +30,29 @@ class ChoiceTests(SynchronousTestCase):
         path = self.mktemp()
         os.makedirs(path)
         local = {"local_storage": {"path": path}}
-        self.assertIsNone(storage_of(settings({})))
-        self.assertIsNone(storage_of(settings({"snapshot": {"interval": "0"}, **local})))
-        self.assertIsInstance(storage_of(settings(local)), Directory)
+        self.assertEqual(storages_of(settings({})), [])
+        self.assertEqual(storages_of(settings({"snapshot": {"interval": "0"}, **local})), [])
+        self.assertEqual([*map(type, storages_of(settings(local)))], [Directory])
+
+    def test_destinations(self) -> None:
+        """Each block of C{backup_destinations} is one, with the defaults of the single blocks."""
+        buckets = [{"s3_bucket": "one", "s3_enable_kms": True}, {"s3_bucket": "two", "s3_key_prefix": ""}]
+        lists = {"local_storage": [{"path": "/a"}, {"path": "/b"}], "aws_storage": buckets}
+        configured = settings({"backup_destinations": lists, "local_storage": {"path": "/c"}})
+        self.assertEqual(configured.directories, ["/c", "/a", "/b"])
+        self.assertEqual(
+            [(one.s3_bucket, one.s3_key_prefix, one.s3_enable_kms) for one in configured.buckets],
+            [("one", "consul-snapshot", True), ("two", "", False)],
+        )
+        half = {"backup_destinations": {"aws_storage": [{"s3_bucket": "one", "access_key_id": "id"}]}}
+        error = self.assertRaises(ConfigurationError, settings, half)
+        self.assertIn("aws_storage[0].access_key_id and secret_access_key must be set together", str(error))
 
     def test_missingLibrary(self) -> None:
         """S3 needs botocore. The error says how to install it."""
         hidden = {name: None for name in sys.modules if name.partition(".")[0] == "botocore"}
         with patch.dict(sys.modules, {**hidden, "botocore": None}):
-            error = self.assertRaises(StorageFailed, storage_of, settings({"aws_storage": {"s3_bucket": "b"}}))
+            error = self.assertRaises(StorageFailed, storages_of, settings({"aws_storage": {"s3_bucket": "b"}}))
         self.assertIn("txconsul's extra 'aws' installs: pip install 'txconsul[aws]'", str(error))
 
 

@@ -7,16 +7,41 @@ own agents accept this block too, and ignore it.
 Source: Consul's documentation of that command.
 """
 
-from typing import Any
+from collections.abc import Mapping
+from typing import Annotated, Any
+
+import msgspec
 
 from txconsul.agent.configuration.merged_values import Values
-from txconsul.agent.configuration.setting_declaration import Section, Unsigned, setting
+from txconsul.agent.configuration.setting_declaration import Section, Type, Unsigned, setting
+from txconsul.agent.configuration.value_types import BOOL, STRING, Block, BlockList
 
 _SCHEDULE, _AWS = "snapshot_agent.snapshot.", "snapshot_agent.aws_storage."
+_LOCAL_LIST, _AWS_LIST = (f"snapshot_agent.backup_destinations.{kind}_storage" for kind in ("local", "aws"))
+_KEY_PREFIX = "consul-snapshot"
+
+
+class S3Storage(msgspec.Struct, frozen=True, kw_only=True):
+    """One block C{aws_storage}. The fields have the names of its keys."""
+
+    s3_bucket: str = ""
+    s3_region: str = ""
+    s3_endpoint: str = ""
+    s3_key_prefix: str = _KEY_PREFIX
+    s3_force_path_style: bool = False
+    s3_server_side_encryption: bool = False
+    s3_enable_kms: bool = False
+    s3_kms_key: str = ""
+    access_key_id: str = ""
+    secret_access_key: str = ""
+    session_token: str = ""
+
+
+_S3_BLOCK = Block({field.name: BOOL if field.type is bool else STRING for field in msgspec.structs.fields(S3Storage)})
 
 
 class SnapshotAgent(Section, frozen=True, kw_only=True):
-    """The schedule, and where the archives go: to C{bucket}, else to C{path}; without both, none are taken."""
+    """The schedule, and where the archives go: to all C{buckets} and C{directories}."""
 
     interval: float = setting(
         "Time between two snapshots; 0: none are taken.", default="1h", key=f"{_SCHEDULE}interval"
@@ -37,7 +62,7 @@ class SnapshotAgent(Section, frozen=True, kw_only=True):
     endpoint: str = setting("URL of a storage that is compatible with S3.", key=f"{_AWS}s3_endpoint", otherwise="AWS")
     key_prefix: str = setting(
         "What the archives' keys in the bucket begin with, before a slash.",
-        default="consul-snapshot",
+        default=_KEY_PREFIX,
         key=f"{_AWS}s3_key_prefix",
     )
     path_style: bool = setting(
@@ -51,6 +76,12 @@ class SnapshotAgent(Section, frozen=True, kw_only=True):
     )
     secret_access_key: str = setting("The secret of this access key.", key=f"{_AWS}secret_access_key")
     session_token: str = setting("Its session token, if it is a temporary one.", key=f"{_AWS}session_token")
+    local_destinations: Annotated[
+        tuple[Mapping[str, Any], ...], Type(BlockList(Block({"path": STRING})), Values.texts)
+    ] = setting("Directories for scheduled snapshots: a list of blocks with a `path`.", key=_LOCAL_LIST)
+    aws_destinations: Annotated[tuple[Mapping[str, Any], ...], Type(BlockList(_S3_BLOCK), Values.texts)] = setting(
+        "Buckets for scheduled snapshots: a list of blocks with the keys of `aws_storage`.", key=_AWS_LIST
+    )
 
     @staticmethod
     def derived(values: Values) -> dict[str, Any]:
@@ -59,9 +90,39 @@ class SnapshotAgent(Section, frozen=True, kw_only=True):
         values.wrong_if(
             seconds < 0 or 0 < seconds < 1, key, f"{key} cannot be {values.text(key)}. Must be 0 or at least 1s"
         )
-        values.wrong_if(
-            bool(values.text(f"{_AWS}access_key_id")) != bool(values.text(f"{_AWS}secret_access_key")),
-            f"{_AWS}access_key_id",
-            f"{_AWS}access_key_id and secret_access_key must be set together",
-        )
+        blocks = [(_AWS, values.mapping(_AWS[:-1]))]
+        blocks += [(f"{_AWS_LIST}[{number}].", block) for number, block in enumerate(values.get(_AWS_LIST) or ())]
+        for prefix, block in blocks:
+            values.wrong_if(
+                bool(block.get("access_key_id")) != bool(block.get("secret_access_key")),
+                f"{prefix}access_key_id",
+                f"{prefix}access_key_id and secret_access_key must be set together",
+            )
+        for key, required in ((_LOCAL_LIST, "path"), (_AWS_LIST, "s3_bucket")):
+            for number, block in enumerate(values.get(key) or ()):
+                values.warn_if(not block.get(required), f"{key}[{number}] gets no snapshots: it has no {required}")
         return {}
+
+    @property
+    def directories(self) -> list[str]:
+        """The paths of all local destinations. As in Consul, C{aws_storage} replaces C{local_storage} beside it."""
+        paths = ["" if self.bucket else self.path, *[block.get("path", "") for block in self.local_destinations]]
+        return [path for path in paths if path]
+
+    @property
+    def buckets(self) -> list[S3Storage]:
+        """All destinations in S3."""
+        single = S3Storage(
+            s3_bucket=self.bucket,
+            s3_region=self.region,
+            s3_endpoint=self.endpoint,
+            s3_key_prefix=self.key_prefix,
+            s3_force_path_style=self.path_style,
+            s3_server_side_encryption=self.encrypted,
+            s3_enable_kms=self.kms,
+            s3_kms_key=self.kms_key,
+            access_key_id=self.access_key_id,
+            secret_access_key=self.secret_access_key,
+            session_token=self.session_token,
+        )
+        return [one for one in (single, *[S3Storage(**block) for block in self.aws_destinations]) if one.s3_bucket]

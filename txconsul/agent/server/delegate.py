@@ -32,7 +32,7 @@ from txconsul.agent.server.server_leave import ServerLeave
 from txconsul.agent.server.settings import server_settings
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.snapshots.schedule import Archiving, Names, ScheduledSnapshots
-from txconsul.agent.snapshots.storage import storage_of
+from txconsul.agent.snapshots.storage import storages_of
 from txconsul.agent.tokens import AgentTokens
 from txconsul.endpoints.acl_context import ACLContext
 from txconsul.endpoints.agent_context import Facts
@@ -137,12 +137,12 @@ class ServerDelegate(MultiService):
         self, stores: Stores, network: INetwork, environment: Environment, metrics: Metrics
     ) -> None:
         settings, server = self._configuration.snapshot_agent, self.server
-        storage = storage_of(settings)
-        if storage is None:
+        names = Names(self._configuration.datacenter)
+        destinations = [Archiving(storage, names, stores.prove, settings.retain) for storage in storages_of(settings)]
+        if not destinations:
             return
-        archiving = Archiving(storage, Names(self._configuration.datacenter), stores.prove, settings.retain)
         ScheduledSnapshots(
-            archiving,
+            destinations,
             server.context.snapshots,
             stores.archives,
             settings.interval,

@@ -8,52 +8,62 @@ Source: Amazon's S3 API reference.
 
 from __future__ import annotations
 
+import hashlib
 import os
 import tempfile
-from collections.abc import Iterable, Iterator, Mapping
+from base64 import b64encode
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import cached_property
 from typing import Any
 
-from txconsul.agent.configuration.snapshot_agent import SnapshotAgent
+from txconsul.agent.configuration.snapshot_agent import S3Storage
 from txconsul.agent.snapshots.storage import StorageFailed
 
 #: Timeouts of a request in seconds, and the number of attempts.
 _CONNECT_SECONDS, _READ_SECONDS, _ATTEMPTS = 10, 60, 3
 _PIECE_BYTES = 1 << 20
+#: L{Bucket.purge} ends after this many locked files. It begins with the oldest, so the rest is probably locked too.
+_LOCKED_MAX = 10
 
 
 class Bucket:
     """See L{Storage<txconsul.agent.snapshots.storage.Storage>}. Objects appear whole, and are on the disk then."""
 
-    def __init__(self, settings: SnapshotAgent) -> None:
-        """@raise StorageFailed: botocore is missing, or a setting."""
+    def __init__(self, settings: S3Storage, scratch_path: str = "") -> None:
+        """
+        @param scratch_path: the directory for temporary files; empty for the system's.
+        @raise StorageFailed: botocore is missing, or a setting is missing or invalid.
+        """
         try:
             from botocore.session import Session
         except ImportError:
             raise StorageFailed(
                 "S3 needs the library botocore, which txconsul's extra 'aws' installs: pip install 'txconsul[aws]'"
             ) from None
+        if settings.s3_endpoint and not settings.s3_endpoint.lower().startswith(("http://", "https://")):
+            raise StorageFailed(f"s3_endpoint {settings.s3_endpoint} must begin with https:// or http://")
         self._settings = settings
+        self._has_versions = False
         self._session = Session()
-        # Some compatible storages refuse the checksums that newer releases of botocore add. The archive has its own.
+        # Some compatible storages refuse the checksums that newer releases of botocore add. All accept Content-MD5.
         for name in ("request_checksum_calculation", "response_checksum_validation"):
             self._session.set_config_variable(name, "when_required")
         self._region = (
-            settings.region or os.environ.get("AWS_REGION") or self._session.get_config_variable("region") or ""
+            settings.s3_region or os.environ.get("AWS_REGION") or self._session.get_config_variable("region") or ""
         )
         if not self._region:
             raise StorageFailed("the region is missing: set s3_region, AWS_REGION, or region in ~/.aws/config")
-        if settings.scratch_path and not os.path.isdir(settings.scratch_path):
-            raise StorageFailed(f"local_scratch_path {settings.scratch_path} is no directory")
-        self._scratch = settings.scratch_path or None
-        self._prefix = f"{settings.key_prefix.strip('/')}/".lstrip("/")
+        if scratch_path and not os.path.isdir(scratch_path):
+            raise StorageFailed(f"local_scratch_path {scratch_path} is no directory")
+        self._scratch = scratch_path or None
+        self._prefix = f"{settings.s3_key_prefix.strip('/')}/".lstrip("/")
         self._encryption: dict[str, str] = {}
-        if settings.kms:
+        if settings.s3_enable_kms:
             self._encryption["ServerSideEncryption"] = "aws:kms"
-            if settings.kms_key:
-                self._encryption["SSEKMSKeyId"] = settings.kms_key
-        elif settings.encrypted:
+            if settings.s3_kms_key:
+                self._encryption["SSEKMSKeyId"] = settings.s3_kms_key
+        elif settings.s3_server_side_encryption:
             self._encryption["ServerSideEncryption"] = "AES256"
 
     @cached_property
@@ -66,12 +76,12 @@ class Bucket:
             read_timeout=_READ_SECONDS,
             retries={"total_max_attempts": _ATTEMPTS, "mode": "standard"},
             defaults_mode="legacy",  # the mode "auto" asks a metadata address for the region
-            s3={"addressing_style": "path" if settings.path_style else "auto"},
+            s3={"addressing_style": "path" if settings.s3_force_path_style else "auto"},
         )
         return self._session.create_client(
             "s3",
             region_name=self._region,
-            endpoint_url=settings.endpoint or None,
+            endpoint_url=settings.s3_endpoint or None,
             aws_access_key_id=settings.access_key_id or None,
             aws_secret_access_key=settings.secret_access_key or None,
             aws_session_token=settings.session_token or None,
@@ -85,17 +95,17 @@ class Bucket:
 
         try:
             yield self._client
-        except (BotoCoreError, ClientError) as error:
-            raise StorageFailed(f"bucket {self._settings.bucket}: {error}") from error
+        except (BotoCoreError, ClientError, ValueError) as error:  # the last is for an invalid URL
+            raise StorageFailed(f"bucket {self._settings.s3_bucket}: {error}") from error
 
     def _at(self, name: str) -> dict[str, str]:
-        return {"Bucket": self._settings.bucket, "Key": self._prefix + name}
+        return {"Bucket": self._settings.s3_bucket, "Key": self._prefix + name}
 
     def sizes(self) -> Mapping[str, int]:
         """See L{Storage<txconsul.agent.snapshots.storage.Storage>}. Only of objects directly below the prefix."""
         with self._calling() as client:
             pages = client.get_paginator("list_objects_v2").paginate(
-                Bucket=self._settings.bucket, Prefix=self._prefix, Delimiter="/"
+                Bucket=self._settings.s3_bucket, Prefix=self._prefix, Delimiter="/"
             )
             return {
                 found["Key"].removeprefix(self._prefix): found["Size"]
@@ -105,12 +115,16 @@ class Bucket:
 
     def put(self, name: str, pieces: Iterable[bytes]) -> None:
         """See L{Storage<txconsul.agent.snapshots.storage.Storage>}. S3 wants to know the size first."""
+        checksum = hashlib.md5(usedforsecurity=False)  # a bucket with Object Lock refuses an object without one
         with tempfile.TemporaryFile(dir=self._scratch) as file:
             for piece in pieces:
                 file.write(piece)
+                checksum.update(piece)
             file.seek(0)
             with self._calling() as client:
-                client.put_object(**self._at(name), Body=file, **self._encryption)
+                client.put_object(
+                    **self._at(name), Body=file, ContentMD5=b64encode(checksum.digest()).decode(), **self._encryption
+                )
 
     @contextmanager
     def read(self, name: str) -> Iterator[str]:
@@ -131,4 +145,46 @@ class Bucket:
     def delete(self, name: str) -> None:
         """See L{Storage<txconsul.agent.snapshots.storage.Storage>}."""
         with self._calling() as client:
-            client.delete_object(**self._at(name))
+            self._has_versions = client.delete_object(**self._at(name)).get("DeleteMarker", False)
+
+    def purge(self, is_obsolete: Callable[[str], bool]) -> None:
+        """
+        See L{Storage<txconsul.agent.snapshots.storage.Storage>}. Versions under Object Lock stay until a later call.
+        Only a bucket in which L{delete} has left a marker needs the permissions for versions.
+        """
+        if not self._has_versions:
+            return
+        with self._calling() as client:
+            locked = 0
+            for name, versions in sorted(self._versions_of_deleted(client).items()):
+                if is_obsolete(name) and not all(self._delete_version(client, name, id) for id in versions):
+                    locked += 1
+                    if locked == _LOCKED_MAX:
+                        return
+
+    def _versions_of_deleted(self, client: Any) -> dict[str, list[str]]:
+        """The IDs of the versions of each deleted file. Its delete markers come last, so that it never reappears."""
+        versions, markers = [], []
+        for page in client.get_paginator("list_object_versions").paginate(
+            Bucket=self._settings.s3_bucket, Prefix=self._prefix, Delimiter="/"
+        ):
+            versions += page.get("Versions", ())
+            markers += page.get("DeleteMarkers", ())
+        ids: dict[str, list[str]] = {marker["Key"]: [] for marker in markers if marker["IsLatest"]}
+        for version in versions + markers:
+            if version["Key"] in ids:
+                ids[version["Key"]].append(version["VersionId"])
+        return {key.removeprefix(self._prefix): of_key for key, of_key in ids.items()}
+
+    def _delete_version(self, client: Any, name: str, id: str) -> bool:
+        """@return: False if it is locked."""
+        from botocore.exceptions import ClientError
+
+        try:
+            client.delete_object(**self._at(name), VersionId=id)
+        except ClientError as error:
+            # Amazon has the same error code for a lock and for a missing permission. "WORM" is MinIO's word.
+            if not any(words in str(error).lower() for words in ("object lock", "worm")):
+                raise
+            return False
+        return True

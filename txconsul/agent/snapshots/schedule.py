@@ -10,13 +10,13 @@ from __future__ import annotations
 import calendar
 import re
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from math import nan
 from threading import Event
 from typing import NamedTuple
 
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, DeferredLock
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -100,7 +100,19 @@ class Archiving(NamedTuple):
             return [str(error)]
         proven, unproven = self.names.times(sizes), self.names.times(sizes, _UNPROVEN)
         old = list(proven.values())[: -self.retain] if self.retain else []
-        return self._delete(old + [name for taken, name in unproven.items() if taken < now - ABANDONED_SECONDS])
+        problems = self._delete(old + [name for taken, name in unproven.items() if taken < now - ABANDONED_SECONDS])
+        oldest_kept = list(proven)[-self.retain] if 0 < self.retain <= len(proven) else 0
+
+        def is_obsolete(name: str) -> bool:
+            """A recent archive that someone else has deleted is not: its versions exist to undo that."""
+            file = {name: 0}
+            return bool(self.names.times(file, _UNPROVEN)) or any(at < oldest_kept for at in self.names.times(file))
+
+        try:
+            self.storage.purge(is_obsolete)
+        except (TxconsulError, OSError) as error:
+            problems.append(f"old versions: {error}")
+        return problems
 
     def _delete(self, names: list[str]) -> list[str]:
         problems = []
@@ -126,13 +138,13 @@ def _until(stopped: Event, pieces: Iterator[bytes]) -> Iterator[bytes]:
 
 
 class ScheduledSnapshots(Service):
-    """While leading: take a snapshot whenever the newest one in the storage is older than the interval."""
+    """While leading: take a snapshot whenever the newest one in a storage is older than the interval."""
 
     _log = Logger()
 
     def __init__(
         self,
-        archiving: Archiving,
+        destinations: Sequence[Archiving],
         archives: SnapshotArchives,
         worker: Worker,
         interval: float,
@@ -141,15 +153,17 @@ class ScheduledSnapshots(Service):
         metrics: Metrics,
     ) -> None:
         """
-        @param worker: runs C{archiving}.
+        @param destinations: each has its own schedule, so one that fails does not stop the others.
+        @param worker: runs their blocking work.
         @param interval: seconds between two snapshots.
         @param now_utc: the time of day, in seconds since 1970.
         """
-        self._archiving, self._archives, self._worker = archiving, archives, worker
+        self._destinations, self._archives, self._worker = destinations, archives, worker
         self._interval, self._clock, self._now_utc = interval, clock, now_utc
-        self._next: IDelayedCall | None = None
+        self._next: dict[Archiving, IDelayedCall] = {}
+        self._one_at_a_time = DeferredLock()
         self._stopped = Event()
-        self._newest: tuple[float, float] = nan, nan  # time and size
+        self._newest: dict[Archiving, tuple[int, int]] = {}  # time and size
         self._durations = metrics.sample("snapshot_agent.time")
         self._failures = metrics.counter("snapshot_agent.failures")
         metrics.gauges(self._gauges)
@@ -158,29 +172,31 @@ class ScheduledSnapshots(Service):
         """Leadership was gained."""
         super().startService()
         self._stopped = Event()
-        self._look(self._stopped)
+        for archiving in self._destinations:
+            self._look(archiving, self._stopped)
 
     def stopService(self) -> None:
         """Leadership was lost, or the server stops. What a thread is doing ends early."""
         super().stopService()
         self._stopped.set()
-        self._newest = nan, nan
-        cancel(self._next)
+        self._newest.clear()
+        for call in self._next.values():
+            cancel(call)
 
     def _gauges(self) -> Iterator[Gauge]:
-        taken, size = self._newest
+        """Of the destination that is furthest behind, so that one alert covers all."""
+        is_known = len(self._newest) == len(self._destinations)
+        taken, size = min(self._newest.values()) if is_known else (nan, nan)
         yield Gauge("snapshot_agent.last_success", taken)
         yield Gauge("snapshot_agent.size", size)
 
-    def _look(self, stopped: Event) -> None:
-        self._next = None
-        Deferred.fromCoroutine(self._take_if_due(stopped)).addErrback(self._failed, stopped).addCallback(
-            self._look_later, stopped
-        )
+    def _look(self, archiving: Archiving, stopped: Event) -> None:
+        taking = self._one_at_a_time.run(lambda: Deferred.fromCoroutine(self._take_if_due(archiving, stopped)))
+        taking.addErrback(self._failed, stopped).addCallback(self._look_later, archiving, stopped)
 
-    def _look_later(self, seconds: float, stopped: Event) -> None:
+    def _look_later(self, seconds: float, archiving: Archiving, stopped: Event) -> None:
         if not stopped.is_set():
-            self._next = self._clock.callLater(seconds, self._look, stopped)
+            self._next[archiving] = self._clock.callLater(seconds, self._look, archiving, stopped)
 
     def _failed(self, reason: Failure, stopped: Event) -> float:
         """Log a failure. @return: seconds until the next try."""
@@ -195,33 +211,33 @@ class ScheduledSnapshots(Service):
             self._log.failure(text, reason, seconds=seconds, error=reason.getErrorMessage())
         return seconds
 
-    async def _take_if_due(self, stopped: Event) -> float:
+    async def _take_if_due(self, archiving: Archiving, stopped: Event) -> float:
         """Take a snapshot if it is time for one. @return: seconds until the next one."""
-        sizes = await self._worker.run(self._archiving.storage.sizes)
+        sizes = await self._worker.run(archiving.storage.sizes)
         if stopped.is_set():
             return 0.0
-        times, now = self._archiving.names.times(sizes), self._now_utc()
+        times, now = archiving.names.times(sizes), self._now_utc()
         last = max(times, default=0)
         if last:
-            self._newest = last, sizes[times[last]]
+            self._newest[archiving] = last, sizes[times[last]]
         if last <= now < last + self._interval:  # a time in the future says nothing: a clock was wrong
             return last + self._interval - now
         began, taken = self._clock.seconds(), max(int(now), last + 1)
         saved = await self._archives.save()
-        restored = await self._worker.run(self._archiving.store, saved, taken, stopped)
+        restored = await self._worker.run(archiving.store, saved, taken, stopped)
         if stopped.is_set():
             return 0.0
         seconds = self._clock.seconds() - began
-        self._newest = taken, restored.size
+        self._newest[archiving] = taken, restored.size
         self._durations.add(seconds * 1000)
         self._log.info(
             "Stored and proved {name}: index={index} records={records} keys={keys} bytes={size}",
-            name=self._archiving.names.name(taken),
+            name=archiving.names.name(taken),
             index=restored.index,
             records=restored.records,
             keys=restored.keys,
             size=restored.size,
         )
-        for problem in await self._worker.run(self._archiving.clean, now):
+        for problem in await self._worker.run(archiving.clean, now):
             self._log.warn("Cannot delete an old snapshot: {problem}", problem=problem)
         return max(0.0, self._interval - seconds)

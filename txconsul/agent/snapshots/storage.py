@@ -5,7 +5,7 @@ Where archives of scheduled snapshots are kept: a directory, or a bucket (L{txco
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from typing import Protocol
 
@@ -38,22 +38,26 @@ class Storage(Protocol):
         """Rename a file. The new name appears at once, for the whole file."""
 
     def delete(self, name: str) -> None:
-        """Delete a file."""
+        """Delete a file. A storage with versions may keep its content; see L{purge}."""
+
+    def purge(self, is_obsolete: Callable[[str], bool]) -> None:
+        """Delete the remaining versions of deleted files. @param is_obsolete: selects these by their names."""
 
 
-def storage_of(settings: SnapshotAgent) -> Storage | None:
+def storages_of(settings: SnapshotAgent) -> list[Storage]:
     """
-    The configured storage; None for none. Nothing is sent or written yet.
+    The configured storages. Nothing is sent or written yet.
 
-    @raise StorageFailed: it cannot be used on this machine.
+    @raise StorageFailed: one cannot be used on this machine.
     """
     if not settings.interval:
-        return None
-    if settings.bucket:
+        return []
+    storages: list[Storage] = [Directory(path) for path in settings.directories]
+    if settings.buckets:
         from txconsul.agent.snapshots.bucket import Bucket
 
-        return Bucket(settings)
-    return Directory(settings.path) if settings.path else None
+        storages += [Bucket(bucket, settings.scratch_path) for bucket in settings.buckets]
+    return storages
 
 
 class Directory:
@@ -100,6 +104,9 @@ class Directory:
     def delete(self, name: str) -> None:
         """See L{Storage}."""
         self._files.unlink(self._in(name))
+
+    def purge(self, is_obsolete: Callable[[str], bool]) -> None:
+        """See L{Storage}. A directory has no versions."""
 
     def _in(self, name: str) -> str:
         return os.path.join(self._path, name)

@@ -1,0 +1,1 @@
+`snapshot_agent.backup_destinations` writes scheduled snapshots to several directories and buckets.
