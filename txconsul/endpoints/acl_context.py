@@ -133,8 +133,8 @@ def at_tokens(request: Any, server: ServerContext) -> Any:
 
 
 def with_tokens(request: Any, server: ServerContext) -> Any:
-    """The request, where this datacenter has tokens. @raise InvalidRequest: it has none."""
+    """The request, unchanged. @raise InvalidRequest: it is for this datacenter, which has no tokens."""
     enabled(request, server)
-    if not server.acl.has_tokens:
+    if not server.acl.has_tokens and request.datacenter in ("", server.status.datacenter):
         raise InvalidRequest("Token replication is required for auth methods to function")
     return request

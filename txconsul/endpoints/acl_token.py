@@ -246,12 +246,12 @@ async def clone_token(server: ServerContext, request: ACLTokenSetRequest, author
     """Create a copy of the token whose accessor ID C{request.acl_token} has."""
     authorizer.require("write", "acl")
     found = server.store.acl_tokens.of(request.acl_token.accessor_id)[1]
+    if server.primary and (found is None or not found.local):  # a new global token may not be replicated yet
+        return await in_primary(server, "ACL.TokenClone", request)
     if found is None:
         raise ACLNotFound("token does not exist: ACL not found")
     if has_ended(found, server.leader):
         raise ACLNotFound("token is expired: ACL not found")
-    if server.primary and not found.local:
-        return await in_primary(server, "ACL.TokenClone", request)
     if found.auth_method:
         raise InvalidRequest("Cannot clone a token created from an auth method")
     description = request.acl_token.description or found.description
