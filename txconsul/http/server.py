@@ -41,7 +41,7 @@ HALF_CLOSED_SECONDS_MAX = 5.0
 #: Seconds for which input is read and dropped after the last response.
 LINGER_SECONDS = 2.0
 #: Seconds of one turn for connections that have already used their share. This is far below Raft's heartbeat interval.
-TURN_SECONDS_MAX = 0.01
+TURN_SECONDS_MAX = 0.005
 #: Seconds between checks of the timeouts, and between updates of the date.
 TICK_SECONDS = 1.0
 

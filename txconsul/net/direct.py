@@ -152,7 +152,7 @@ class DirectNetwork:
     An L{INetwork} for C{tcp:}, C{tcp6:} and C{unix:} of its own, and for every other description that Twisted knows.
 
     @param reactor: an L{IReactorFDSet} and L{IReactorTime}; C{seconds()} monotonic.
-    @param poller: who says what is ready; by default the best this system has.
+    @param poller: serves the connections of all ports. By default each port has one of its own.
     @param early: sockets that listen already, by the descriptions with which they will be asked for.
     """
 
@@ -161,7 +161,7 @@ class DirectNetwork:
     ) -> None:
         self.clock = reactor
         self._early = dict(early or {})
-        self._poller = poller_for(reactor) if poller is None else poller
+        self._poller = poller
         self._others = ReactorNetwork(reactor)
 
     def listen(self, description: str, factory: Any) -> Deferred[Any]:
@@ -222,6 +222,6 @@ class DirectNetwork:
 
     def _opened(self, listener: socket.socket, factory: Any, unlink: str = "") -> DirectPort:
         listener.setblocking(False)
-        port = DirectPort(listener, factory, self.clock, self._poller, unlink)
+        port = DirectPort(listener, factory, self.clock, self._poller or poller_for(self.clock), unlink)
         port.startListening()
         return port
