@@ -56,6 +56,7 @@ class LimitTests(Files):
         self.start(limits={"http_max_conns_per_client": 0})
         clients = {name: self.connect(port, FILES) for name, port in PORTS.items()}
         counts = {name: sum(client.is_open for client in clients[name]) for name in PORTS}
+        self.assertGreater(counts["http"], connections_allowed(FILES) // 2)
         self.assertLessEqual(sum(counts.values()), connections_allowed(FILES))
         self.assertEqual({client.received[:12] for client in clients["http"] if not client.is_open}, {b"HTTP/1.1 503"})
         for name, port in PORTS.items():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from twisted.internet.interfaces import IHalfCloseableProtocol, IProtocol, IProtocolFactory
@@ -36,21 +37,29 @@ class ConnectionLimit:
 
     @param name: of the port, for the log.
     @param refusal: sent to a refused client.
+    @param has_spare: whether a connection above the maximum may be accepted now.
     @ivar maximum: may be changed; open connections stay.
     @ivar count: the open connections.
     """
 
-    def __init__(self, name: str, clock: Any, maximum: int = 0, refusal: bytes = b"") -> None:
-        self.maximum = maximum
+    def __init__(
+        self, name: str, clock: Any, refusal: bytes = b"", has_spare: Callable[[], bool] = lambda: False
+    ) -> None:
+        self.maximum = 0
         self.count = 0
         self._name = name
         self._clock = clock
         self._refusal = refusal
+        self._has_spare = has_spare
         self._warn_at = 0.0
 
     def apply_to(self, factory: Any) -> Any:
         """Wrap a protocol factory. With TLS, wrap the TLS factory, so that unfinished handshakes count."""
         return _LimitedFactory(self, factory)
+
+    def is_reached(self) -> bool:
+        """Whether the next connection must be refused."""
+        return self.count >= self.maximum and not self._has_spare()
 
     def refuse(self) -> Protocol | None:
         """The protocol for a connection above the limit."""
@@ -78,7 +87,7 @@ class _LimitedFactory:
         self._factory.doStop()
 
     def buildProtocol(self, addr: Any) -> Any:
-        if self._limit.count >= self._limit.maximum:
+        if self._limit.is_reached():
             return self._limit.refuse()
         protocol = self._factory.buildProtocol(addr)
         if protocol is None:

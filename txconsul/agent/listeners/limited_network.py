@@ -12,7 +12,7 @@ from txconsul.http.server import TOO_MANY_CONNECTIONS
 from txconsul.interfaces import INetwork
 from txconsul.net.connection_limit import ConnectionLimit, connections_allowed
 
-#: The relative shares of the ports that are enabled.
+#: Half of the connections are reserved for the enabled ports, in these shares. Any port may use the other half.
 SHARES = {"HTTP": 16, "HTTPS": 16, "RPC": 12, "gRPC": 4, "gRPC with TLS": 4, "DNS": 2, "gossip": 2}
 
 
@@ -32,16 +32,21 @@ class LimitedNetwork:
             "DNS": configuration.dns_addresses,
         }
         self._names = {_without_mode(address.endpoint()): name for name in addresses for address in addresses[name]}
+        self._spare = 0
         self._limits = {
-            name: ConnectionLimit(name, self.clock, refusal=TOO_MANY_CONNECTIONS if name == "HTTP" else b"")
+            name: ConnectionLimit(name, self.clock, TOO_MANY_CONNECTIONS if name == "HTTP" else b"", self._has_spare)
             for name in {*self._names.values(), "gossip"}
         }
 
     def divide(self, files: int) -> None:
         """Set the limits; until then, no connection is accepted. @param files: the process's limit of open files."""
+        self._spare = half = connections_allowed(files) // 2
         total = sum(SHARES[name] for name in self._limits)
         for name, limit in self._limits.items():
-            limit.maximum = max(connections_allowed(files) * SHARES[name] // total, 1)
+            limit.maximum = max(half * SHARES[name] // total, 1)
+
+    def _has_spare(self) -> bool:
+        return sum(max(limit.count - limit.maximum, 0) for limit in self._limits.values()) < self._spare
 
     def listen(self, description: str, factory: Any) -> Deferred[Any]:
         """See L{INetwork}. The gossip pools are the only other listeners."""
