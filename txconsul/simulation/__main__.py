@@ -1,4 +1,4 @@
-"""C{python -m txconsul.simulation raft|agents --seeds N}: runs simulations with many seeds, or repeats a failed one."""
+"""C{python -m txconsul.simulation raft|agents|nodes --seeds N}: runs many simulations, or repeats a failed one."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from twisted.logger import globalLogBeginner, textFileLogObserver
 
 from txconsul.simulation.agents import AgentsWorld
 from txconsul.simulation.gossip_experiments import EXPERIMENTS
+from txconsul.simulation.nodes import NodesWorld
 from txconsul.simulation.raft_cluster import World
 from txconsul.simulation.seeds import discard_log, simulate, simulate_all
 
@@ -25,7 +26,8 @@ def _parser() -> argparse.ArgumentParser:
     kinds = parser.add_subparsers(dest="kind", required=True)
     raft = kinds.add_parser(World.kind, help="groups of Raft servers with their drivers")
     agents = kinds.add_parser(AgentsWorld.kind, help="whole agents with their HTTP APIs, and what clients see of them")
-    for kind in (raft, agents):
+    nodes = kinds.add_parser(NodesWorld.kind, help="agents that are rebuilt and renamed, and the catalog")
+    for kind in (raft, agents, nodes):
         _add_world_options(kind)
     gossip = kinds.add_parser("gossip", help="pools of gossip nodes: what they do, measured in virtual time")
     gossip.add_argument("experiments", nargs="*", metavar="EXPERIMENT", help=f"{', '.join(EXPERIMENTS)}; else all")

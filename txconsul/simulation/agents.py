@@ -7,15 +7,11 @@ have ended, requests must succeed again. An unexpected error in the log is a fai
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from random import Random
 from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred
-from twisted.logger import ILogObserver, globalLogPublisher
 from twisted.python.failure import Failure
-from zope.interface import implementer
 
 from txconsul.errors import DiskFailed, DiskFull
 from txconsul.net.http1_client import Response
@@ -25,7 +21,7 @@ from txconsul.simulation.agents_kv_events import Following, events_are_complete,
 from txconsul.simulation.agents_kv_expiry import Expiring
 from txconsul.simulation.agents_kv_replication import COPYING, REPLICATION, Replicated
 from txconsul.simulation.agents_workloads import WORKLOADS, Running, StaleReading
-from txconsul.simulation.failure_report import Transcript
+from txconsul.simulation.failure_report import Transcript, logged_failures
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.testing.linearizability import History, Undecided, check
 from txconsul.testing.memory_agent import MemoryAgent
@@ -58,20 +54,6 @@ GUARD: dict[str, Any] = {
     "default_policy": "deny",
     "tokens": dict.fromkeys(("initial_management", "agent", "default", "replication"), TOKEN),
 }
-
-
-@implementer(ILogObserver)
-class _Failures:
-    """A log observer that reports logged failures."""
-
-    def __init__(self, failed: Callable[[Failure], object]) -> None:
-        self._failed = failed
-
-    def __call__(self, event: Any) -> None:
-        """See L{ILogObserver}."""
-        failure = event.get("log_failure")
-        if failure is not None:
-            self._failed(failure)
 
 
 def _configuration(seed: int) -> dict[str, Any]:
@@ -190,22 +172,11 @@ class AgentsWorld:
         @raise InvariantViolated: an invariant was violated.
         """
         end = float("inf") if until is None else until
-        with self._unforeseen():
+        with logged_failures(self.failed):
             self._run(min(self.until, end))
             for part in (self._heal, self._final_reads, self._check_histories):
                 if self.clock.now < end:
                     part(end)
-
-    @contextmanager
-    def _unforeseen(self) -> Iterator[None]:
-        """Treat logged failures as violations."""
-
-        observer = _Failures(self.failed)
-        globalLogPublisher.addObserver(observer)
-        try:
-            yield
-        finally:
-            globalLogPublisher.removeObserver(observer)
 
     def _run(self, end: float) -> None:
         while self.clock.now < end:

@@ -4,10 +4,15 @@ from __future__ import annotations
 
 import subprocess
 from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from math import ceil
 from pathlib import Path
 from typing import Any, Protocol
 from zlib import crc32
+
+from twisted.logger import globalLogPublisher
+from twisted.python.failure import Failure
 
 from txconsul.simulation.invariants import InvariantViolated
 
@@ -45,6 +50,22 @@ class Transcript:
         """The last lines as text; if C{about} is given, only those that start with one of these texts."""
         chosen = [(now, line) for now, line in self.lines if not about or line.startswith(about)]
         return [f"{now:.3f} {line}" for now, line in chosen[-count:]]
+
+
+@contextmanager
+def logged_failures(failed: Callable[[Failure], object]) -> Iterator[None]:
+    """Report each failure that is logged inside the block."""
+
+    def observe(event: Any) -> None:
+        if event.get("log_failure") is not None:
+            failed(event["log_failure"])
+
+    observer: Any = observe
+    globalLogPublisher.addObserver(observer)
+    try:
+        yield
+    finally:
+        globalLogPublisher.removeObserver(observer)
 
 
 def commit() -> str:

@@ -11,10 +11,13 @@ from twisted.logger import globalLogBeginner
 from txconsul.simulation.agents import AgentsWorld
 from txconsul.simulation.failure_report import failure
 from txconsul.simulation.invariants import InvariantViolated
+from txconsul.simulation.nodes import NodesWorld
 from txconsul.simulation.raft_cluster import World
 
 #: The simulations, by their names on the command line.
-WORLDS: dict[str, type[World | AgentsWorld]] = {world.kind: world for world in (World, AgentsWorld)}
+WORLDS: dict[str, type[World | AgentsWorld | NodesWorld]] = {
+    world.kind: world for world in (World, AgentsWorld, NodesWorld)
+}
 
 
 def simulate(
