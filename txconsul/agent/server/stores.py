@@ -47,6 +47,8 @@ class Stores(NamedTuple):
     @ivar counts: what C{log} and C{stable} count; None in memory.
     @ivar archives: writes and proves the archives of scheduled snapshots, which may take minutes.
     @ivar prove: restores such an archive into an empty state.
+    @ivar files: writes the agent's registrations and tokens.
+    @ivar configuration: reads the configuration, which may be on another disk.
     """
 
     node_id: str
@@ -62,6 +64,8 @@ class Stores(NamedTuple):
     kv_events: ILogStore | None = None
     archives: Worker = Inline()
     prove: Prove = prove_here
+    files: Worker = Inline()
+    configuration: Worker = Inline()
 
 
 def volatile(reactor: Any, node_id: str, *, kv_events: bool = False, disk: MemoryDisk | None = None) -> Stores:
@@ -74,9 +78,14 @@ def volatile(reactor: Any, node_id: str, *, kv_events: bool = False, disk: Memor
     disk = disk or MemoryDisk(reactor)
     signing_thread = DiskThread(reactor, "signing")
     archives_thread = DiskThread(reactor, "archives")
+    files_thread = DiskThread(reactor, "agent files")
+    configuration_thread = DiskThread(reactor, "configuration")
 
-    def close() -> Deferred[Any]:
-        return _ended(archives_thread, reactor).addCallback(lambda _: signing_thread.close())
+    async def close() -> None:
+        await _ended(archives_thread, reactor)
+        await _ended(configuration_thread, reactor)
+        await files_thread.close()
+        await signing_thread.close()
 
     return Stores(
         node_id,
@@ -86,10 +95,12 @@ def volatile(reactor: Any, node_id: str, *, kv_events: bool = False, disk: Memor
         "",
         Inline(),
         signing_thread,
-        close,
+        lambda: Deferred.fromCoroutine(close()),
         kv_events=MemoryLogStore(MemoryDisk(reactor)) if kv_events else None,
         archives=archives_thread,
         prove=prove_in_child,
+        files=files_thread,
+        configuration=configuration_thread,
     )
 
 
@@ -122,6 +133,8 @@ def on_disk(
         gossip_thread = DiskThread(reactor, "gossip")
         signing_thread = DiskThread(reactor, "signing")
         archives_thread = DiskThread(reactor, "archives")
+        files_thread = DiskThread(reactor, "agent files")
+        configuration_thread = DiskThread(reactor, "configuration")
         counts = LogCounts()
         log = SegmentLog(
             str(directory.raft), log_thread, segment_bytes=segment_bytes, tail_bytes_max=tail_bytes_max, counts=counts
@@ -148,6 +161,8 @@ def on_disk(
     async def close() -> None:
         try:
             await _ended(archives_thread, reactor)
+            await _ended(configuration_thread, reactor)
+            await files_thread.close()
             await log.close()
             if history is not None:
                 await history.close()
@@ -171,6 +186,8 @@ def on_disk(
         history,
         archives_thread,
         prove_in_child,
+        files_thread,
+        configuration_thread,
     )
 
 
@@ -187,13 +204,13 @@ def _stored_node_id(directory: DataDirectory, *, is_configured: bool) -> str | N
         return None
 
 
-def _ended(archives: DiskThread, reactor: Any) -> Deferred[Any]:
+def _ended(thread: DiskThread, reactor: Any) -> Deferred[Any]:
     """
-    Close this thread, which deletes its unfinished file. A remote storage may not answer, so the time is limited.
+    Close a thread whose work need not be finished. A remote storage may not respond, so the time is limited.
 
     @return: a Deferred firing when it has ended, or the time is up.
     """
-    ended: Deferred[Any] = archives.close()
+    ended: Deferred[Any] = thread.close()
     return ended.addTimeout(ARCHIVES_SECONDS, reactor).addErrback(lambda reason: reason.trap(DeferredTimeout))
 
 
