@@ -13,6 +13,7 @@ from twisted.internet.task import Clock
 from twisted.logger import LogEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.storage.held_worker import HeldWorker
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.agent.configuration.audit import AuditSink
 from txconsul.agent.monitoring import syslog
@@ -54,6 +55,24 @@ class FileTests(Case):
     def setUp(self) -> None:
         super().setUp()
         self.path = Path(self.mktemp()) / "new" / "audit.json"
+
+    def test_hangingDisk(self) -> None:
+        """While the disk hangs, one write waits, and only the latest events are kept."""
+        disk = HeldWorker()
+        self.sinks = AuditSinks(self.clock, disk)
+        self.use(sink(str(self.path)))
+        large = b"x" * (BYTES_KEPT // 2) + b"\n"
+        for event in (b"first\n", b"lost\n", large, large, b"last\n"):
+            self.sinks.write(event)
+            self.sinks.reopen()
+            self.clock.advance(FLUSH_SECONDS)
+        self.assertEqual(len(disk.tasks), 1)
+        disk.release()
+        self.clock.advance(0)
+        self.use()
+        disk.release()
+        self.assertEqual([line[:5] for line in self.path.read_bytes().split()], [b"first", b"xxxxx", b"last"])
+        self.assertEqual([event["lost"] for event in self.logged if "lost" in event], [2])
 
     def test_together(self) -> None:
         """Events are written together after a moment, or when there are many. The directory is made."""

@@ -16,6 +16,7 @@ from txconsul.http.request import Request
 from txconsul.http.request_dispatch import API
 from txconsul.http.response import Response
 from txconsul.http.server import Application, HTTPFactory, refuse_unreadable
+from txconsul.storage.disk_thread import Worker
 
 if TYPE_CHECKING:
     from txconsul.agent.monitoring.audit_sinks import AuditSinks
@@ -28,13 +29,21 @@ class Auditing:
     _logger = Logger("txconsul.agent")
 
     def __init__(
-        self, api: API, authorizer: Callable[[str], Authorizer], facility: str, clock: Any, outside: Environment
+        self,
+        api: API,
+        authorizer: Callable[[str], Authorizer],
+        facility: str,
+        clock: Any,
+        outside: Environment,
+        worker: Worker | None = None,
     ) -> None:
         """
         @param authorizer: see L{txconsul.http.audit_log.AuditLog}.
         @param facility: of syslog.
+        @param worker: writes the events; None to do that in the caller's thread.
         """
         self._api = api
+        self._worker = worker
         self._authorizer = authorizer
         self._clock = clock
         self._outside = outside
@@ -73,7 +82,7 @@ class Auditing:
         def change() -> None:
             self._used = sinks
             if self._sinks is None:
-                self._sinks = AuditSinks(self._clock)
+                self._sinks = AuditSinks(self._clock, self._worker)
             self._sinks.change(destinations)
             outside = self._outside
             self._log = (

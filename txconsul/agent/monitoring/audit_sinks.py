@@ -3,6 +3,7 @@ Where audit events go: files and syslog.
 
 Events are collected for a moment and written together, because one write for each would take longer than making them.
 Delivery is best-effort: no request waits for a sink. A sink that cannot write keeps its latest events and tries again.
+The sinks are used only by a worker, so a hanging disk does not stop the agent.
 """
 
 from __future__ import annotations
@@ -13,12 +14,13 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any, Protocol
 
-from twisted.logger import Logger
+from twisted.logger import LogEvent, Logger
 
 from txconsul.agent.configuration.audit import AuditSink
 from txconsul.agent.monitoring.log_file import CannotLog, LogFile
 from txconsul.agent.monitoring.syslog import Syslog, known_facility
 from txconsul.agent.timers import cancel
+from txconsul.storage.disk_thread import Inline, Worker
 
 #: Seconds for which events are collected, and their bytes that are written at once.
 FLUSH_SECONDS, FLUSH_BYTES = 0.1, 1 << 18
@@ -100,9 +102,8 @@ def opener(sink: AuditSink, facility: str) -> Callable[[], Destination]:
 class _Sink:
     """A destination with the events that it has not taken yet."""
 
-    _log = Logger("txconsul.agent")
-
-    def __init__(self, name: str, open: Callable[[], Destination]) -> None:
+    def __init__(self, name: str, open: Callable[[], Destination], log: Logger) -> None:
+        self._log = log
         self._name = name
         self._open = open
         self._destination: Destination | None = None
@@ -111,8 +112,15 @@ class _Sink:
         self._failed = False
         self._retry_at = 0.0
 
-    def write(self, events: bytes, now: float) -> float:
-        """Write events, and those that are left. @return: seconds until the next attempt; 0 if nothing is left."""
+    def write(self, events: bytes, lost: int, now: float) -> float:
+        """
+        Write events, and those that are left.
+
+        @param lost: the number of events that were dropped before these.
+        @return: seconds until the next attempt; 0 if nothing is left.
+        """
+        self._lost += lost
+        self._failed = self._failed or lost > 0
         if events:
             self._batches.append(events)
             self._bytes += len(events)
@@ -124,9 +132,9 @@ class _Sink:
                 self._fail(getattr(error, "strerror", None) or str(error))
         while self._bytes > BYTES_KEPT:
             self._fail("there are more events than it takes")
-            lost = self._batches.popleft()
-            self._bytes -= len(lost)
-            self._lost += lost.count(b"\n")
+            dropped = self._batches.popleft()
+            self._bytes -= len(dropped)
+            self._lost += dropped.count(b"\n")
         if self._batches:
             return max(self._retry_at - now, BUSY_SECONDS)
         if self._failed:
@@ -172,44 +180,86 @@ class _Sink:
 class AuditSinks:
     """All sinks of an agent."""
 
-    def __init__(self, clock: Any) -> None:
-        """@param clock: an L{IReactorTime<twisted.internet.interfaces.IReactorTime>}."""
+    _log = Logger("txconsul.agent")
+
+    def __init__(self, clock: Any, worker: Worker | None = None) -> None:
+        """
+        @param clock: an L{IReactorTime<twisted.internet.interfaces.IReactorTime>}.
+        @param worker: writes the events; None to do that in the caller's thread.
+        """
         self._clock = clock
+        self._worker = worker or Inline()
         self._sinks: list[_Sink] = []
-        self._events: list[bytes] = []
-        self._bytes = 0
+        self._events: deque[bytes] = deque()
+        self._bytes = self._lost = self._writes = 0
+        self._reopen = False
         self._call: Any = None
+        #: What the sinks have logged in the worker. Log observers must run in the reactor's thread.
+        self._logged: deque[LogEvent] = deque()
 
     def change(self, destinations: Iterable[tuple[str, Callable[[], Destination]]]) -> None:
         """Write to these destinations from now on. @param destinations: names, and see L{opener}."""
-        self._flush()
+        self._write()
         for sink in self._sinks:
-            sink.close()
-        self._sinks = [_Sink(name, open) for name, open in destinations]
-        if not self._sinks and self._call is not None:
-            self._call.cancel()
-            self._call = None
+            self._worker.run(sink.close).addErrback(lambda reason: self._log.failure("Cannot close a sink", reason))
+        log = Logger(self._log.namespace, observer=self._logged.append)  # type: ignore[arg-type]
+        self._sinks = [_Sink(name, open, log) for name, open in destinations]
+        cancel(self._call)
+        self._call = None
 
     def reopen(self) -> None:
         """Write the collected events, and continue with new files where the old ones were moved."""
+        self._reopen = True
         self._flush()
-        for sink in self._sinks:
-            sink.reopen()
 
     def write(self, event: bytes) -> None:
         """Write an event soon."""
         self._events.append(event)
         self._bytes += len(event)
-        if self._call is None:
+        if self._writes:
+            self._drop_oldest()
+        elif self._call is None:
             self._call = self._clock.callLater(FLUSH_SECONDS, self._flush)
         elif self._bytes >= FLUSH_BYTES:
             self._flush()
 
+    def _drop_oldest(self) -> None:
+        if self._bytes > BYTES_KEPT and not self._lost:
+            self._log.error("Audit events wait for the disk, and the oldest will be lost")
+        while self._bytes > BYTES_KEPT:
+            self._bytes -= len(self._events.popleft())
+            self._lost += 1
+
     def _flush(self) -> None:
+        if not self._writes:  # otherwise the end of that write does it
+            self._write()
+
+    def _write(self) -> None:
         cancel(self._call)
         self._call = None
-        events, self._events, self._bytes = b"".join(self._events), [], 0
-        now = self._clock.seconds()
-        waits = [wait for sink in self._sinks if (wait := sink.write(events, now))]
-        if waits:
-            self._call = self._clock.callLater(min(waits), self._flush)
+        events, lost, reopen = b"".join(self._events), self._lost, self._reopen
+        self._events.clear()
+        self._bytes, self._lost, self._reopen = 0, 0, False
+        if not self._sinks:
+            return
+        self._writes += 1
+        written = self._worker.run(_write_to, self._sinks, events, lost, reopen, self._clock.seconds())
+        written.addErrback(lambda reason: self._log.failure("Cannot write audit events", reason))
+        written.addCallback(self._written)
+
+    def _written(self, wait: float | None) -> None:
+        self._writes -= 1
+        while self._logged:
+            self._log.observer(self._logged.popleft())
+        if self._events or self._reopen:
+            wait = 0.0 if self._reopen or self._bytes >= FLUSH_BYTES else min(wait or FLUSH_SECONDS, FLUSH_SECONDS)
+        if wait is not None and self._sinks and not self._writes:
+            self._call = self._clock.callLater(wait, self._flush)
+
+
+def _write_to(sinks: list[_Sink], events: bytes, lost: int, reopen: bool, now: float) -> float | None:
+    """@return: seconds until the next attempt; None if nothing is left."""
+    waits = [wait for sink in sinks if (wait := sink.write(events, lost, now))]
+    for sink in sinks if reopen else ():
+        sink.reopen()
+    return min(waits, default=None)
