@@ -119,5 +119,5 @@ def makeService(options: Options) -> IService:
     except (TxconsulError, OSError) as error:
         raise SystemExit(f"txconsul: {explained(error)}") from None
     # twist's own handlers would end the process by the signal itself, and SIGHUP would kill it.
-    reactor.callWhenRunning(handle_signals, reactor, agent.reloading.hang_up, agent.leaving.leave_at)  # type: ignore[attr-defined]
+    reactor.callWhenRunning(handle_signals, reactor, lambda: agent.hang_up(file), agent.leaving.leave_at)  # type: ignore[attr-defined]
     return parent

@@ -45,6 +45,7 @@ from txconsul.agent.monitoring.agent_self import AgentFacts, agent_stats, portra
 from txconsul.agent.monitoring.debug_config import debug_config
 from txconsul.agent.monitoring.gauges import runtime_gauges
 from txconsul.agent.monitoring.host_info import CPUTimes, host_gauges
+from txconsul.agent.monitoring.log_file import LogFile
 from txconsul.agent.monitoring.metric_sinks import sinks_for
 from txconsul.agent.monitoring.operator_doctor import Examiner
 from txconsul.agent.monitoring.profiles import Profiles
@@ -391,6 +392,13 @@ class Agent(MultiService):
     def _make_listeners(self) -> Listeners:
         configuration = self._configuration
         policy = configuration.default_intention_policy or configuration.acl.default_policy
+        self._auditing = Auditing(
+            self._api,
+            self.context.authorizer,
+            configuration.log.syslog_facility,
+            self._clock,
+            self._environment,
+        )
         return Listeners(
             configuration,
             self._network,
@@ -411,13 +419,7 @@ class Agent(MultiService):
             grpc_tls=self._grpc_tls,
             metrics=self._telemetry.metrics,
             log=self._facts.log,
-            auditing=Auditing(
-                self._api,
-                self.context.authorizer,
-                configuration.log.syslog_facility,
-                self._clock,
-                self._environment,
-            ),
+            auditing=self._auditing,
         )
 
     def _make_registrations(self) -> Registrations:
@@ -468,6 +470,16 @@ class Agent(MultiService):
         return Watcher(watch, self._api, handler, self._cursors, self._clock)
 
     # ---- reloading ----
+
+    def hang_up(self, log_file: LogFile | None) -> None:
+        """Handle SIGHUP. Logs that were moved are reopened first, since the reload may fail."""
+        try:
+            if log_file is not None:
+                log_file.reopen()
+        except OSError as error:
+            self._log.error("Cannot reopen log_file: error={error}", error=error)
+        self._auditing.reopen()
+        self.reloading.hang_up()
 
     def _reloadable(self) -> list[reloading.Part]:
         parts = [

@@ -59,7 +59,7 @@ def run(call: Call) -> int:
         call.print_error(f"==> {explained(error)}")
         return 1
     reactor.callWhenRunning(agent.startService)  # type: ignore[attr-defined]
-    reactor.callWhenRunning(handle_signals, reactor, agent.reloading.hang_up, agent.leaving.leave_at)  # type: ignore[attr-defined]
+    reactor.callWhenRunning(handle_signals, reactor, lambda: agent.hang_up(file), agent.leaving.leave_at)  # type: ignore[attr-defined]
     reactor.addSystemEventTrigger("before", "shutdown", agent.stopService)  # type: ignore[attr-defined]
     reactor.run()  # type: ignore[attr-defined]
     return status[0]
