@@ -213,6 +213,10 @@ def secured_datacenter(servers: int, clients: int, logs: Path | None = None) -> 
         try:
             datacenter.start(servers, clients)
             yield datacenter
+        except OSError:
+            for agent in datacenter.agents:
+                print(f"--- {agent.name}\n{agent.log.read_text(errors='replace')[-2000:]}", file=sys.stderr)
+            raise
         finally:
             for agent in datacenter.agents:
                 agent.kill()
