@@ -74,6 +74,7 @@ from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND
 from txconsul.process import PidFile
 from txconsul.rpc.dialer import Dialer
+from txconsul.storage.file_writer import FileWriter
 
 
 class Agent(MultiService):
@@ -122,7 +123,8 @@ class Agent(MultiService):
         self._clock = network.clock
         self._environment = environment
         self._failed = failed
-        self.reloading = reloading.Reloading(configuration, reread, self._reloadable)
+        self.reloading = reloading.Reloading(configuration, reread, self._reloadable, stores.configuration)
+        self._file_writer = FileWriter(stores.files)
         self._change_log_level = change_log_level
         #: Fires when all services and checks are loaded, from the configuration and the data directory.
         self._loaded: Deferred[None] = Deferred()
@@ -144,7 +146,9 @@ class Agent(MultiService):
             self.routing.forwarder, self._clock, configuration.default_query_time, configuration.max_query_time
         )
         acl = configuration.acl
-        self.tokens = AgentTokens(acl.tokens, token_file(configuration.data_dir, acl.enable_token_persistence))
+        self.tokens = AgentTokens(
+            acl.tokens, token_file(configuration.data_dir, acl.enable_token_persistence), self._file_writer
+        )
         self.tokens.changed = self._tokens_changed
         self._facts = self._make_facts()
         self.delegate = self._make_delegate()
@@ -187,11 +191,13 @@ class Agent(MultiService):
         self.listeners = self._make_listeners()
         if acl.sends_tokens:
             self._tokens_changed()
-        self._cursors = Cursors(configuration.data_dir or None)
+        self._cursors = Cursors(configuration.data_dir or None, self._file_writer)
         self._watchers = Watchers(self._cursors, self._make_watcher)
         self._watchers.change(configured_watches(configuration.watches))
         if configuration.auto_reload_config:
-            files = ChangedFiles(lambda: files_of(self.reloading.current), self.reloading.hang_up, self._clock)
+            files = ChangedFiles(
+                lambda: files_of(self.reloading.current), self.reloading.hang_up, self._clock, stores.configuration
+            )
             files.setServiceParent(self)
 
     # ---- its parts ----
@@ -211,8 +217,8 @@ class Agent(MultiService):
         auto_encrypt = AutoEncrypt(
             self._configuration, self.tls, self._dialer, self.leaves, self._server_addresses, signing
         )
-        auto_encrypt.renewed = lambda: reloading.take_up(
-            self.reloading.current, [self._check_identities, *self.listeners.certificates()]
+        auto_encrypt.renewed = lambda: self.reloading.renew(
+            lambda: [self._check_identities, *self.listeners.certificates()]
         )
         auto_encrypt.setServiceParent(self)
         return auto_encrypt
@@ -429,7 +435,7 @@ class Agent(MultiService):
             self.local,
             self._running_checks,
             self._service_entries,
-            DefinitionFiles(configuration.data_dir or None),
+            DefinitionFiles(configuration.data_dir or None, self._file_writer),
             self._clock,
             self._environment.now_utc,
             (configuration.ports.sidecar_min, configuration.ports.sidecar_max),
@@ -589,8 +595,10 @@ class Agent(MultiService):
         return Deferred.fromCoroutine(self._stop())
 
     async def _stop(self) -> None:
+        self.reloading.stop()
         if self.running:
             await self._end()
+        await self._file_writer.flush()
         await self._stores.close()
         self._log.info("Stopped")
 
