@@ -55,7 +55,7 @@ class TimedPoller:
     def sample(self, number: int, frame: FrameType | None) -> None:
         """Note the stack."""
         names = []
-        while frame is not None:
+        while frame is not None and frame.f_code.co_name != "mainLoop":
             if "txconsul" in frame.f_globals.get("__name__", ""):
                 names.append(frame.f_code.co_qualname)
             frame = frame.f_back

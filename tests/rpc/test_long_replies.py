@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from types import SimpleNamespace
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -20,7 +21,8 @@ from txconsul.records.service import NodeService
 from txconsul.records.txn import TxnResponse, TxnResult
 from txconsul.records.ui import InstanceDump, NodeInfo, ServiceNeighbours
 from txconsul.rpc import config_entry_bodies, replies
-from txconsul.rpc.bodies import EmptyReply, LongReplyForm, ValueReply
+from txconsul.rpc.bodies import EmptyReply, LongReplyForm, RawReply, ValueReply
+from txconsul.rpc.endpoint import RPCEndpoint
 from txconsul.rpc.methods import ASKED, SERVED
 
 NAMES = [f"name-{number:030}" for number in range(4000)]
@@ -99,3 +101,10 @@ class LongReplyTests(SynchronousTestCase):
             name for name, row in ASKED.items() if not isinstance(row.reply, LongReplyForm | EmptyReply | ValueReply)
         }
         self.assertEqual(at_once, {"ConfigEntry.Get", "ConfigEntry.ResolveServiceConfig"})
+
+    def test_relayed(self) -> None:
+        """A long reply of another server is passed on in pieces."""
+        body = bytes(range(256)) * 1000
+        door: Any = SimpleNamespace(call=lambda method, request, context: RawReply(memoryview(body)))  # type: ignore[arg-type]
+        pieces = [*RPCEndpoint(door).serve("KVS.List", b"\x80")]  # type: ignore[misc]
+        self.assertEqual((len(pieces), {*map(type, pieces)}, b"".join(pieces)), (4, {bytes}, body))

@@ -213,7 +213,7 @@ class HostileTests(SynchronousTestCase):
         """Changed streams, encrypted again so that they reach the decoders, are refused or decoded to other data."""
         random, pool = Random(13), wrapping(Keyring([KEY]))
         plain_state = b"".join(streams._pieces(PushPull(True, [STATE] * 3, b"user state")))
-        whole = [plain_state, compressed(plain_state), streams._write(User(payload=b"long message"))]
+        whole = [plain_state, compressed(plain_state), *streams._pieces(User(payload=b"long message"))]
         outcomes = {"read": 0, "refused": 0}
         for _ in range(3000):
             changed = bytearray(random.choice(whole))

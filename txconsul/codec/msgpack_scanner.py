@@ -7,6 +7,8 @@ are returned unchanged.
 
 from __future__ import annotations
 
+from typing import Any
+
 import msgpack
 
 from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage
@@ -19,6 +21,8 @@ _ROOM_KEPT_MAX = 1 << 16
 #: stream has no scanner.
 _spare: list[msgpack.Unpacker] = []
 _SPARE_MAX = 32
+#: A copy of this size takes up to two milliseconds.
+_COPIED_BYTES_MAX = 1 << 20
 
 
 def _scanner() -> msgpack.Unpacker:
@@ -40,8 +44,12 @@ class MessageScanner:
     @ivar held: received bytes that were not returned yet.
     """
 
-    def __init__(self, bytes_max: int) -> None:
-        """@param bytes_max: the largest message; a larger one is refused as soon as this much has arrived."""
+    def __init__(self, bytes_max: int, copies: bool = True) -> None:
+        """
+        @param bytes_max: the largest message; a larger one is refused as soon as this much has arrived.
+        @param copies: if false, a very long message that ends the buffer is returned as a C{memoryview} of it.
+        """
+        self._copies = copies
         self.bytes_max = bytes_max
         self._data: bytes | bytearray = b""
         #: The start of the next message in the buffer.
@@ -101,7 +109,9 @@ class MessageScanner:
             raise BadMessage(f"a message of more than {self.bytes_max} bytes")
         self._begin = end
         data = self._data
-        found = data[begin:end] if type(data) is bytes else bytes(memoryview(data)[begin:end])
+        found: Any = data[begin:end] if type(data) is bytes else memoryview(data)[begin:end]
+        if type(found) is not bytes and (self._copies or end - begin <= _COPIED_BYTES_MAX or end < len(data)):
+            found = bytes(found)
         if end == len(data):
             self._release()
             if end <= _ROOM_KEPT_MAX and len(_spare) < _SPARE_MAX:

@@ -6,8 +6,6 @@ Source: Consul's documentation of ACL rules, what each endpoint needs.
 
 from __future__ import annotations
 
-from msgspec.structs import replace
-
 from txconsul.endpoints.authorizer import Authorizer
 from txconsul.records.catalog import CheckServiceNode, Node, ServiceNode
 from txconsul.records.coordinate import Coordinate
@@ -48,19 +46,6 @@ def instance(authorizer: Authorizer, row: CheckServiceNode) -> bool:
         and row.service is not None
         and authorizer.may("read", "node", row.node.node)
         and authorizer.may("read", "service", row.service.service)
-    )
-
-
-def within(authorizer: Authorizer, info: NodeInfo) -> NodeInfo:
-    """A node with those of its services and checks that the token may read."""
-    return replace(
-        info,
-        services=tuple(
-            authorizer.permitted(
-                [*(info.services or ())], lambda authorizer, row: service_name(authorizer, row.service)
-            )
-        ),
-        checks=tuple(authorizer.permitted([*(info.checks or ())], check)),
     )
 
 

@@ -71,22 +71,30 @@ def node_rows(nodes: Iterable[NodeInfo]) -> list[Row]:
     return [Row(name, found.get) for name in found]
 
 
-def service_rows(
-    instances: Iterable[CheckServiceNode], behind: Sequence[GatewayService]
-) -> long_reads.Steps[list[Row]]:
-    """The services of some instances, one row each. @param behind: the services behind all gateways."""
-    summaries = Summaries()
-    for some in long_reads.in_steps(instances):
-        summaries.add(some)
-        yield
-    by_name = summaries.by_name
-    leads = Counter([row.gateway.name for row in behind])
-    linked = {row.service.name for row in behind if row.gateway.name in by_name}
+class ServiceRows(Summaries):
+    """Adds up instances to the rows of their services."""
 
-    def summary(name: str) -> ServiceSummary:
-        return listed(by_name[name], name in linked, leads[name])
+    def rows(self, behind: Sequence[GatewayService]) -> long_reads.Steps[list[Row]]:
+        """One row for each service. @param behind: the services behind all gateways."""
+        by_name = self.by_name
+        leads = Counter([row.gateway.name for row in behind])
+        linked = {row.service.name for row in behind if row.gateway.name in by_name}
 
-    return (yield from long_reads.make(lambda name: Row(name, summary), sorted(by_name)))
+        def summary(name: str) -> ServiceSummary:
+            # A row is made once. So the sums are freed one by one, and not all with the last row.
+            return listed(by_name.pop(name), name in linked, leads[name])
+
+        return (yield from long_reads.make(lambda name: Row(name, summary), sorted(by_name)))
+
+
+def _visible_part(authorizer: Authorizer, info: NodeInfo) -> long_reads.Steps[NodeInfo]:
+    """A node with those of its services and checks that the token may read."""
+    services = yield from long_reads.permitted(
+        authorizer, info.services or (), lambda authorizer, row: acl_filters.service_name(authorizer, row.service)
+    )
+    checks = yield from long_reads.permitted(authorizer, info.checks or (), acl_filters.check)
+    yield
+    return replace(info, services=tuple(services), checks=tuple(checks))
 
 
 def _behind_gateways(store: Store, authorizer: Authorizer) -> list[GatewayService]:
@@ -102,7 +110,9 @@ def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> l
     if not authorizer.reads_all:
         records = [row.record for row in rows if row.record is not None]
         found = yield from long_reads.permitted(authorizer, records, acl_filters.node)
-        rows = node_rows((yield from long_reads.make(lambda row: acl_filters.within(authorizer, row), found)))
+        rows = []
+        for info in found:
+            rows += node_rows([(yield from _visible_part(authorizer, info))])
     if selecting is not None:
         chosen = yield from long_reads.choose_values(selecting, {row.name: row.record for row in rows})
         rows = [row for row in rows if row.name in chosen]
@@ -113,9 +123,12 @@ def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> l
 def node(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
     """One node with its services and checks; None if there is none."""
     found = yield from store.listings.node(request.node)
+    index = store.catalog.everything_index()
     if found is not None and not authorizer.reads_all:
-        found = acl_filters.within(authorizer, found) if authorizer.permitted([found], acl_filters.node) else None
-    return store.catalog.everything_index(), found
+        found = (
+            (yield from _visible_part(authorizer, found)) if authorizer.permitted([found], acl_filters.node) else None
+        )
+    return index, found
 
 
 @read("UI.Services", DCSpecificRequest, _everything, view_index=_kept_filtered, of_peer=True)
@@ -128,9 +141,11 @@ def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -
     instances = yield from store.listings.instances()
     index, behind = store.catalog.everything_index(), _behind_gateways(store, authorizer)
     found = yield from long_reads.permitted(authorizer, instances, acl_filters.instance)
-    return index, (
-        yield from service_rows(found if chosen is None else (yield from long_reads.choose(chosen, found)), behind)
-    )
+    summaries = ServiceRows()
+    for some in long_reads.in_steps((yield from long_reads.choose(chosen, found))):
+        summaries.add(some)
+        yield
+    return index, (yield from summaries.rows(behind))
 
 
 def _topology_kept(store: Store, request: ServiceSpecificRequest) -> int:

@@ -56,7 +56,7 @@ class Reply(NamedTuple):
     One response.
 
     @ivar error: empty if the call succeeded.
-    @ivar body: msgpack; an empty map with an error.
+    @ivar body: msgpack; an empty map with an error. One of megabytes is a C{memoryview}, because a copy takes long.
     """
 
     sequence: int
@@ -87,8 +87,8 @@ class _Reader:
 
     __slots__ = ("_edges", "_header")
 
-    def __init__(self, bytes_max: int) -> None:
-        self._edges = MessageScanner(bytes_max)
+    def __init__(self, bytes_max: int, copies: bool = True) -> None:
+        self._edges = MessageScanner(bytes_max, copies)
         self._header: dict[Any, Any] | None = None
 
     @property
@@ -152,7 +152,7 @@ class ReplyReader(_Reader):
     """Reads the responses of one stream."""
 
     def __init__(self, bytes_max: int = MESSAGE_BYTES_MAX) -> None:
-        super().__init__(bytes_max)
+        super().__init__(bytes_max, copies=False)
 
     def next(self) -> Reply | None:
         """

@@ -15,6 +15,9 @@ from txconsul.rpc.bodies import RawReply
 from txconsul.rpc.call import Body
 from txconsul.rpc.methods import SERVED, Method
 
+#: A longer reply of another server is passed on in pieces of this size.
+_RELAYED_BYTES = 1 << 16
+
 
 class RPCEndpoint:
     """
@@ -54,4 +57,9 @@ class RPCEndpoint:
 
 
 def _written(answer: Any, row: Method, request: Any) -> Body:
-    return answer.body if type(answer) is RawReply else row.reply.encode(answer, request)
+    if type(answer) is not RawReply:
+        return row.reply.encode(answer, request)
+    body = answer.body
+    if len(body) <= _RELAYED_BYTES:
+        return body
+    return (bytes(body[start : start + _RELAYED_BYTES]) for start in range(0, len(body), _RELAYED_BYTES))

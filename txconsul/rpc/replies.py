@@ -12,10 +12,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from txconsul.codec.gomsgpack import BadMessage, Later, decoder, encoder, from_wire
-from txconsul.codec.msgpack_pieces import Steps
+from txconsul.codec.msgpack_pieces import StepReader, Steps
 from txconsul.driver import finish
 from txconsul.endpoints.method_registry import Answer
-from txconsul.endpoints.ui import node_rows, service_rows, topologies
+from txconsul.endpoints.ui import ServiceRows, node_rows, topologies
 from txconsul.records.catalog import CheckServiceNode, Node, NodeServices
 from txconsul.records.config_entry.exported_services import ResolvedExportedService
 from txconsul.records.consul_rpc_bodies import NodeServiceList
@@ -197,16 +197,24 @@ class _UIServices(RecordReply):
 
     def decode(self, body: bytes, request: Any) -> Answer:
         """See L{RecordReply}."""
-        answer: Answer = finish(self._summed(super().decode(body, request)))
+        answer: Answer = finish(self.reading(body))
         return answer
 
     def reading(self, body: bytes) -> Steps:
-        """See L{RecordReply}."""
-        return (yield from self._summed((yield from super().reading(body))))
+        """The instances are added up as they are decoded, so that they are never all in memory."""
+        summaries = ServiceRows()
 
-    def _summed(self, answer: Answer) -> Steps:
-        dump: InstanceDump = answer.value
-        return replace(answer, value=(yield from service_rows(dump.nodes or (), dump.gateways or ())))
+        def add_up(instances: Iterable[CheckServiceNode | None]) -> tuple[()]:
+            summaries.add(_present(instances))
+            return ()
+
+        reader = StepReader(body)
+        fields, _ = yield from reader.fields(
+            {b"Nodes": lambda reader: reader.items(_list_of(CheckServiceNode), add_up)}
+        )
+        reader.end()
+        answer = self._with_metadata(self._read(fields))
+        return replace(answer, value=(yield from summaries.rows(answer.value.gateways or ())))
 
 
 SERVICE_DUMP = RecordReply(InstanceDump)

@@ -95,9 +95,9 @@ class TurnTimer:
 
 
 def _stack(frame: FrameType | None) -> str:
-    """The innermost function, and its callers outside of Twisted."""
+    """The innermost function, and its callers in this turn that are not Twisted's."""
     names: list[str] = []
-    while frame is not None and len(names) < FRAMES_MAX:
+    while frame is not None and len(names) < FRAMES_MAX and frame.f_code.co_name != "mainLoop":
         module = frame.f_globals.get("__name__", "")
         if not names or not module.startswith("twisted."):
             names.append(f"{module.removeprefix('txconsul.')}:{frame.f_code.co_qualname}".lstrip(":"))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from ipaddress import ip_address
+from socket import inet_ntoa
 from typing import Any
 
 from txconsul.gossip.pool import GossipPool
@@ -26,7 +27,7 @@ def shown(member: Member) -> dict[str, Any]:
     """Format one member."""
     return {
         "Name": member.name,
-        "Addr": str(ip_address(member.addr)),
+        "Addr": inet_ntoa(member.addr) if len(member.addr) == 4 else str(ip_address(member.addr)),
         "Port": member.port,
         "Tags": dict(member.tags),
         "Status": int(member.status),

@@ -14,10 +14,10 @@ from twisted.internet.defer import Deferred
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import wide_name
-from txconsul.driver import Driver, TimeSlicer
+from txconsul.agent.requests.long_replies import LongReplies
+from txconsul.driver import Driver
 from txconsul.endpoints.method_registry import Read
 from txconsul.endpoints.methods import METHODS
-from txconsul.endpoints.server_context import SLICE_SECONDS
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND, parse_duration
@@ -86,6 +86,7 @@ class Routing(Service):
             idle_seconds=IDLE_SECONDS if configuration.server else _CLIENT_IDLE_SECONDS,
             urgent_methods=_URGENT_METHODS,
         )
+        self._long_replies = LongReplies(network.clock)
         self.forwarder = Forwarder(
             self.calls,
             self.router,
@@ -96,7 +97,7 @@ class Routing(Service):
             default_query_time=configuration.default_query_time,
             max_query_time=configuration.max_query_time,
             call_timeout=configuration.limits.rpc_client_timeout,
-            do_long=TimeSlicer(network.clock, SLICE_SECONDS).result,
+            do_long=self._long_replies.decode,
             metrics=metrics,
         )
         self._driver = Driver(self.router, network.clock, {Ping: self._ping})
@@ -106,6 +107,7 @@ class Routing(Service):
         """Close the connections."""
         super().stopService()
         self._driver.stop()
+        self._long_replies.stop()
         return self.calls.stop()
 
     def change(self, configuration: Configuration) -> None:

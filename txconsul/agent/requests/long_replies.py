@@ -1,0 +1,80 @@
+"""
+Decodes the long replies of servers in slices, and frees them in slices.
+
+Python frees all rows of a list when its last reference goes: 50 ms for a catalog of 20,000 instances. So a reference to
+each long list is kept here, and the list is emptied step by step when that is the only one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from sys import getrefcount
+from typing import Any
+
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+
+from txconsul.driver import Alarm, TimeSlicer
+from txconsul.endpoints.long_reads import Steps
+from txconsul.endpoints.server_context import SLICE_SECONDS
+
+#: A shorter list is freed at once.
+LONG_ROWS = 1000
+#: Seconds between two looks for lists that are no longer used.
+LOOK_SECONDS = 0.5
+#: Rows that are freed in one step. A row may be a node with all its services.
+_STEP_ROWS = 50
+
+
+def _references(lists: list[list[Any]]) -> list[int]:
+    return [getrefcount(rows) for rows in lists]
+
+
+#: What is counted for a list that has no other reference. It depends on the version of Python.
+(_UNUSED,) = _references([[]])
+
+
+class LongReplies:
+    """The long replies of one agent."""
+
+    def __init__(self, clock: IReactorTime) -> None:
+        self._slices = TimeSlicer(clock, SLICE_SECONDS)
+        #: Freeing does not wait behind decoding, or memory would grow under load.
+        self._freeing = TimeSlicer(clock, SLICE_SECONDS)
+        self._alarm = Alarm(clock, self._free_unused)
+        self._lists: list[list[Any]] = []
+        self._is_stopped = False
+
+    def decode(self, steps: Steps[Any]) -> Any:
+        """Run the steps that decode a reply. @return: their result, or a Deferred of it."""
+        reply = self._slices.result(steps)
+        return reply.addCallback(self._keep) if isinstance(reply, Deferred) else self._keep(reply)
+
+    def stop(self) -> None:
+        """Keep no more lists."""
+        self._is_stopped = True
+        self._alarm.cancel()
+        self._lists = []
+
+    def _keep(self, reply: Any) -> Any:
+        rows = getattr(reply, "value", None)
+        if type(rows) is list and len(rows) >= LONG_ROWS and not self._is_stopped:
+            if not self._lists:
+                self._alarm.start(LOOK_SECONDS)
+            self._lists.append(rows)
+        return reply
+
+    def _free_unused(self) -> None:
+        counts = _references(self._lists)
+        counted = [*zip(self._lists, counts, strict=True)]
+        self._lists = [rows for rows, count in counted if count > _UNUSED]
+        if self._lists:
+            self._alarm.start(LOOK_SECONDS)
+        self._freeing.run(_emptying([rows for rows, count in counted if count == _UNUSED]))
+
+
+def _emptying(lists: list[list[Any]]) -> Iterator[None]:
+    for rows in lists:
+        while rows:
+            del rows[-_STEP_ROWS:]
+            yield
