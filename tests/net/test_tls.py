@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import os
+import warnings
 from typing import Any
 
 from cryptography import x509
@@ -24,7 +25,8 @@ from txconsul.http.response import Response
 from txconsul.http.server import HTTPFactory
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.tls import CIPHER_SUITES, server_options, wrap
-from txconsul.net.tls_certificates import TLSUnusable, identity
+from txconsul.net.tls_certificates import TLSUnusable, certificates, identity, pair
+from txconsul.net.tls_client import ClientTLS
 
 
 def authority(name: str, signer: tuple[Any, Any] | None = None, *, ca: bool = False) -> tuple[x509.Certificate, Any]:
@@ -105,6 +107,14 @@ class OptionTests(Files):
         for version in ("", "TLSv1_2", "TLSv1_3", "tls12"):
             self.made(min_version=version)
         self.made(cipher_suites=list(CIPHER_SUITES))
+
+    def test_nothingDeprecated(self) -> None:
+        """pyOpenSSL gets no objects that it deprecates, for a server or a client."""
+        chain = certificate_pem(SERVER[0]) + certificate_pem(CA[0])
+        with warnings.catch_warnings(action="error", category=DeprecationWarning):
+            own = pair(chain, key_pem(SERVER[1]))._replace(trusted=certificates(certificate_pem(CA[0])))
+            server_options(own, verify_incoming=True)
+            ClientTLS(own)
 
     def test_files(self) -> None:
         """A file that is missing or not what it should be is named, with the reason."""
