@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 from twisted.internet.defer import Deferred
 
+from txconsul.endpoints import long_reads
 from txconsul.endpoints.agent_context import Pools, needed
 from txconsul.endpoints.authorizer import Authorizer
 from txconsul.endpoints.method_registry import LocalAnswer, Rule, server
@@ -21,7 +22,6 @@ from txconsul.errors import ACLDisabled, InvalidRequest
 from txconsul.metrics.metrics import Exposed
 from txconsul.records.agent import TokenRequest
 from txconsul.records.catalog_requests import DCSpecificRequest, MembersRequest, MonitorRequest, ProfileRequest
-from txconsul.records.filter import filter_for
 from txconsul.records.member import ForceLeaveRequest, JoinRequest, Member
 
 
@@ -81,18 +81,26 @@ def profile(server: ServerContext, request: ProfileRequest, authorizer: Authoriz
 
 
 @server("Agent.Members", MembersRequest, Rule.AGENT)
-def members(server: ServerContext, request: MembersRequest, authorizer: Authorizer) -> LocalAnswer:
+def members(server: ServerContext, request: MembersRequest, authorizer: Authorizer) -> Any:
     """The members of a gossip pool, as this agent knows them."""
     found = server.facts.members(request.wan)
     if found is None:
         return LocalAnswer(None)
-    authorizer = authorizer.for_answer()
-    found = authorizer.permitted(found, lambda authorizer, member: authorizer.may("read", "node", member["Name"]))
-    expression = request.options.filter
-    if not expression:
-        return LocalAnswer(found, authorizer.hidden)
-    passing = filter_for(expression, Member).select_values({member["Name"]: _member(member) for member in found})
-    return LocalAnswer([member for member in found if member["Name"] in passing], authorizer.hidden)
+    return server.slices.result(_selected_members(found, request, authorizer.for_answer()))
+
+
+def _selected_members(
+    members: list[dict[str, Any]], request: MembersRequest, authorizer: Authorizer
+) -> long_reads.Steps[LocalAnswer]:
+    members = yield from long_reads.permitted(
+        authorizer, members, lambda authorizer, member: authorizer.may("read", "node", member["Name"])
+    )
+    chosen = long_reads.filter_of(request, Member)
+    if chosen is not None:
+        records = yield from long_reads.make(_member, members)
+        names = {member.name for member in (yield from long_reads.choose(chosen, records))}
+        members = [member for member in members if member["Name"] in names]
+    return LocalAnswer(members, authorizer.hidden)
 
 
 def _member(shown: dict[str, Any]) -> Member:
