@@ -235,6 +235,16 @@ class EnvoyTests(SynchronousTestCase):
             sinks, [{"address": "127.0.0.3", "port_value": 1}, {"address": "127.0.0.4", "port_value": 8125}]
         )
 
+    def test_invalidMetricAddress(self) -> None:
+        """An invalid address for metrics is reported, and Envoy starts without it."""
+        config = {"envoy_prometheus_bind_addr": "9102", "envoy_statsd_url": "udp://127.0.0.3:1"}
+        proxy = {"Kind": "connect-proxy", "Service": "x", "Proxy": {"Config": config}}
+        result = self.envoy("-proxy-id=p", "-bootstrap", "-grpc-addr=127.0.0.1:1", proxy=proxy)
+        self.assertEqual(result.status, 0)
+        self.assertIn("envoy_prometheus_bind_addr", result.err)
+        bootstrap = json.loads(result.out)
+        self.assertEqual((len(bootstrap["stats_sinks"]), bootstrap["static_resources"]["listeners"]), (1, []))
+
     def test_tls(self) -> None:
         """With the authority, Envoy verifies the agent, at the port with TLS."""
         path = self.mktemp()

@@ -79,6 +79,24 @@ class ServiceTests(SynchronousTestCase):
         )
         self.assertEqual(settings, Settings("web", None, (Upstream("d", 80),)))
 
+    def test_invalidValues(self) -> None:
+        """An invalid value costs its setting, or its upstream."""
+        rows = [
+            {"DestinationName": "a", "LocalBindPort": 70000},
+            {"DestinationName": "b", "LocalBindPort": 80, "Config": {"connect_timeout_ms": "soon"}},
+        ]
+        settings, problems = read_service(registration(Config={"max_inbound_connections": "many"}, Upstreams=rows))
+        self.assertEqual(settings, Settings("web", Public("", 21000, ("127.0.0.1", 80)), (Upstream("b", 80),)))
+        self.assertEqual(len(problems), 3)
+
+    def test_bindAddress(self) -> None:
+        """The listener has the configured address, and stays closed if its port is invalid."""
+        settings, _ = read_service(registration(Config={"bind_address": "127.0.0.2", "bind_port": "22"}))
+        self.assertEqual(settings.public, Public("127.0.0.2", 22, ("127.0.0.1", 80)))
+        for port in ("x", 70000):
+            settings, problems = read_service(registration(Config={"bind_port": port}))
+            self.assertEqual((settings.public, len(problems)), (None, 1))
+
     def test_ownListener(self) -> None:
         """
         An Envoy configuration may contain restrictions that this proxy does not support, so it refuses all connections.

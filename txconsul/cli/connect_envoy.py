@@ -16,7 +16,7 @@ from txconsul.cli.settings import HTTP_FLAGS
 from txconsul.cli.sidecar_registration import SIDECAR_FLAGS, proxy_id
 from txconsul.codec.apipath import api_path
 from txconsul.language.goflags import BOOL, INT, STRING, Flag
-from txconsul.language.host_port import split_address
+from txconsul.language.host_port import PORT_MAX, split_address
 from txconsul.xds.bootstrap import SocketAddress, bootstrap
 from txconsul.xds.envoy_metrics import PAGES, READY, SINKS
 from txconsul.xds.proxy_config import settings
@@ -108,8 +108,12 @@ def _texts(value: Any) -> list[str]:
 
 def _metric_places(call: Call, config: Mapping[str, Any], kind: str) -> dict[str, SocketAddress]:
     """The addresses for metrics and readiness, by their settings in the registration. Flags replace one of them."""
-    places = (*PAGES, *SINKS)
-    found = {name: _place(name, _expanded(call, str(config[name]))) for name in places if config.get(name)}
+    found = {}
+    for name in filter(config.get, (*PAGES, *SINKS)):
+        try:
+            found[name] = _place(name, _expanded(call, str(config[name])))
+        except Failed as error:  # one value in proxy-defaults must not keep all proxies from starting
+            call.print_error(f"Warning: {error}. The setting is ignored")
     ready = gateway_address(call, "address") if kind == GATEWAYS["ingress"] else None
     if call.flags["envoy-ready-bind-address"]:
         ready = call.flags["envoy-ready-bind-address"], call.flags["envoy-ready-bind-port"]
@@ -180,6 +184,8 @@ def _place(what: str, address: str) -> SocketAddress:
 
 def _resolved(what: str, host: str, port: int) -> SocketAddress:
     """Look up the IP address, since Envoy needs one."""
+    if not 0 <= port <= PORT_MAX:
+        raise Failed(f"{what}: there is no port {port}")
     try:
         return SocketAddress(str(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0][4][0]), port)
     except (OSError, UnicodeError) as error:

@@ -10,10 +10,11 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from txconsul.errors import InvalidRequest
+from txconsul.language.duration import SECOND
 from txconsul.language.gostrconv import parse_int
 from txconsul.language.host_port import PORT_MAX
 from txconsul.records.base import Record
-from txconsul.xds.proxy_config import settings
+from txconsul.xds.proxy_config import proxy_settings, read_integer, settings, upstream_settings
 from txconsul.xds.unsupported_listeners import OWN_LISTENER
 
 #: Timeouts in seconds: for connecting to an upstream, for connecting to the program, and for a client's TLS handshake.
@@ -106,7 +107,7 @@ def read_service(service: Mapping[str, Any]) -> tuple[Settings, list[str]]:
     """
     Read the settings from a proxy's registration, as the agent returns it.
 
-    @return: the settings, and the unsupported parts of the registration.
+    @return: the settings, and the invalid and unsupported parts of the registration.
     @raise InvalidRequest: it is not a proxy.
     """
     proxy = service.get("Proxy")
@@ -120,16 +121,31 @@ def read_service(service: Mapping[str, Any]) -> tuple[Settings, list[str]]:
     elif config.get(OWN_LISTENER):
         problems.append(f"{OWN_LISTENER} is not supported: no incoming connections")
     elif service.get("Port"):
-        public = Public(
-            address=service.get("Address") or "",
-            port=service["Port"],
-            program=(proxy.get("LocalServiceAddress") or "127.0.0.1", proxy.get("LocalServicePort") or 0),
-            local_seconds=_seconds(config, "local_connect_timeout_ms", LOCAL_SECONDS),
-            handshake_seconds=_seconds(config, "handshake_timeout_ms", HANDSHAKE_SECONDS),
-            connections_max=int(config.get("max_inbound_connections") or 0),
-        )
+        public = _public(service, problems)
     upstreams = [*_upstreams(proxy.get("Upstreams") or (), problems)]
     return Settings(proxy["DestinationServiceName"], public, tuple(upstreams), config.get("telemetry")), problems
+
+
+def _public(service: Mapping[str, Any], problems: list[str]) -> Public | None:
+    """The listener for the mesh; None if its port is invalid."""
+    proxy = service["Proxy"]
+    config, common = settings(proxy.get("Config")), proxy_settings(proxy.get("Config"))
+    problems += common.problems
+    try:
+        port = read_integer(config.get("bind_port") or 0) or service["Port"]
+        if not 0 < port <= PORT_MAX:
+            raise ValueError(f"there is no port {port}")
+    except ValueError as error:
+        problems.append(f"{error}: no incoming connections")
+        return None
+    return Public(
+        address=str(config.get("bind_address") or service.get("Address") or ""),
+        port=port,
+        program=(proxy.get("LocalServiceAddress") or "127.0.0.1", proxy.get("LocalServicePort") or 0),
+        local_seconds=common.local_connect_timeout / SECOND or LOCAL_SECONDS,
+        handshake_seconds=common.handshake_timeout / SECOND or HANDSHAKE_SECONDS,
+        connections_max=common.max_inbound_connections,
+    )
 
 
 def _upstreams(rows: Iterable[Mapping[str, Any]], problems: list[str]) -> Iterable[Upstream]:
@@ -139,22 +155,19 @@ def _upstreams(rows: Iterable[Mapping[str, Any]], problems: list[str]) -> Iterab
             "local_bind_socket_path is not supported": row.get("LocalBindSocketPath"),
             "services of cluster peers are not supported": row.get("DestinationPeer"),
             "local_bind_port is missing": not row.get("LocalBindPort"),
+            "local_bind_port is out of range": not 0 <= (row.get("LocalBindPort") or 0) <= PORT_MAX,
         }
         problem = next((text for text, there in missing.items() if there), "")
         if problem:
             problems.append(f"upstream {name}: {problem}")
             continue
+        config = upstream_settings(row.get("Config"))
+        problems += [f"upstream {name}: {problem}" for problem in config.problems]
         yield Upstream(
             name=name,
             port=row["LocalBindPort"],
             address=row.get("LocalBindAddress") or "127.0.0.1",
             is_query=row.get("DestinationType") == _QUERY,
             datacenter=row.get("Datacenter") or "",
-            seconds=_seconds(row.get("Config") or {}, "connect_timeout_ms", UPSTREAM_SECONDS),
+            seconds=config.connect_timeout / SECOND or UPSTREAM_SECONDS,
         )
-
-
-def _seconds(config: Mapping[str, Any], name: str, default: float) -> float:
-    """Read a timeout, which may be any value in the registration."""
-    found = config.get(name)
-    return found / 1000 if isinstance(found, int | float) and found > 0 else default

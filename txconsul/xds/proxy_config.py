@@ -25,6 +25,7 @@ class ProxySettings(NamedTuple):
     """
     The settings of a sidecar proxy. Timeouts are in ns; None and 0 stand for the default where the type allows them.
 
+    @ivar handshake_timeout: only for the built-in proxy.
     @ivar problems: the settings that are ignored, for the log.
     """
 
@@ -32,6 +33,7 @@ class ProxySettings(NamedTuple):
     local_connect_timeout: int
     local_request_timeout: int | None
     local_idle_timeout: int | None
+    handshake_timeout: int
     max_inbound_connections: int
     problems: list[str]
 
@@ -66,6 +68,7 @@ def proxy_settings(config: Mapping[str, Any] | None) -> ProxySettings:
         reader.read("local_connect_timeout_ms", _milliseconds) or 0,
         reader.read("local_request_timeout_ms", _milliseconds),
         reader.read("local_idle_timeout_ms", _milliseconds),
+        reader.read("handshake_timeout_ms", _milliseconds) or 0,
         reader.read("max_inbound_connections", _count) or 0,
         reader.problems,
     )
