@@ -150,6 +150,32 @@ class EnvoyTests(MeshTestCase):
         self.agent.wait_for(f"port {port + 1}: TLS")
         self.assertNotIn("rejected its configuration", self.agent.output)
 
+    def test_failures(self) -> None:
+        """
+        A sidecar starts, and gets new intentions, with an invalid setting, an upstream in a datacenter that does not
+        exist, a route that Envoy rejects, and a port that is in use.
+        """
+        self.write(Kind="proxy-defaults", Name="global", Config={"local_request_timeout_ms": "30s"})
+        self.write(Kind="service-resolver", Name="far", Failover={"*": {"Datacenters": ["dc2"]}})
+        self.write(Kind="service-defaults", Name="odd", Protocol="http")
+        headers = {"Set": {"x": "%UPSTREAM_NOTHING%"}}
+        self.write(Kind="service-router", Name="odd", Routes=[{"Destination": {"RequestHeaders": headers}}])
+        port = self.own_address()
+        places = {"far": self.own_address(), "odd": self.own_address(), "busy": ("127.0.0.1", self.program)}
+        upstreams: dict[str, dict[str, object]] = {
+            name: {"DestinationName": name, "LocalBindAddress": host, "LocalBindPort": number}
+            for name, (host, number) in {**places, "db": port}.items()
+        }
+        self.register("db", self.program, self.own_address(), *(upstreams[name] for name in places))
+        self.register("web", 1, self.own_address(), upstreams["db"])
+        for name in ("db", "web"):
+            self.run_envoy(f"-sidecar-for={name}")
+        self.hears(port, b"HELLO")
+        self.allow("deny")
+        self.hears(port, b"")
+        self.agent.wait_for("UPSTREAM_NOTHING")
+        self.agent.wait_for("Address already in use")
+
     def gateway(self, kind: str, name: str, host: str, **more: Any) -> None:
         """Register a proxy of this kind."""
         service = {"Kind": kind, "Name": name, "Address": host, **more}

@@ -1,4 +1,4 @@
-"""Any configured values: the messages are valid for Envoy's API, or the values are refused."""
+"""Any configured values: the messages are valid for Envoy's API, and an invalid value costs only itself."""
 
 from __future__ import annotations
 
@@ -14,11 +14,12 @@ from tests.xds.test_resources import generated, instance, known, reach
 from txconsul.errors import InvalidRequest
 from txconsul.records.service import ExposeConfig, ExposePath, Weights
 from txconsul.records.weak_decode import BadValue
+from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER, ROUTE
 
 NUMBERS = st.sampled_from((-1, 0, 1, 2, 100, 101, 65_535, 65_536, 2**23 + 1, 2**32 - 1, 2**32))
 SIZES = st.sampled_from((0, 1, 2, 2**23 + 1, 2**32 - 1))
 #: As a text, it may be a header's name, an address or a path.
-TEXT = st.sampled_from(("", "x", "a b", "10.0.0.1", "::1", "a.example", "/x", "ä", "a:b", "x" * 300))
+TEXT = st.sampled_from(("", "x", "a b", "a\n", "(?!x)", "10.0.0.1", "::1", "a.example", "/x", "ä", "a:b", "x" * 300))
 TIMES = st.sampled_from(("", "0s", "-1s", "1ns", "10s", 0, 1, 10**9))
 
 
@@ -50,7 +51,7 @@ HASHES = some(
         max_size=2,
     ),
 )
-ROUTE = some(
+ONE_ROUTE = some(
     Match=some(
         HTTP=some(
             PathExact=TEXT,
@@ -91,12 +92,25 @@ PROXY = some(
     local_idle_timeout_ms=NUMBERS,
     max_inbound_connections=NUMBERS,
 )
+HARMLESS = (
+    *("protocol", "local_connect_timeout_ms", "local_request_timeout_ms", "local_idle_timeout_ms"),
+    *("max_inbound_connections", "envoy_local_cluster_json", "envoy_dns_discovery_type"),
+)
+OF_UPSTREAMS = ("protocol", "connect_timeout_ms", "limits", "passive_health_check", "envoy_cluster_json")
+ANYTHING = st.recursive(
+    NUMBERS | TEXT | TIMES | st.sampled_from((None, True, 1e300, float("nan"), float("inf"), 2**64, "\udc80")),
+    lambda inner: (
+        st.lists(inner, max_size=2)
+        | st.dictionaries(st.sampled_from(("max_connections", "Interval", "max_failures")), inner)
+    ),
+    max_leaves=3,
+)
 
 
 class AnyValueTests(SynchronousTestCase):
     """See L{txconsul.xds.resources.configuration}."""
 
-    @given(POLICY, HASHES, ROUTE)
+    @given(POLICY, HASHES, ONE_ROUTE)
     def test_entries(self, policy: dict[str, Any], hashes: dict[str, Any], route: dict[str, Any]) -> None:
         """Values in entries about a service."""
         try:
@@ -107,9 +121,9 @@ class AnyValueTests(SynchronousTestCase):
                 {"Kind": "service-router", "Name": "a", "Routes": [route]},
                 setting=HERE,
             )
-            generated(known(reach(chain, instance("10.0.0.1"))))
         except (BadValue, InvalidRequest):
             return
+        self.assertIn("a", generated(known(reach(chain, instance("10.0.0.1"))))[ROUTE])
 
     @given(UPSTREAM, PROXY, TEXT, NUMBERS, TEXT)
     def test_registration(
@@ -125,7 +139,12 @@ class AnyValueTests(SynchronousTestCase):
             local_bind_port=port,
         )
         inputs = known(reached, config=proxy, expose=ExposeConfig(paths=paths), local_service_address=host)
-        try:
-            generated(replace(inputs, service=replace(inputs.service, address=host)))
-        except InvalidRequest:
-            return
+        generated(replace(inputs, service=replace(inputs.service, address=host)))
+
+    @given(
+        st.dictionaries(st.sampled_from(HARMLESS), ANYTHING), st.dictionaries(st.sampled_from(OF_UPSTREAMS), ANYTHING)
+    )
+    def test_anySettings(self, proxy: dict[str, Any], upstream: dict[str, Any]) -> None:
+        """No value of a setting that does not restrict access costs a listener or a cluster."""
+        resources = generated(known(reach(compiled("db"), config=upstream), config=proxy))
+        self.assertEqual((len(resources[LISTENER]), len(resources[CLUSTER])), (2, 2))

@@ -24,19 +24,30 @@ from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
 from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
 from txconsul.records.config_entry.intentions import IntentionPermission, ServiceIntentionsConfigEntry
+from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.router import ServiceRoute, ServiceRouterConfigEntry
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.config_entry.splitter import ServiceSplitterConfigEntry
+from txconsul.records.config_entry.terminating_gateway import TerminatingGatewayConfigEntry
 
 UINT32_MAX = 2**32 - 1
 _HEADER_BYTES_MAX = 16_384
 _PARAMETER_BYTES_MAX = 1024
+_SERVER_NAME_BYTES_MAX = 255
+_ADDED_HEADERS_MAX = 1000
 
 #: Bytes that are not UTF-8, which protobuf cannot encode.
 _NOT_UTF8 = re.compile("[\ud800-\udfff]")
 _NOT_IN_HEADERS = re.compile(r"[\0\r\n]")
-#: In the value of a header: an escaped percent sign, or a variable such as C{%REQ(x-id):10%}.
-_VARIABLE = re.compile(r"%%|%[A-Z][A-Z0-9_]*(?:\([^)]*\))?(?::[0-9]+)?%")
+#: In the value of a header: an escaped percent sign, or a variable such as C{%REQ(x-id):10%}. Each release of Envoy has
+#: more variables, so only the beginning of the name is checked.
+_VARIABLE = re.compile(
+    r"%%|%(?!(?:REQ|RESP|TRAILER|ENVIRONMENT)[%:])"
+    r"(?:ACCESS_LOG|BYTES|CEL|CLUSTER|COALESCE|COMMON|CONNECTION|CUSTOM|DOWNSTREAM|DURATION|DYNAMIC|EMIT|ENVIRONMENT"
+    r"|FILTER|GRPC|HOSTNAME|LISTENER|LOCAL|METADATA|PACKETS|PATH|PER_REQUEST|PROTOCOL|QUERY|REQ|RESP|ROUNDTRIP|ROUTE"
+    r"|SPAN|START_TIME|STREAM|TLS|TRACE|TRAILER|TYPED|UNIQUE|UPSTREAM|VIRTUAL)[A-Z0-9_]*(?:\([^)]*\))?(?::[0-9]+)?%"
+)
 
 
 def validate_entry(entry: ConfigEntry) -> Iterator[None]:
@@ -68,11 +79,29 @@ def _entry_problems(entry: ConfigEntry) -> Iterator[str]:
         yield from _resolver_problems(entry)
     elif isinstance(entry, IngressGatewayConfigEntry):
         for at, listener in enumerate(entry.listeners or ()):
-            yield "" if 0 <= listener.port <= PORT_MAX else f"Listeners[{at}].Port must be at most {PORT_MAX}"
+            yield _within(f"Listeners[{at}].Port ", _port_problem(listener.port))
             for place, service in enumerate(listener.services or ()):
-                yield _within(f"Listeners[{at}].Services[{place}].", modifiers_problem(service))
+                problem = _within("Name ", header_text_problem(service.name)) or modifiers_problem(service)
+                yield _within(f"Listeners[{at}].Services[{place}].", problem)
+    elif isinstance(entry, TerminatingGatewayConfigEntry):
+        for at, linked in enumerate(entry.services or ()):
+            yield _within(f"Services[{at}].SNI ", _name_problem(linked.sni, _SERVER_NAME_BYTES_MAX))
+    elif isinstance(entry, ServiceConfigEntry | ProxyConfigEntry):
+        yield from _defaults_problems(entry)
     elif isinstance(entry, HTTPRouteConfigEntry):
         yield from _http_route_problems(entry)
+
+
+def _defaults_problems(entry: ServiceConfigEntry | ProxyConfigEntry) -> Iterator[str]:
+    if isinstance(entry, ServiceConfigEntry):
+        yield _within("ExternalSNI ", _name_problem(entry.external_sni, _SERVER_NAME_BYTES_MAX))
+    for at, path in enumerate(entry.expose.paths or ()):
+        yield _within(f"Expose.Paths[{at}].ListenerPort ", _port_problem(path.listener_port))
+        yield _within(f"Expose.Paths[{at}].LocalPathPort ", _port_problem(path.local_path_port))
+
+
+def _port_problem(port: int) -> str:
+    return "" if 0 <= port <= PORT_MAX else "is out of range"
 
 
 def _resolver_problems(entry: ServiceResolverConfigEntry) -> Iterator[str]:
@@ -121,7 +150,7 @@ def _route_problems(route: ServiceRoute) -> Iterator[str]:
             yield _within(f"QueryParam[{at}].Name ", _name_problem(parameter.name, _PARAMETER_BYTES_MAX))
             yield _within(f"QueryParam[{at}].", _condition_problem(parameter))
     if destination:
-        yield _within("PrefixRewrite ", _header_text_problem(destination.prefix_rewrite))
+        yield _within("PrefixRewrite ", header_text_problem(destination.prefix_rewrite))
         if not 0 <= destination.num_retries <= UINT32_MAX:
             yield "NumRetries is out of range"
         if not all(0 <= code <= UINT32_MAX for code in destination.retry_on_status_codes or ()):
@@ -147,7 +176,7 @@ def _condition_problem(condition: Any) -> str:
 
 def hash_policy_problem(policy: HashPolicy) -> str:
     """The problem with a hash policy of a load balancer."""
-    return _within("FieldValue ", _header_text_problem(policy.field_value))
+    return _within("FieldValue ", header_text_problem(policy.field_value))
 
 
 # ---- changing headers ----
@@ -164,6 +193,8 @@ def modifiers_problem(owner: Any) -> str:
 
 def _modifier_problems(modifiers: HTTPHeaderModifiers | None) -> Iterator[str]:
     if modifiers is not None:
+        if len(modifiers.add or ()) + len(modifiers.set or ()) > _ADDED_HEADERS_MAX:
+            yield f"there are more than {_ADDED_HEADERS_MAX} headers"
         for headers in (modifiers.add, modifiers.set):
             yield from (changed_header_problem(name, value) for name, value in (headers or {}).items())
         yield from map(changed_header_problem, modifiers.remove or ())
@@ -176,7 +207,7 @@ def changed_header_problem(name: str, value: str = "") -> str:
         return f"the name {quote(name)} {problem}"
     if name.startswith(":") or name.lower() == "host":
         return f"Envoy does not change the header {quote(name)}"
-    problem = _header_text_problem(value) or _length_problem(value, _HEADER_BYTES_MAX)
+    problem = header_text_problem(value) or _length_problem(value, _HEADER_BYTES_MAX)
     if not problem and "%" in _VARIABLE.sub("", value):
         problem = "has a % that is not part of a variable of Envoy; write %% for the sign"
     return problem and f"the value of {quote(name)} {problem}"
@@ -186,14 +217,15 @@ def changed_header_problem(name: str, value: str = "") -> str:
 
 
 def _name_problem(name: str, bytes_max: int) -> str:
-    return _header_text_problem(name) or _length_problem(name, bytes_max)
+    return header_text_problem(name) or _length_problem(name, bytes_max)
 
 
 def _length_problem(text: str, bytes_max: int) -> str:
     return f"is longer than {bytes_max} bytes" if len(text.encode()) > bytes_max else ""
 
 
-def _header_text_problem(text: str) -> str:
+def header_text_problem(text: str) -> str:
+    """The problem with a text that becomes a part of a header."""
     return "has a line break or a null byte" if _NOT_IN_HEADERS.search(text) else _text_problem(text)
 
 

@@ -11,6 +11,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from txconsul.connect.envoy_validation import header_text_problem
 from txconsul.xds.bind_addresses import gateway_addresses
 from txconsul.xds.config_snapshot import ConfigSnapshot, IngressPort
 from txconsul.xds.endpoints import address
@@ -78,6 +79,6 @@ def _hosts(entrance: IngressPort) -> Iterator[dict[str, Any]]:
         all_names = [*names, *(f"{name}:{entrance.listener.port}" for name in names if name != "*")]
         domains = [name for name in dict.fromkeys(all_names) if name not in taken]
         taken.update(domains)
-        if domains:
+        if domains and not header_text_problem(service.name):
             changed = changed_headers(service.request_headers, service.response_headers)
             yield {"name": service.name, "domains": domains, "routes": routes_to(reached), **changed}

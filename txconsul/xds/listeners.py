@@ -229,12 +229,11 @@ def listener(
 
 
 def usable_server_names(names: Iterable[str]) -> list[str]:
-    """The server names that can select a filter chain. Envoy rejects wildcards, and names that differ only in case."""
-    first: dict[str, str] = {}
-    for name in names:
-        if "*" not in name:
-            first.setdefault(name.lower(), name)
-    return [*first.values()]
+    """
+    The server names that can select a filter chain, sorted. Envoy rejects wildcards, and names that differ only in
+    case; of these, one in lower case is preferred.
+    """
+    return sorted({name.lower(): name for name in sorted(names) if "*" not in name}.values())
 
 
 def _served(

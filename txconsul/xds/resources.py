@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from txconsul.connect.envoy_validation import hash_policy_problem, modifiers_problem, route_problem
+from txconsul.connect.envoy_validation import hash_policy_problem, header_text_problem, modifiers_problem, route_problem
 from txconsul.records.config_entry.balancing import LoadBalancer
 from txconsul.records.discovery_chain import CompiledDiscoveryChain
 from txconsul.records.service import Upstream
@@ -119,6 +119,8 @@ def _invalid_values(inputs: ConfigSnapshot) -> Iterator[str]:
     for target in inputs.reached:
         yield from (f"upstream {target.name}: {problem}" for problem in _chain_problems(target.chain))
     for service in [service for port in inputs.entrances for service, _ in port.services]:
+        if problem := header_text_problem(service.name):
+            yield f"service {service.name!r} is left out: its name {problem}"
         if problem := modifiers_problem(service):
             yield f"service {service.name}: a header is not changed: {problem}"
     for linked in inputs.linked:

@@ -80,7 +80,7 @@ def listeners(inputs: ConfigSnapshot) -> Iterator[Resource]:
         for linked in inputs.linked
         for subset in linked.instances
     }
-    usable, chains = {*usable_server_names(sorted(by_name))}, []
+    usable, chains = {*usable_server_names(by_name)}, []
     for name in sorted(by_name):
         chain = by_name[name] if name in usable else Omitted("Envoy would reject this server name")
         if isinstance(chain, Omitted):

@@ -77,7 +77,7 @@ class ProxySources(NamedTuple):
     datacenter: str
     default_allow: bool
     clock: IReactorTime
-    authorizer: Callable[[str], Authorizer] = lambda token: Authorizer()
+    authorizer: Callable[[str], Authorizer]
 
 
 class ProxyState:

@@ -6,6 +6,7 @@ Source: Envoy's "xDS REST and gRPC protocol"; Consul's documentation of its gRPC
 
 from __future__ import annotations
 
+import re
 from collections import deque
 from collections.abc import Callable
 from math import inf
@@ -32,7 +33,9 @@ _STREAM = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregate
 _REQUEST_BYTES_MAX = 4 << 20
 #: Envoy's latest reasons for rejections are remembered, so that each is logged once.
 _REJECTIONS_KEPT = 32
-_REASON_CHARACTERS_MAX = 4096
+#: Characters that are logged from each end of a long reason.
+_REASON_END_CHARACTERS = 500
+_PEM = re.compile(r"-----BEGIN[^-]*-----[^-]*")
 
 
 class XDSServer(Factory):
@@ -88,6 +91,14 @@ class _XDSMetrics:
         self.started = metrics.sample("xds.server.streamStart")
 
 
+def _loggable(reason: str) -> str:
+    """Envoy's reason for a rejection may quote the whole resource, with its private key, before the problem."""
+    reason = _PEM.sub("", reason)
+    if len(reason) > 2 * _REASON_END_CHARACTERS:
+        return f"{reason[:_REASON_END_CHARACTERS]} ... {reason[-_REASON_END_CHARACTERS:]}"
+    return reason
+
+
 class _Envoy:
     """One connected Envoy; see L{txconsul.rpc.grpc_framing.Conversation}."""
 
@@ -111,7 +122,7 @@ class _Envoy:
     def received(self, message: bytes) -> None:
         """Handle the next message."""
         request = read("DeltaDiscoveryRequest", message)
-        problem = self._deltas.requested(request)[:_REASON_CHARACTERS_MAX]
+        problem = _loggable(self._deltas.requested(request))
         if problem and problem not in self._rejections:
             self._rejections.append(problem)
             self._log.warn("Envoy rejected its configuration proxy={id}: {error}", id=self._id, error=problem)

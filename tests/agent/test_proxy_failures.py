@@ -1,0 +1,351 @@
+"""The mesh never fails open: whatever else fails, Envoy gets its intentions, and only with a token that permits it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.internet.defer import Deferred
+from twisted.internet.protocol import Factory
+from twisted.logger import formatEvent, globalLogPublisher
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.agent.test_proxies_cluster import ANONYMOUS, PATH, PORTS, SECRET, Calling
+from tests.xds.envoy import Envoy
+from txconsul.agent.proxies.proxy_state import ProxyState
+from txconsul.endpoints import config_entry
+from txconsul.errors import CallLost, Unavailable
+from txconsul.rpc.grpc_client import Call, CallFailed
+from txconsul.rpc.grpc_server import Status
+from txconsul.testing import MemoryCluster
+from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER, ROUTE
+
+PUBLIC = "public_listener:0.0.0.0:21000"
+LOOKAHEAD = "/(?!public).*"
+ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": SECRET, "agent": SECRET}}
+
+
+def rules_of(listener: Any, chain: int = 0) -> Any:
+    """Return the RBAC rules of a listener."""
+    config = listener["filter_chains"][chain]["filters"][0]["typed_config"]
+    return config["http_filters"][0]["typed_config"]["rules"] if "http_filters" in config else config["rules"]
+
+
+def named_sources(listener: Any) -> list[str]:
+    """Return the sources to which a listener applies the opposite of the default, for all requests."""
+    policy = rules_of(listener).get("policies", {}).get("consul-intentions-layer4", {})
+    patterns = [id["authenticated"]["principal_name"]["safe_regex"]["regex"] for id in policy.get("principals", ())]
+    return [pattern.rpartition("/")[2].removesuffix("$") for pattern in patterns]
+
+
+class MeshTestCase(SynchronousTestCase):
+    """A server, and a client agent with the proxies."""
+
+    def start(self, **configuration: Any) -> None:
+        """Start the cluster, and record its log."""
+        self.cluster = MemoryCluster(1, 1, configuration={**PORTS, **configuration}).start()
+        self.addCleanup(self.cluster.stop)
+        self.cluster.advance(3)
+        self.log: list[str] = []
+
+        def observe(event: Any) -> None:
+            self.log.append(formatEvent(event))
+
+        globalLogPublisher.addObserver(observe)
+        self.addCleanup(globalLogPublisher.removeObserver, observe)
+
+    def ask(self, method: str, path: str, body: Any = b"", status: int = 200) -> Any:
+        """Send a request to the client agent, with the management token."""
+        response = self.cluster["client1"].ask(method, f"/v1/{path}", body, {"X-Consul-Token": SECRET})
+        self.assertEqual(response.status, status, response.body)
+        return response
+
+    def write(self, kind: str, name: str, **fields: Any) -> None:
+        """Write a config entry."""
+        self.ask("PUT", "config", {"Kind": kind, "Name": name, **fields})
+
+    def deny(self, source: str, destination: str = "web") -> None:
+        """Replace the intentions of a service, and wait a moment."""
+        self.write("service-intentions", destination, Sources=[{"Name": source, "Action": "deny"}])
+        self.cluster.advance(1)
+
+    def sidecar(self, *upstreams: str, **config: Any) -> None:
+        """Register C{web} with a sidecar."""
+        rows = [{"DestinationName": name, "LocalBindPort": 9000 + at} for at, name in enumerate(upstreams)]
+        sidecar = {"Proxy": {"Upstreams": rows, "Config": config}}
+        self.ask("PUT", "agent/service/register", {"Name": "web", "Port": 80, "Connect": {"SidecarService": sidecar}})
+
+    def gateway(self, kind: str, **config: Any) -> None:
+        """Register a gateway with its kind as its name."""
+        service = {"Kind": kind, "Name": kind, "Port": 8443, "Proxy": {"Config": config}}
+        self.ask("PUT", "agent/service/register", service)
+
+    def connect(self, id: str = "web-sidecar-proxy") -> tuple[Envoy, Call]:
+        """Connect an Envoy without a token."""
+        calling = Calling(id)
+        call = Call(PATH, "agent", calling.begin)
+        factory: Any = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
+        self.addCleanup(lambda: call.ended.addErrback(lambda reason: reason.trap(CallLost)))
+        self.cluster.client.connect(f"tcp:{self.cluster['client1'].address}:8502", factory)
+        self.cluster.advance(4)
+        return calling.envoy, call
+
+    def logged(self, text: str) -> int:
+        """Return how many lines of the log have a text."""
+        return sum(text in line for line in self.log)
+
+
+class FailedQueryTests(MeshTestCase):
+    """Queries that fail, or never return."""
+
+    def setUp(self) -> None:
+        """Start a cluster in which queries can be broken."""
+        self.start()
+        self.broken: dict[tuple[str, str], Any] = {}
+        read = ProxyState._read
+
+        def read_unless_broken(state: ProxyState, method: str, request: Any, index: int) -> Any:
+            name = getattr(request, "name", "") or getattr(request, "service_name", "")
+            broken = self.broken.get((method, name))
+            return read(state, method, request, index) if broken is None else broken()
+
+        self.patch(ProxyState, "_read", read_unless_broken)
+
+    def unavailable(self) -> None:
+        """Fail a query."""
+        raise Unavailable("out of order")
+
+    def test_unreachableDatacenter(self) -> None:
+        """A failover datacenter that is down costs its instances, and is logged once."""
+        self.write("service-resolver", "db", Failover={"*": {"Datacenters": ["dc2"]}})
+        self.sidecar("db")
+        envoy, _ = self.connect()
+        self.assertEqual([*envoy.has[LISTENER]], [PUBLIC, "db:127.0.0.1:9000"])
+        self.cluster.advance(30)
+        self.deny("shop")
+        self.assertEqual(named_sources(envoy.has[LISTENER][PUBLIC]), ["shop"])
+        self.assertEqual(self.logged("the instances of db in dc2"), 1)
+
+    def test_sidecar(self) -> None:
+        """Only the upstream without a discovery chain is missing, until its query works again."""
+        self.broken["DiscoveryChain.Get", "db"] = self.unavailable
+        self.broken["Health.ServiceNodes", "api"] = self.broken["Peering.Trusted", ""] = Deferred
+        self.sidecar("db", "api")
+        envoy, _ = self.connect()
+        self.deny("shop")
+        self.assertEqual([*envoy.has[LISTENER]], [PUBLIC, "api:127.0.0.1:9001"])
+        self.assertEqual(named_sources(envoy.has[LISTENER][PUBLIC]), ["shop"])
+        self.broken.clear()
+        self.cluster.advance(6)
+        self.assertIn("db:127.0.0.1:9000", envoy.has[LISTENER])
+        self.assertEqual((self.logged("out of order"), self.logged("no response yet")), (1, 2))
+
+    def test_unexpectedError(self) -> None:
+        """A query is repeated after any exception."""
+        self.broken["DiscoveryChain.Get", "db"] = lambda: 1 / 0
+        self.sidecar("db")
+        envoy, _ = self.connect()
+        self.cluster.advance(20)
+        self.broken.clear()
+        self.cluster.advance(6)
+        self.assertEqual(len(envoy.has[LISTENER]), 2)
+        self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
+
+    def test_required(self) -> None:
+        """Without its intentions or the mesh entry, a sidecar gets nothing."""
+        self.sidecar()
+        for query in (("Intention.Match", ""), ("ConfigEntry.Get", "mesh")):
+            self.broken = {query: self.unavailable}
+            envoy, _ = self.connect()
+            self.cluster.advance(20)
+            self.assertEqual(envoy.received, [])
+
+    def test_gateways(self) -> None:
+        """Each kind of gateway serves the services whose queries work."""
+        self.broken["DiscoveryChain.Get", "db"] = self.broken["Health.ServiceNodes", "db"] = Deferred
+        self.broken["FederationState.ListMeshGateways", ""] = self.unavailable
+        self.sidecar()
+        self.ask("PUT", "agent/service/register", {"Name": "db", "Port": 81})
+        listeners = [{"Port": port, "Services": [{"Name": name}]} for port, name in ((81, "db"), (82, "web"))]
+        self.write("ingress-gateway", "ingress-gateway", Listeners=listeners)
+        self.write("terminating-gateway", "terminating-gateway", Services=[{"Name": "db"}, {"Name": "web"}])
+        for kind in ("ingress-gateway", "terminating-gateway", "mesh-gateway"):
+            self.gateway(kind)
+            envoy, _ = self.connect(kind)
+            self.assertEqual([name.partition(".")[0] for name in envoy.has[CLUSTER]], ["web"], kind)
+            self.assertEqual(len(envoy.has[LISTENER]), 1)
+
+    def test_deregistered(self) -> None:
+        """An Envoy that runs on after its deregistration still gets intentions."""
+        self.sidecar()
+        envoy, _ = self.connect()
+        self.ask("PUT", "agent/service/deregister/web")
+        self.deny("shop")
+        self.assertEqual(named_sources(envoy.has[LISTENER][PUBLIC]), ["shop"])
+
+
+class InvalidValueTests(MeshTestCase):
+    """Values that Envoy cannot use."""
+
+    def setUp(self) -> None:
+        """All services use HTTP."""
+        self.start()
+        self.write("proxy-defaults", "global", Config={"protocol": "http"})
+
+    def test_setting(self) -> None:
+        """An invalid timeout is ignored, and logged once."""
+        self.sidecar(local_request_timeout_ms="30s")
+        envoy, _ = self.connect()
+        self.deny("shop")
+        self.deny("bär")
+        self.assertEqual(named_sources(envoy.has[LISTENER][PUBLIC]), ["b%C3%A4r"])  # as in its certificate
+        self.assertEqual(self.logged("local_request_timeout_ms is ignored"), 1)
+
+    def test_restriction(self) -> None:
+        """An invalid address closes its listener, and no other."""
+        self.sidecar("db")
+        envoy, _ = self.connect()
+        for config in ({"bind_port": "x"}, {"bind_address": ["127.0.0.1"]}):
+            self.sidecar("db", **config)
+            self.cluster.advance(3)
+            self.assertEqual([*envoy.has[LISTENER]], ["db:127.0.0.1:9000"])
+
+    def test_refused(self) -> None:
+        """An invalid regular expression is refused by both APIs for intentions."""
+        permissions = [{"Action": "deny", "HTTP": {"PathRegex": LOOKAHEAD}}]
+        entry = {"Kind": "service-intentions", "Name": "web", "Sources": [{"Name": "a", "Permissions": permissions}]}
+        exact = "connect/intentions/exact?source=a&destination=web"
+        for path, body in (("config", entry), (exact, {"SourceType": "consul", "Permissions": permissions})):
+            self.assertIn(b"PathRegex is not valid", self.ask("PUT", path, body, 500).body)
+
+    def test_stored(self) -> None:
+        """If it is stored already, it costs its source or its route."""
+        self.patch(config_entry, "validate_entry", lambda entry: ())
+        sources = [
+            {"Name": name, "Permissions": [{"Action": "deny", "HTTP": {"PathRegex": regex}}]}
+            for name, regex in (("bad", LOOKAHEAD), ("good", "/admin.*"))
+        ]
+        self.write("service-intentions", "web", Sources=sources)
+        self.write("service-router", "db", Routes=[{"Match": {"HTTP": {"PathRegex": r}}} for r in (LOOKAHEAD, "/a")])
+        self.sidecar("db")
+        envoy, _ = self.connect()
+        self.ask("PUT", "connect/intentions/exact?source=shop&destination=web", {"Action": "deny"})
+        self.cluster.advance(1)
+        self.assertEqual(named_sources(envoy.has[LISTENER][PUBLIC]), ["bad", "shop"])
+        self.assertIn("/admin.*", str(rules_of(envoy.has[LISTENER][PUBLIC])))
+        self.assertNotIn(LOOKAHEAD, str(envoy.has))
+        self.assertEqual(len(envoy.has[ROUTE]["db"]["virtual_hosts"][0]["routes"]), 2)
+        self.assertEqual((self.logged("bad => web denies everything"), self.logged("Route[0] is left out")), (1, 1))
+
+    def test_rejectionInLog(self) -> None:
+        """Envoy's reason is logged once, without the private key that it quotes."""
+        self.sidecar()
+        envoy, _ = self.connect()
+        reason = f"-----BEGIN EC PRIVATE KEY-----\\nSECRET\\n-----END EC PRIVATE KEY-----{' ' * 5000}: too long"
+        for _ in range(2):
+            envoy.say(CLUSTER, error_detail={"message": reason})
+            self.cluster.advance(1)
+        self.assertEqual((self.logged(": too long"), self.logged("SECRET")), (1, 0))
+
+    def test_bindAddresses(self) -> None:
+        """Gateways listen only where they are told to, and nowhere else if that is invalid."""
+        listeners = [{"Port": 81, "Protocol": "http", "Services": [{"Name": "web"}]}]
+        self.write("service-defaults", "db", Protocol="tcp")
+        listeners.append({"Port": 82, "Services": [{"Name": "db"}]})
+        self.write("ingress-gateway", "ingress-gateway", Listeners=listeners)
+        addresses = {
+            "a": {"Address": "10.1.0.1", "Port": 1},
+            "b": [{"address": "10.1.0.2", "port": "2"}],
+            "wrong": "10.1.0.3:3",
+            "empty": {"Port": 4},
+        }
+        for kind, expected in (
+            ("ingress-gateway", ["10.1.0.1:81", "10.1.0.1:82", "10.1.0.2:81", "10.1.0.2:82"]),
+            ("terminating-gateway", ["10.1.0.1:1", "10.1.0.2:2"]),
+            ("mesh-gateway", ["10.1.0.1:1", "10.1.0.2:2"]),
+        ):
+            self.gateway(kind)
+            envoy, _ = self.connect(kind)
+            for no_default in (True, "yes"):
+                self.gateway(kind, envoy_gateway_no_default_bind=no_default, envoy_gateway_bind_addresses=addresses)
+                self.cluster.advance(3)
+                sockets = [listener["address"]["socket_address"] for listener in envoy.has[LISTENER].values()]
+                self.assertEqual(sorted("{address}:{port_value}".format_map(to) for to in sockets), expected)
+
+
+class PermissionTests(MeshTestCase):
+    """Every stream needs C{service:write}."""
+
+    def setUp(self) -> None:
+        """Register a proxy of each kind."""
+        self.start(acl=ACL)
+        self.sidecar("db")
+        self.names = {"web-sidecar-proxy": "web"}
+        for kind in ("ingress-gateway", "terminating-gateway", "mesh-gateway"):
+            self.gateway(kind)
+            self.names[kind] = kind
+
+    def permit(self, rules: str) -> None:
+        """Replace the permissions of the anonymous token, and wait until the client agent has them."""
+        name = f"policy{len(self.ask('GET', 'acl/policies').json())}"
+        self.ask("PUT", "acl/policy", {"Name": name, "Rules": rules})
+        self.ask("PUT", f"acl/token/{ANONYMOUS}", {"Policies": [{"Name": name}]})
+        self.cluster.advance(40)
+
+    def assert_refused(self, call: Call) -> None:
+        """The stream has ended for lack of the permission."""
+        error: Any = self.failureResultOf(call.ended, CallFailed).value
+        self.assertEqual(error.status, Status.PERMISSION_DENIED)
+        self.assertIn("service:write", str(error))
+
+    def test_withoutPermission(self) -> None:
+        """Without a permission, nothing tells whether a service exists. Writing another service is not enough."""
+        for id in ("web", "unknown"):
+            self.assert_refused(self.connect(id)[1])
+        self.permit('service_prefix "" { policy = "read" } service "other" { policy = "write" }')
+        for id in self.names:
+            envoy, call = self.connect(id)
+            self.assert_refused(call)
+            self.assertEqual(envoy.received, [])
+
+    def test_lostLater(self) -> None:
+        """The stream ends when its token loses the permission. An upstream that it may not read costs only itself."""
+        self.permit("".join(f'service "{name}" {{ policy = "write" }}\n' for name in self.names.values()))
+        streams = [self.connect(id) for id in self.names]
+        self.assertEqual([*streams[0][0].has[LISTENER]], [PUBLIC])
+        for envoy, call in streams:
+            self.assertIn(LISTENER, envoy.received)
+            self.assertNoResult(call.ended)
+        self.permit('service_prefix "" { policy = "read" }')
+        for _, call in streams:
+            self.assert_refused(call)
+
+    def test_linkedServiceLost(self) -> None:
+        """A terminating gateway stops serving a service when its token loses the permission for it."""
+        self.write("terminating-gateway", "terminating-gateway", Services=[{"Name": "db"}])
+        own = 'service "terminating-gateway" { policy = "write" } service_prefix "" { policy = "read" }'
+        self.permit(own + ' service "db" { policy = "write" }')
+        envoy, _ = self.connect("terminating-gateway")
+        self.assertEqual(len(envoy.has[CLUSTER]), 1)
+        self.permit(own)
+        self.assertNotIn("PRIVATE KEY", str(envoy.has))
+
+
+class DefaultPolicyTests(MeshTestCase):
+    """C{acl.default_policy} without C{acl.enabled}."""
+
+    def test_everywhere(self) -> None:
+        """Envoy, the authorization of connections, the check of intentions and the topology follow it."""
+        for policy in ("deny", "allow"):
+            self.start(acl={"default_policy": policy})
+            self.sidecar("db")
+            self.ask("PUT", "agent/service/register", {"Name": "db", "Port": 81, "Connect": {"SidecarService": {}}})
+            envoy, _ = self.connect()
+            client = {"Target": "db", "ClientCertURI": "spiffe://x.consul/ns/default/dc/dc1/svc/web"}
+            (upstream,) = self.ask("GET", "internal/ui/service-topology/web?kind=").json()["Upstreams"]
+            allowed = [
+                rules_of(envoy.has[LISTENER][PUBLIC]).get("action") == "DENY",  # the action of the exceptions
+                self.ask("POST", "agent/connect/authorize", client).json()["Authorized"],
+                self.ask("GET", "connect/intentions/check?source=web&destination=db").json()["Allowed"],
+                upstream["Intention"]["Allowed"],
+            ]
+            self.assertEqual(allowed, [policy == "allow"] * 4)

@@ -1,0 +1,122 @@
+"""Values that Envoy would reject. The verdicts on regular expressions are those of RE2."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.codec.config_entry import entry_from
+from txconsul.connect.envoy_regex import LENGTH_MAX, regex_problem
+from txconsul.connect.envoy_validation import validate_entry
+from txconsul.errors import InvalidRequest
+
+LOOKAHEAD = "/(?!public).*"
+
+
+def intentions(**http: Any) -> dict[str, Any]:
+    """Return an entry with one permission."""
+    return {
+        "Kind": "service-intentions",
+        "Sources": [{"Name": "web", "Permissions": [{"Action": "deny", "HTTP": http}]}],
+    }
+
+
+def router(match: dict[str, Any] | None = None, **destination: Any) -> dict[str, Any]:
+    """Return an entry with one route."""
+    return {"Kind": "service-router", "Routes": [{"Match": {"HTTP": match or {}}, "Destination": destination}]}
+
+
+def ingress(port: int = 80, **service: Any) -> dict[str, Any]:
+    """Return an entry with one service."""
+    listener = {"Port": port, "Protocol": "http", "Services": [{"Name": "web", **service}]}
+    return {"Kind": "ingress-gateway", "Listeners": [listener]}
+
+
+def problem_of(fields: dict[str, Any]) -> str:
+    """Return why an entry is refused; empty if it is not."""
+    try:
+        list(validate_entry(entry_from({"Name": "api", **fields}).normalized()))
+    except InvalidRequest as error:
+        return str(error)
+    return ""
+
+
+class RegexTests(SynchronousTestCase):
+    """See L{regex_problem}."""
+
+    def test_valid(self) -> None:
+        """RE2's syntax is accepted, also where Python's differs."""
+        for pattern in (
+            "",
+            "/v[0-9]+/.*",
+            r"(?i)\p{Greek}+\pL\z",
+            r"\Q(\E",
+            "[[:alpha:]]",
+            "(?P<id>.{1000})",
+            r"\pL{300}",
+        ):
+            self.assertEqual(regex_problem(pattern), "", pattern)
+
+    def test_invalid(self) -> None:
+        """Look-around, back references and the like are refused."""
+        for pattern in (
+            LOOKAHEAD,
+            "(?<=a)b",
+            r"(a)\1",
+            "a++",
+            "(?>a)",
+            "*",
+            "(",
+            r"a\Z",
+            "a{1001}",
+            "(a{40}){40}",
+            r"\p{Cn}",
+        ):
+            self.assertIn("not valid in RE2", regex_problem(pattern), pattern)
+
+    def test_size(self) -> None:
+        """A short expression can be too large for RE2."""
+        for pattern in (r"\pL{500}", ".{1000}" * 60):
+            self.assertIn("too large", regex_problem(pattern))
+        self.assertIn("longer than", regex_problem("a" * (LENGTH_MAX + 1)))
+
+
+class EntryTests(SynchronousTestCase):
+    """See L{validate_entry}."""
+
+    def test_refused(self) -> None:
+        """The error names the field."""
+        ring = {"Policy": "ring_hash", "RingHashConfig": {"MinimumRingSize": 9, "MaximumRingSize": 8}}
+        path = {"Match": "regex", "Value": LOOKAHEAD}
+        for entry, field in (
+            (intentions(PathRegex=LOOKAHEAD), "Sources[0].Permissions[0].HTTP.PathRegex"),
+            (intentions(Header=[{"Name": "x", "Regex": LOOKAHEAD}]), "Header[0].Regex"),
+            (intentions(Header=[{"Name": "x\n", "Present": True}]), "Header[0].Name"),
+            (router({"PathRegex": LOOKAHEAD}), "Route[0] PathRegex"),
+            (router({"QueryParam": [{"Name": "q", "Regex": LOOKAHEAD}]}), "QueryParam[0].Regex"),
+            (router({"QueryParam": [{"Name": "q" * 1025, "Present": True}]}), "QueryParam[0].Name"),
+            (router(PrefixRewrite="/\r"), "PrefixRewrite"),
+            (router(RetryOnStatusCodes=[-1]), "RetryOnStatusCodes"),
+            (router(RequestHeaders={"Set": {"Host": "x"}}), "RequestHeaders"),
+            (router(RequestHeaders={"Remove": [":path"]}), "RequestHeaders"),
+            (router(RequestHeaders={"Add": {"": "x"}}), "RequestHeaders"),
+            (router(ResponseHeaders={"Add": {"x": "100%"}}), "ResponseHeaders"),
+            (router(ResponseHeaders={"Add": {"x": "%NOTHING%"}}), "ResponseHeaders"),
+            (router(ResponseHeaders={"Add": {"x": "%REQ%"}}), "ResponseHeaders"),
+            (router(ResponseHeaders={"Add": {f"x{number}": "1" for number in range(1001)}}), "ResponseHeaders"),
+            ({"Kind": "service-splitter", "Splits": [{"RequestHeaders": {"Set": {"x": "\n"}}}]}, "Splits[0]"),
+            ({"Kind": "service-resolver", "LoadBalancer": ring}, "MinimumRingSize"),
+            ({"Kind": "service-defaults", "ExternalSNI": "x" * 256}, "ExternalSNI"),
+            ({"Kind": "service-defaults", "Expose": {"Paths": [{"ListenerPort": 70000}]}}, "ListenerPort"),
+            ({"Kind": "terminating-gateway", "Services": [{"Name": "x", "SNI": "\0"}]}, "SNI"),
+            ({"Kind": "http-route", "Rules": [{"Matches": [{"Path": path}]}]}, "Rule[0], Match[0]"),
+            (ingress(70000), "Port"),
+            (ingress(RequestHeaders={"Set": {"host": "x"}}), "Services[0].RequestHeaders"),
+        ):
+            self.assertIn(field, problem_of(entry))
+
+    def test_variables(self) -> None:
+        """Values of headers may have Envoy's variables."""
+        value = "%DOWNSTREAM_REMOTE_ADDRESS% 5%% %REQ(x-id):3% %START_TIME(%s.%3f)%"
+        self.assertEqual(problem_of(router(RequestHeaders={"Set": {"x": value}})), "")
