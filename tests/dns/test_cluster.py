@@ -9,7 +9,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.dns.asking import question, show
-from txconsul.dns.catalog_lookups import MISSING_METHOD_SECONDS
+from txconsul.dns.catalog_lookups import MISSING_METHOD_SECONDS, MissingMethods
 from txconsul.dns.message import NOERROR, NXDOMAIN, Message, decode
 from txconsul.errors import UnknownMethod
 from txconsul.rpc.endpoint import RPCEndpoint
@@ -110,6 +110,12 @@ class ClusterTests(SynchronousTestCase):
         self.calls.clear()
         self.assertEqual(self.names("client1"), NAMES)
         self.assertEqual(set(self.calls), {"Catalog.ReverseLookup"})
+
+    def test_olderServersElsewhere(self) -> None:
+        """What the servers of one datacenter lack is still asked of another."""
+        missing = MissingMethods(self.cluster.clock.seconds)
+        missing.add("dc2", "Catalog.NameWithSuffix")
+        self.assertEqual([missing.is_missing(name, "Catalog.NameWithSuffix") for name in ("dc1", "dc2")], [False, True])
 
     def test_parents(self) -> None:
         """The parents of a node's name exist, if the token may read the node."""

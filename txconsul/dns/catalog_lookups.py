@@ -52,14 +52,15 @@ class MissingMethods:
 
     def __init__(self, seconds: Callable[[], float]) -> None:
         self._seconds = seconds
-        self._noticed_at: dict[str, float] = {}
+        self._noticed_at: dict[tuple[str, str], float] = {}
 
-    def add(self, method: str) -> None:
-        """Record that a server does not have a method."""
-        self._noticed_at[method] = self._seconds()
+    def add(self, datacenter: str, method: str) -> None:
+        """Record that a server of a datacenter does not have a method."""
+        self._noticed_at[datacenter, method] = self._seconds()
 
-    def __contains__(self, method: str) -> bool:
-        noticed_at = self._noticed_at.get(method)
+    def is_missing(self, datacenter: str, method: str) -> bool:
+        """Whether this was recorded recently."""
+        noticed_at = self._noticed_at.get((datacenter, method))
         return noticed_at is not None and 0 <= self._seconds() - noticed_at < MISSING_METHOD_SECONDS
 
 
@@ -122,13 +123,13 @@ class Lookups:
 
         @raise UnknownMethod: a server does not have it.
         """
-        if method not in self._missing:
+        if not self._missing.is_missing(request.datacenter, method):
             try:
                 name: CatalogName | None = await self._read(method, request)
             except TxconsulError as error:
                 if not str(error).endswith(str(UnknownMethod(method))):
                     raise
-                self._missing.add(method)
+                self._missing.add(request.datacenter, method)
             else:
                 return name
         self.is_cacheable = False
