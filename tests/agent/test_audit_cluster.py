@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.configuration.audit import AuditSink
 from txconsul.agent.monitoring.log_file import CannotLog
-from txconsul.agent.reloading import take_up
+from txconsul.agent.reloading import prepare_all
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import MemoryAgent
 
@@ -282,4 +282,5 @@ class AuditTests(SynchronousTestCase):
         sink = AuditSink(name="file", path=path, mode=0o600, rotate_bytes=0, rotate_seconds=0, archives=0)
         configuration = agent.reloading.current
         audit = msgspec.structs.replace(configuration.audit, sinks=(sink,) if path else ())
-        take_up(msgspec.structs.replace(configuration, audit=audit), agent.listeners.reloadable())
+        for change in prepare_all(msgspec.structs.replace(configuration, audit=audit), agent.listeners.reloadable()):
+            change()

@@ -32,7 +32,8 @@ class ReloadingTests(ConfigurationTestCase):
 
     def take_up(self, hcl: str, *parts: reloading.Part) -> None:
         """Read a configuration, and apply it to some parts."""
-        reloading.take_up(self.load(hcl=hcl), parts)
+        for change in reloading.prepare_all(self.load(hcl=hcl), parts):
+            change()
 
     def test_allOrNothing(self) -> None:
         """If one part refuses, none has changed anything, whatever their order."""
@@ -143,6 +144,7 @@ class DeclaredTests(Files):
         assert server.agent is not None
         read: set[str] = set()
         recorder: Any = Recorder(server.agent.reloading.current, read)
-        reloading.take_up(recorder, server.agent.reloading._parts())
+        for change in reloading.prepare_all(recorder, server.agent.reloading._parts()):
+            change()
         declared = {one.path for one in SETTINGS.values() if one.reload and one.path and one.help}
         self.assertEqual(read - self.BESIDES - self.COMPUTED, declared - self.LATER)

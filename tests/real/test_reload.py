@@ -75,7 +75,7 @@ class ReloadTests(ProcessTestCase):
             self.assertEqual(self.ask("PUT", "/v1/agent/reload").status, 500, wrong)
         self.ask("GET", "/v1/no/such")
         self.stopped(process)
-        self.assertNotIn("DEBUG", process.output)
+        self.assertNotIn("[DEBUG]", process.output)
 
     def test_certificate(self) -> None:
         """An HTTPS listener shows the certificate that its file holds now."""

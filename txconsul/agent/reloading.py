@@ -51,12 +51,6 @@ def prepare_all(configuration: Configuration, parts: Iterable[Part]) -> list[Cha
     return [part(configuration) for part in parts]
 
 
-def take_up(configuration: Configuration, parts: Iterable[Part]) -> None:
-    """Prepare and apply a configuration at once."""
-    for change in prepare_all(configuration, parts):
-        change()
-
-
 class Reloading:
     """
     Reloads the configuration of one agent, one reload at a time. Requests during a reload share the next one.

@@ -1,0 +1,26 @@
+"""An agent goes on serving while one of its files cannot be written. Opening a FIFO hangs, as on a bad disk."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from pathlib import Path
+
+from tests.real.process import ProcessTestCase
+
+
+class HangingDiskTests(ProcessTestCase):
+    """A real agent."""
+
+    def test_checkState(self) -> None:
+        """The update of a TTL check takes effect, and other requests get their responses."""
+        process = self.started(checks=[{"id": "beat", "name": "beat", "ttl": "1h"}])
+        states = Path(self.data, "checks", "state")
+        states.mkdir(parents=True, exist_ok=True)
+        fifo = states / f"{hashlib.sha256(b'beat').hexdigest()}.tmp"
+        os.mkfifo(fifo)
+        self.assertEqual(self.ask("PUT", "/v1/agent/check/pass/beat").status, 200)
+        self.assertEqual(self.ask("GET", "/v1/agent/checks").json()["beat"]["Status"], "passing")
+        self.assertEqual(self.ask("PUT", "/v1/agent/reload").status, 200)
+        self.assertIn(b'"Status":"passing"', fifo.read_bytes())
+        self.stopped(process)
