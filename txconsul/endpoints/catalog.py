@@ -189,9 +189,11 @@ def _services_that_pass(
         instances = [instance for instance in instances if _has_meta(instance.node_meta, wanted)]
     tags: dict[str, dict[str, None]] = {}
     instances = yield from long_reads.permitted(authorizer, instances, acl_filters.service_node)
-    for instance in (yield from long_reads.choose(chosen, instances)):
-        tags.setdefault(instance.service_name, {}).update(dict.fromkeys(instance.service_tags or ()))
-    return {name: [*tags[name]] for name in sorted(tags)}
+    for some in long_reads.in_steps((yield from long_reads.choose(chosen, instances))):
+        for instance in some:
+            tags.setdefault(instance.service_name, {}).update(dict.fromkeys(instance.service_tags or ()))
+        yield
+    return dict((yield from long_reads.make(lambda name: (name, [*tags[name]]), sorted(tags))))
 
 
 def _services_of_nodes(store: Store, wanted: dict[str, str]) -> dict[str, list[str]]:
