@@ -82,8 +82,8 @@ def main(path: str, *flags: str) -> None:
     timed = reactor._poller = TimedPoller(reactor._poller, path)  # type: ignore[attr-defined]
     signal.signal(signal.SIGUSR1, timed.ask)
     if os.environ.get("TXCONSUL_BENCH_STACKS"):
-        signal.signal(signal.SIGVTALRM, timed.sample)
-        signal.setitimer(signal.ITIMER_VIRTUAL, SAMPLE_SECONDS, SAMPLE_SECONDS)
+        signal.signal(signal.SIGPROF, timed.sample)
+        signal.setitimer(signal.ITIMER_PROF, SAMPLE_SECONDS, SAMPLE_SECONDS)
     sys.argv = ["txconsul", "agent", *flags]
     sys.exit(run())
 

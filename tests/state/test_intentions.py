@@ -13,6 +13,7 @@ from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.intention import Intention, IntentionMutation, IntentionRequest
 from txconsul.records.virtual_ip import ServiceName
+from txconsul.state.intentions import precedence_order
 
 DB = ServiceName(name="db")
 OLD, NEW = pack_time(10**18), pack_time(2 * 10**18)
@@ -98,7 +99,8 @@ class IntentionTests(EntriesTestCase):
         def pairs(found: list[Intention]) -> list[str]:
             return [f"{one.source_name}>{one.destination_name}" for one in found]
 
-        self.assertEqual(pairs(intentions.all()), ["web>db", "web>mail", "*>db", "web>*", "*>*"])
+        every = sorted(intentions.each(), key=precedence_order)
+        self.assertEqual(pairs(every), ["web>db", "web>mail", "*>db", "web>*", "*>*"])
         self.assertEqual(pairs(intentions.about_destination("db")), ["web>db", "*>db", "web>*", "*>*"])
         self.assertEqual(pairs(intentions.about_source("web")), ["web>db", "web>mail", "*>db", "web>*", "*>*"])
         self.assertEqual(pairs(intentions.about_source("api")), ["*>db", "*>*"])

@@ -146,11 +146,6 @@ AUTH_METHOD = ACLObject(
 )
 
 
-def stubs(stub: type[Record], found: list[Any]) -> list[Any]:
-    """What a list shows of objects."""
-    return [stub_of(stub, record) for record in found]
-
-
 def stub_of(stub: type[Record], record: Any) -> Any:
     """What a list shows of an object."""
     return stub(**{name: getattr(record, name) for name in stub.__struct_fields__})

@@ -13,7 +13,7 @@ from types import GeneratorType
 from typing import Any
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, gatherResults
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
@@ -41,6 +41,7 @@ from txconsul.errors import (
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.metrics.instruments import Sample
+from txconsul.records.command import Command
 from txconsul.records.query import Context, Relayed
 from txconsul.state.commands import encode_command
 from txconsul.state.watches import Key, table
@@ -390,6 +391,8 @@ class Door:
         if type(prepared) is NoCommit:
             return prepared.value
         server, endpoint = self.server, asked[0]
+        if endpoint.before is not None and (commands := endpoint.before(server.store, prepared)):
+            return self._propose_first(commands, asked)
         done = server.consensus.propose(encode_command(endpoint.command, prepared), prepared)
         if server.token_resolver is not None:
             done = self._record_pending(prepared, done)
@@ -405,6 +408,20 @@ class Door:
             callbackArgs=(self._timers.get(endpoint.name), began),
             errbackArgs=asked,
         )
+        return done
+
+    def _propose_first(
+        self, commands: list[tuple[Command, Any]], asked: tuple[Write, Any, Context, Retry | None]
+    ) -> Deferred[Any]:
+        """Commit a part of a write, and then place it again. It goes on if the caller cancels the request."""
+        propose = self.server.consensus.propose
+        proposals = [propose(encode_command(command, record), record) for command, record in commands]
+        committed = gatherResults(proposals, consumeErrors=True)
+        committed.addCallbacks(
+            lambda _: self._place(*asked), lambda failure: self._not_written(failure.value.subFailure, *asked)
+        )
+        done: Deferred[Any] = Deferred()
+        committed.chainDeferred(done)
         return done
 
     def _record_pending(self, command: object, proposal: Deferred[Any]) -> Deferred[Any]:

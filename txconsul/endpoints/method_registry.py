@@ -255,6 +255,8 @@ class Write(Method):
     C{(store, request, authorizer, leader) -> request | NoCommit}; it may raise. Where that may take long, a generator
     that returns it, as for a read.
 
+    @ivar before: C{(store, request) -> [(command, record)]}: commands that do a part of a large write. They are
+        committed first, and then the write is authorized and prepared again.
     @ivar after: C{(request, result, leader) -> value}: makes the reply when the request is committed.
     @ivar visible: C{(value, authorizer) -> steps}: these return what of the reply the token may read.
     @ivar refusal: how the error begins for a command that the state refused; empty for its own text alone.
@@ -265,6 +267,7 @@ class Write(Method):
 
     command: Command
     _: KW_ONLY
+    before: Callable[[Store, Any], list[tuple[Command, Any]]] | None = None
     after: Callable[[Any, Any, LeaderContext], Any] | None = None
     refusal: str = ""
     rule: Rule = Rule.WRITE

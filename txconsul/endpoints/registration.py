@@ -13,6 +13,7 @@ from uuid import UUID
 import msgspec
 
 from txconsul.endpoints.authorizer import Authorizer
+from txconsul.endpoints.large_removals import before_deregistration, before_registration
 from txconsul.endpoints.leader_context import LeaderContext
 from txconsul.endpoints.method_registry import NoCommit, write
 from txconsul.endpoints.pending_writes import node_of
@@ -92,7 +93,14 @@ def prepare_check(check: HealthCheck, node: str) -> HealthCheck:
     return msgspec.structs.replace(check, **changed) if changed else check
 
 
-@write("Catalog.Register", RegisterRequest, Command.REGISTER, timer="catalog.register", reply=NoneType)
+@write(
+    "Catalog.Register",
+    RegisterRequest,
+    Command.REGISTER,
+    before=before_registration,
+    timer="catalog.register",
+    reply=NoneType,
+)
 def register(store: Store, request: RegisterRequest, authorizer: Authorizer, leader: LeaderContext) -> RegisterRequest:
     """Register a node, a service on it, or checks."""
     parts = (request, request.service, request.check, *(request.checks or ()))
@@ -139,7 +147,14 @@ def _validate_check(store: Store, node: str, service: NodeService | None, check:
         raise InvalidRequest(f"Unknown service ID '{check.service_id}' for check ID '{check.check_id}'")
 
 
-@write("Catalog.Deregister", DeregisterRequest, Command.DEREGISTER, timer="catalog.deregister", reply=NoneType)
+@write(
+    "Catalog.Deregister",
+    DeregisterRequest,
+    Command.DEREGISTER,
+    before=before_deregistration,
+    timer="catalog.deregister",
+    reply=NoneType,
+)
 def deregister(
     store: Store, request: DeregisterRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> DeregisterRequest | NoCommit:
