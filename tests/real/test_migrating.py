@@ -1,0 +1,245 @@
+"""
+The steps of C{docs/migrating.md}, with a rotated gossip key, default deny, and agent tokens that were set over the API.
+
+If C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program, the clusters move from Consul and back. In any case
+they move from txconsul to txconsul, which needs the same files.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+import subprocess
+from base64 import b64encode
+from pathlib import Path
+from typing import Any
+from unittest import SkipTest
+
+from tests.real.process import COMMAND, DEADLINE_SECONDS, ROOT, ProcessTestCase, environment, fetch
+
+Program = tuple[str, ...]
+
+TXCONSUL: Program = COMMAND
+TOKEN = "11111111-2222-3333-4444-555555555555"
+OLD_KEY, NEW_KEY = (b64encode(letter * 32).decode() for letter in (b"a", b"b"))
+CONFIGURATION = {
+    "encrypt": OLD_KEY,
+    "acl": {
+        "enabled": True,
+        "default_policy": "deny",
+        "enable_token_persistence": True,
+        "tokens": {"initial_management": TOKEN},
+    },
+    "retry_interval": "1s",
+    "autopilot": {"server_stabilization_time": "1s"},
+    "performance": {"raft_multiplier": 2, "leave_drain_time": "1ms"},
+    "ports": {"dns": -1, "grpc_tls": -1},
+    "disable_update_check": True,
+}
+
+
+def copy_files(old: Path, new: Path) -> None:
+    """Run the script of the documentation, for these directories."""
+    (script,) = re.findall(r"```sh\nold=.*?\n(.*?)```", Path(ROOT, "docs", "migrating.md").read_text(), re.DOTALL)
+    subprocess.run(["sh", "-ec", script], env=environment(old=str(old), new=str(new)), check=True)
+
+
+class Node:
+    """A machine with its own address, on which one agent runs after the other."""
+
+    def __init__(self, case: ProcessTestCase, name: str, **settings: Any) -> None:
+        self.name = name
+        self.host = case.own_address()[0]
+        self.settings = {
+            **CONFIGURATION,
+            "node_name": name,
+            "bind_addr": self.host,
+            "client_addr": self.host,
+        } | settings
+        self.data = case.directory / f"{name}-{self.host}"
+        self._case = case
+
+    def start(self, program: Program) -> None:
+        """Start an agent."""
+        self.program = program
+        path = Path(f"{self.data}.json")
+        path.write_text(json.dumps(self.settings))
+        self.process = self._case.run_program(*program, "agent", f"-config-file={path}", f"-data-dir={self.data}")
+
+    def replace(self, program: Program) -> None:
+        """Start another agent with the files of the one that has ended."""
+        self.process.wait()
+        old, self.data = self.data, Path(f"{self.data}-next")
+        copy_files(old, self.data)
+        self.start(program)
+
+    def run(self, *words: str) -> None:
+        """Run a command of the agent's program."""
+        variables = environment(CONSUL_HTTP_ADDR=f"{self.host}:8500", CONSUL_HTTP_TOKEN=TOKEN)
+        done = subprocess.run(
+            [*self.program, *words], env=variables, capture_output=True, timeout=DEADLINE_SECONDS, check=False
+        )
+        self._case.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+
+    def request(self, method: str, path: str, body: Any = None) -> Any:
+        """Return the JSON of the response, True for an empty one, and None for a failure."""
+        data = None if body is None else json.dumps(body)
+        try:
+            response = fetch(self.host, 8500, method, f"/v1/{path}", data, headers={"X-Consul-Token": TOKEN})
+        except OSError:
+            return None
+        return None if response.status != 200 else json.loads(response.body or "true")
+
+    def put(self, path: str, body: Any) -> None:
+        """Repeat a write until it succeeds."""
+        self._case.comes(lambda: self.request("PUT", path, body) is not None, True)
+
+
+class MigrationTestCase(ProcessTestCase):
+    """Servers and a client agent."""
+
+    def start_cluster(self, program: Program, servers: int) -> None:
+        """Start them, and give them what must survive."""
+        self.servers = [Node(self, f"server{n}", server=True, bootstrap_expect=servers) for n in range(servers)]
+        self.client = Node(self, "client")
+        for node in self.nodes:
+            node.settings["retry_join"] = [server.host for server in self.servers]
+            node.start(program)
+        for node in self.nodes:
+            node.put("agent/token/agent", {"Token": TOKEN})
+        self.client.put("kv/colour", "blue")
+        check = {"TTL": "1h", "Status": "passing"}
+        self.client.put("agent/service/register", {"Name": "web", "Port": 80, "Check": check})
+        self.wait_for_voters()
+        self.comes(lambda: len(self.servers[0].request("GET", "agent/members?wan=1") or ()), servers)
+        self.ids = {node.name: node.request("GET", "agent/self")["Config"]["NodeID"] for node in self.nodes}
+        for words in (f"-install={NEW_KEY}", f"-use={NEW_KEY}", f"-remove={OLD_KEY}"):
+            self.servers[0].run("keyring", words)
+        self.assertIntact()
+
+    @property
+    def nodes(self) -> list[Node]:
+        """All of them."""
+        return [*self.servers, self.client]
+
+    def group(self) -> list[Any]:
+        """The servers of the Raft group; none without a leader."""
+        return list((self.client.request("GET", "operator/raft/configuration") or {}).get("Servers", ()))
+
+    def wait_for_voters(self) -> None:
+        """Wait until all servers vote."""
+        names = [server.name for server in self.servers]
+        self.comes(lambda: sorted(server["Node"] for server in self.group() if server["Voter"]), names)
+
+    def replace_servers(self, program: Program, count: int) -> None:
+        """Replace the first servers in the documented order, which has the leader last."""
+        leaders = [server["Node"] for server in self.group() if server["Leader"]]
+        for server in sorted(self.servers, key=lambda server: server.name in leaders)[:count]:
+            server.run("leave")
+            server.replace(program)
+            self.comes(lambda server=server: bool(server.request("GET", "kv/colour?stale")), True)  # type: ignore[misc]
+            self.wait_for_voters()
+
+    def replace_client(self, program: Program) -> None:
+        """Replace the client agent."""
+        self.client.process.signal(signal.SIGTERM)
+        self.client.replace(program)
+
+    def move_by_snapshot(self, program: Program) -> None:
+        """Move a cluster with one server to a new server with the name and files of the old one."""
+        (old,) = self.servers
+        new = Node(self, old.name, server=True, bootstrap_expect=1)
+        copy_files(old.data, new.data)
+        new.start(program)
+        new.put("kv/started", "yes")
+        archive = f"{new.data}.snap"
+        old.run("snapshot", "save", archive)
+        new.run("snapshot", "restore", archive)
+        old.process.kill()
+        self.servers = [new]
+        self.client.settings["retry_join"] = [new.host]
+        self.replace_client(program)
+
+    def assertIntact(self) -> None:
+        """Nodes, services, keys, agent tokens and gossip keys are as before."""
+
+        def nodes() -> dict[str, str]:
+            rows = self.client.request("GET", "catalog/nodes") or ()
+            return {row["Node"]: row["ID"] for row in rows if row["TaggedAddresses"]}  # an agent's token writes these
+
+        def instances() -> list[int]:
+            return [row["Service"]["Port"] for row in self.client.request("GET", "health/service/web?passing") or ()]
+
+        self.comes(nodes, self.ids)
+        self.assertIn("web", self.client.request("GET", "agent/services"))
+        self.client.put("agent/check/pass/service:web", None)  # Consul starts it as critical
+        self.comes(instances, [80])
+        self.assertEqual(self.client.request("GET", "kv/colour?raw"), "blue")
+        self.comes(
+            lambda: [list(pool["Keys"]) for pool in self.client.request("GET", "operator/keyring") or ()],
+            [[NEW_KEY]] * 2,
+        )
+
+
+class OwnTests(MigrationTestCase):
+    """Without Consul."""
+
+    def test_mixedServers(self) -> None:
+        """One server is replaced, since the others would take the same steps."""
+        self.start_cluster(TXCONSUL, 3)
+        self.replace_servers(TXCONSUL, 1)
+        self.replace_client(TXCONSUL)
+        self.assertIntact()
+
+    def test_snapshot(self) -> None:
+        """The new server takes over the node of the old one."""
+        self.start_cluster(TXCONSUL, 1)
+        self.move_by_snapshot(TXCONSUL)
+        self.assertIntact()
+
+
+class ConsulTests(MigrationTestCase):
+    """From Consul, and back."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.consul = (os.environ.get("TXCONSUL_TEST_CONSUL", ""),)
+        if not self.consul[0]:
+            raise SkipTest("TXCONSUL_TEST_CONSUL is not set")
+
+    def use_own_features(self) -> None:
+        """Write a key that expires, and a service with named ports."""
+        self.client.put("txconsul/kv/expiring?ttl=1h", "yes")
+        ports = [{"Name": "http", "Port": 8080, "Default": True}, {"Name": "metrics", "Port": 9102}]
+        self.client.put("agent/service/register", {"Name": "shop", "Ports": ports})
+        self.comes(lambda: len(self.client.request("GET", "catalog/service/shop") or ()), 1)
+
+    def assertDocumentedLosses(self) -> None:
+        """Consul has the key without its time, and the service with its default port."""
+        self.assertEqual(self.client.request("GET", "kv/expiring?raw"), "yes")
+        self.assertIsNone(self.client.request("GET", "txconsul/kv/expiring"))
+        self.assertEqual(self.client.request("GET", "agent/service/shop")["Port"], 8080)
+        self.comes(lambda: [row["ServicePort"] for row in self.client.request("GET", "catalog/service/shop")], [8080])
+
+    def test_mixedServers(self) -> None:
+        """All agents are replaced, in both directions."""
+        self.start_cluster(self.consul, 3)
+        for program in (TXCONSUL, self.consul):
+            self.replace_servers(program, 3)
+            self.replace_client(program)
+            self.assertIntact()
+            if program is TXCONSUL:
+                self.use_own_features()
+        self.assertDocumentedLosses()
+
+    def test_snapshot(self) -> None:
+        """Each program restores the other's snapshot."""
+        self.start_cluster(self.consul, 1)
+        self.move_by_snapshot(TXCONSUL)
+        self.assertIntact()
+        self.use_own_features()
+        self.move_by_snapshot(self.consul)
+        self.assertIntact()
+        self.assertDocumentedLosses()

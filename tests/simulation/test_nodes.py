@@ -1,0 +1,53 @@
+"""Rebuilt and renamed nodes in simulated clusters, and planted errors that these must find."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import long_search, tries
+from tests.simulation.test_raft import seed_base
+from txconsul.leader import member_registration
+from txconsul.simulation.seeds import simulate
+
+#: The number of clusters for each commit, and the CPU seconds after which no more are started.
+SEEDS = tries(10)
+CPU_SECONDS_MAX = tries(5)
+
+
+class NodesTests(SynchronousTestCase):
+    """In the end, the catalog has what the living agents have."""
+
+    def test_seeds(self) -> None:
+        """Some clusters that no earlier commit has tested."""
+        began, base = time.process_time(), seed_base()
+        for seed in range(base, base + SEEDS):
+            report = simulate(seed, kind="nodes")
+            if report is not None:
+                self.fail("\n" + report)
+            if time.process_time() - began > CPU_SECONDS_MAX:
+                break
+
+    def first_report(self) -> str:
+        """Return the report of the first cluster that fails."""
+        reports = (simulate(seed, 1, kind="nodes") for seed in range(60))
+        return next(filter(None, reports), "nothing was found")
+
+    @long_search
+    def test_reservedName(self) -> None:
+        """A leader that does not fail the check of a rebuilt node's predecessor."""
+        alive = member_registration.alive
+        self.patch(member_registration, "alive", lambda *arguments: alive(*arguments)[-1:])
+        self.assertIn("catalog_equals_agents", self.first_report())
+
+    @long_search
+    def test_otherCase(self) -> None:
+        """A leader that applies the status of a member to the node with its name in any case."""
+
+        def member_of(store: Any, members: Any, name: str) -> Any:
+            return members.get(name)
+
+        self.patch(member_registration, "member_of", member_of)
+        self.assertRegex(self.first_report(), "live_nodes_stay|catalog_equals_agents")
