@@ -49,6 +49,7 @@ class Stores(NamedTuple):
     @ivar prove: restores such an archive into an empty state.
     @ivar files: writes the agent's registrations and tokens.
     @ivar configuration: reads the configuration, which may be on another disk.
+    @ivar audit: writes the audit log, likewise.
     """
 
     node_id: str
@@ -66,6 +67,7 @@ class Stores(NamedTuple):
     prove: Prove = prove_here
     files: Worker = Inline()
     configuration: Worker = Inline()
+    audit: Worker = Inline()
 
 
 def volatile(reactor: Any, node_id: str, *, kv_events: bool = False, disk: MemoryDisk | None = None) -> Stores:
@@ -80,10 +82,12 @@ def volatile(reactor: Any, node_id: str, *, kv_events: bool = False, disk: Memor
     archives_thread = DiskThread(reactor, "archives")
     files_thread = DiskThread(reactor, "agent files")
     configuration_thread = DiskThread(reactor, "configuration")
+    audit_thread = DiskThread(reactor, "audit")
 
     async def close() -> None:
         await _ended(archives_thread, reactor)
         await _ended(configuration_thread, reactor)
+        await _ended(audit_thread, reactor)
         await files_thread.close()
         await signing_thread.close()
 
@@ -101,6 +105,7 @@ def volatile(reactor: Any, node_id: str, *, kv_events: bool = False, disk: Memor
         prove=prove_in_child,
         files=files_thread,
         configuration=configuration_thread,
+        audit=audit_thread,
     )
 
 
@@ -135,6 +140,7 @@ def on_disk(
         archives_thread = DiskThread(reactor, "archives")
         files_thread = DiskThread(reactor, "agent files")
         configuration_thread = DiskThread(reactor, "configuration")
+        audit_thread = DiskThread(reactor, "audit")
         counts = LogCounts()
         log = SegmentLog(
             str(directory.raft), log_thread, segment_bytes=segment_bytes, tail_bytes_max=tail_bytes_max, counts=counts
@@ -162,6 +168,7 @@ def on_disk(
         try:
             await _ended(archives_thread, reactor)
             await _ended(configuration_thread, reactor)
+            await _ended(audit_thread, reactor)
             await files_thread.close()
             await log.close()
             if history is not None:
@@ -188,6 +195,7 @@ def on_disk(
         prove_in_child,
         files_thread,
         configuration_thread,
+        audit_thread,
     )
 
 
