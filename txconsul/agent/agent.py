@@ -404,6 +404,7 @@ class Agent(MultiService):
             configuration.log.syslog_facility,
             self._clock,
             self._environment,
+            self._stores.audit,
         )
         return Listeners(
             configuration,
