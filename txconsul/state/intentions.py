@@ -53,10 +53,6 @@ class Intentions:
 
     # ---- reading ----
 
-    def all(self) -> list[Intention]:
-        """All intentions, sorted by precedence."""
-        return _ordered(intention for entry in self._entries.list(KIND) for intention in _of_entry(entry))
-
     def each(self) -> Iterator[Intention]:
         """All intentions, in no order. They are made as they are needed, from the present state."""
         return chain.from_iterable(map(_of_entry, self._entries.list(KIND)))

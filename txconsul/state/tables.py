@@ -45,6 +45,9 @@ from txconsul.state.watches import Key, imported, kv_tree
 #: the tables of imported data have their own index table with the same names.
 PEER = "peer.~:"
 
+#: The type of a check that shows whether a session with a certain name exists.
+SESSION_CHECK = "session"
+
 #: The error for a check without a node or an id.
 NAMELESS_CHECK = "index error: object is missing a value for this index"
 
@@ -152,10 +155,20 @@ class Tables:
             lambda key, check: (check.service_name.lower(),) if check.service_name else ()
         )
         self.checks_by_status: Index[Pair, HealthCheck] = Index(lambda key, check: (check.status.lower(),))
+        #: Checks of the type session, by C{(node, name of the session)}.
+        self.checks_by_session_name: Index[Pair, HealthCheck] = Index(
+            lambda key, check: ((key[0], check.definition.session_name),) if check.type == SESSION_CHECK else ()
+        )
         self.checks: Table[Pair, HealthCheck] = Table(
             "checks",
             journal,
-            indexes=(self.checks_by_node, self.checks_by_instance, self.checks_by_service, self.checks_by_status),
+            indexes=(
+                self.checks_by_node,
+                self.checks_by_instance,
+                self.checks_by_service,
+                self.checks_by_status,
+                self.checks_by_session_name,
+            ),
             touches=self._check_touched,
         )
         self.checks_in_order = catalog_order.Checks()
