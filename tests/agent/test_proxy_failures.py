@@ -17,7 +17,7 @@ from txconsul.errors import CallLost, Unavailable
 from txconsul.rpc.grpc_client import Call, CallFailed
 from txconsul.rpc.grpc_server import Status
 from txconsul.testing import MemoryCluster
-from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER, ROUTE
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
 
 PUBLIC = "public_listener:0.0.0.0:21000"
 LOOKAHEAD = "/(?!public).*"
@@ -40,15 +40,16 @@ def named_sources(listener: Any) -> list[str]:
 class MeshTestCase(SynchronousTestCase):
     """A server, and a client agent with the proxies."""
 
-    def start(self, **configuration: Any) -> None:
+    def start(self, datacenters: tuple[str, ...] = ("dc1",), **configuration: Any) -> None:
         """Start the cluster, and record its log."""
-        self.cluster = MemoryCluster(1, 1, configuration={**PORTS, **configuration}).start()
+        self.cluster = MemoryCluster(1, 1, datacenters=datacenters, configuration={**PORTS, **configuration}).start()
         self.addCleanup(self.cluster.stop)
         self.cluster.advance(3)
-        self.log: list[str] = []
+        log: list[str] = []
+        self.log = log
 
         def observe(event: Any) -> None:
-            self.log.append(formatEvent(event))
+            log.append(formatEvent(event))
 
         globalLogPublisher.addObserver(observe)
         self.addCleanup(globalLogPublisher.removeObserver, observe)
@@ -123,6 +124,22 @@ class FailedQueryTests(MeshTestCase):
         self.cluster.advance(30)
         self.deny("shop")
         self.assertEqual(named_sources(envoy.has[LISTENER][PUBLIC]), ["shop"])
+        self.assertEqual(self.logged("the instances of db in dc2"), 1)
+
+    def test_lostDatacenter(self) -> None:
+        """When a datacenter goes down, its last instances stay, and this is logged once."""
+        self.start(("dc1", "dc2"), ports={"grpc": 8502}, primary_datacenter="dc1")
+        self.cluster.advance(20)
+        db = {"Name": "db", "Port": 81, "Connect": {"SidecarService": {}}}
+        self.cluster["dc2-server1"].ask("PUT", "/v1/agent/service/register", db)
+        self.write("service-resolver", "db", Redirect={"Datacenter": "dc2"})
+        self.sidecar("db")
+        envoy, _ = self.connect()
+        self.cluster.result(self.cluster["dc2-server1"].stop())
+        self.cluster.advance(200)
+        self.deny("shop")
+        self.assertEqual(named_sources(envoy.has[LISTENER][PUBLIC]), ["shop"])
+        self.assertIn(self.cluster["dc2-server1"].address, str(envoy.has[ENDPOINT]))
         self.assertEqual(self.logged("the instances of db in dc2"), 1)
 
     def test_sidecar(self) -> None:

@@ -62,7 +62,8 @@ class BlockingWatch:
                 if self._is_stopped:
                     raise CancelledError() from None
                 self._failed(error)
-                index = 0  # so that the next success is not delayed until the data changes
+                if self.value is None:
+                    index = 0  # the next response must not wait for a change
                 await deferLater(self._clock, PAUSE_SECONDS)
                 continue
             is_new, index = answer.index != index, answer.index
