@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 import msgspec
 
 from txconsul.agent.local.state import (
     SERVERS_ADDRESSES,
+    Entries,
     LocalCheck,
     LocalService,
     LocalState,
@@ -116,7 +117,7 @@ def compare(local: LocalState, services: Mapping[str, NodeService], checks: Iter
         yield
 
 
-def _on_both_sides(entries: dict[str, E], id: str, there: object) -> E | None:
+def _on_both_sides(entries: Entries[E], id: str, there: object) -> E | None:
     """The entry if it is here and C{there}. On one side only, or removed here, it differs in any case."""
     entry = entries.get(id)
     if entry is None or (there is not None and not entry.deleted):
@@ -191,7 +192,7 @@ def repairs(local: LocalState, node: RegisterRequest, tokens: AgentTokens | None
     while batch := list(islice(former_spellings, REPAIRS_AT_ONCE)):
         yield batch
     # A service is registered before its checks, and the first request also registers the node.
-    services = dict(local.services)
+    services = local.services.copy()
     for stage in (_service_repairs(local, node, tokens), _check_repairs(local, node, tokens, services)):
         size = REPAIRS_AT_ONCE if local.node_in_sync else 1
         while batch := list(islice(stage, size)):
@@ -208,19 +209,9 @@ def _token_of(entry: LocalService | LocalCheck, tokens: AgentTokens) -> str:
     return entry.token or (tokens.registration if entry.configured else "") or tokens.default
 
 
-class _LivingByKey(Generic[E]):
-    """Finds entries that are not deleted by the catalog's key, which ignores the case of an ID."""
-
-    def __init__(self, entries: dict[str, E]) -> None:
-        self._entries: dict[str, E] = entries
-        self._ids: dict[str, str] | None = None
-
-    def get(self, id: str) -> E | None:
-        """Return the entry that a deregistration of this ID would remove too."""
-        if self._ids is None:  # computed once, since there may be many entries
-            self._ids = {id.lower(): id for id, entry in self._entries.items() if not entry.deleted}
-        entry = self._entries.get(self._ids.get(id.lower(), id))
-        return None if entry is None or entry.deleted else entry
+def _living(entries: Entries[E], id: str) -> E | None:
+    """Return the entry that a deregistration of this ID would remove too, since the catalog ignores letter case."""
+    return next((entry for entry in entries.in_any_case(id) if not entry.deleted), None)
 
 
 def _remove_former_spellings(local: LocalState, node: RegisterRequest, token: str) -> Iterator[Repair]:
@@ -228,24 +219,22 @@ def _remove_former_spellings(local: LocalState, node: RegisterRequest, token: st
     Remove what the catalog has under an ID that differs from one of this agent only in case. This comes before the
     registration, whose token may have no permission to replace it.
     """
-    services, checks = _LivingByKey(local.services), _LivingByKey(local.checks)
     for id, entry in [item for item in local.services.items() if item[1].only_in_catalog]:
-        if (service := services.get(id)) is not None and service.service.id != id:
+        if (service := _living(local.services, id)) is not None and service.service.id != id:
             yield _remove_service(local, node, id, entry, [], token)
     for id, stored in [item for item in local.checks.items() if item[1].only_in_catalog]:
-        if (check := checks.get(id)) is not None and check.check.check_id != id:
+        if (check := _living(local.checks, id)) is not None and check.check.check_id != id:
             yield _remove_check(local, node, id, stored, token)
 
 
 def _service_repairs(local: LocalState, node: RegisterRequest, tokens: AgentTokens) -> Iterator[Repair]:
     checks: dict[str, list[str]] | None = None
-    living = _LivingByKey(local.services)
     for id, entry in list(local.services.items()):
         if local.services.get(id) is not entry or (entry.in_sync and not entry.deleted):
             continue
         if checks is None:  # computed once, since there may be many services
             checks = _checks_by_service(local)
-        if entry.deleted and (other := living.get(id)) is not None:  # it takes the place in the catalog
+        if entry.deleted and (other := _living(local.services, id)) is not None:  # it takes the place in the catalog
             del local.services[id]
             other.in_sync = False
             yield _put_service(local, node, other, checks.get(other.service.id, []), tokens)
@@ -267,14 +256,13 @@ def _check_repairs(
     local: LocalState, node: RegisterRequest, tokens: AgentTokens, services: Mapping[str, LocalService]
 ) -> Iterator[Repair]:
     """@param services: those that this round has sent. The checks of later ones wait for the next round."""
-    living = _LivingByKey(local.checks)
     for id, check in list(local.checks.items()):
         if local.checks.get(id) is not check:
             continue
         owner = local.services.get(check.check.service_id)
         if not (check.deleted or owner is None or owner.in_sync or services.get(owner.service.id) is owner):
             continue
-        if check.deleted and (other := living.get(id)) is not None:  # it takes the place in the catalog
+        if check.deleted and (other := _living(local.checks, id)) is not None:  # it takes the place in the catalog
             del local.checks[id]
             other.in_sync = False
             yield _put(local, node, None, [other], _token_of(other, tokens))

@@ -88,23 +88,17 @@ class Permissions:
 
     def _require_services(self, id: str, authorizer: Authorizer) -> None:
         """Require the permission for the stored services with this ID."""
-        id = id.lower()
-        if id == SERVERS_SERVICE:
+        if id.lower() == SERVERS_SERVICE:
             authorizer.require("write", "service", SERVERS_SERVICE)
-        for stored_id, entry in self._local.services.items():
-            if stored_id.lower() == id:
-                require_service_write(authorizer, entry.service)
+        for entry in self._local.services.in_any_case(id):
+            require_service_write(authorizer, entry.service)
 
     def _require_checks(self, ids: Iterable[str], authorizer: Authorizer) -> None:
         """Require the permission for the stored checks with these IDs."""
-        if authorizer.decision is None:  # everything is allowed, so TTL updates need no search
-            return
-        lower_ids = {id.lower() for id in ids}
+        lower_ids = [id.lower() for id in ids]
         if SERF_HEALTH.lower() in lower_ids:  # in the catalog, it is the node's check
             authorizer.require("write", "node", self._node)
-        for id, entry in self._local.checks.items():
-            if id.lower() not in lower_ids:
-                continue
+        for entry in [entry for id in lower_ids for entry in self._local.checks.in_any_case(id)]:
             if entry.check.service_id:
                 # A check keeps the name that its service had when the check was registered.
                 owner = None if entry.deleted else self._local.service(entry.check.service_id)
@@ -117,9 +111,8 @@ class Permissions:
         if not service_id:
             authorizer.require("write", "node", self._node)
         elif self._local.service(service_id) is not None:
-            for stored_id, entry in self._local.services.items():
-                if stored_id.lower() == service_id.lower():
-                    authorizer.require("write", "service", entry.service.service)
+            for entry in self._local.services.in_any_case(service_id):
+                authorizer.require("write", "service", entry.service.service)
 
     def _require_reserved(self, ids: Iterable[str], service_id: str, authorizer: Authorizer) -> None:
         """The IDs of the node's health and of others' maintenance mode belong to the node, also while not in use."""

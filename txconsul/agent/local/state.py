@@ -9,9 +9,10 @@ Source: Consul's documentation of anti-entropy and of checks.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, ItemsView, Iterable, Iterator, MutableMapping, ValuesView
 from contextlib import contextmanager
 from random import Random
+from typing import TypeVar
 
 import msgspec
 
@@ -74,6 +75,73 @@ def with_servers_addresses(service: NodeService, known: NodeService) -> NodeServ
     return msgspec.structs.replace(service, tagged_addresses={**addresses, **theirs}) if theirs else service
 
 
+E = TypeVar("E", LocalService, LocalCheck)
+
+
+class Entries(MutableMapping[str, E]):
+    """Entries by their ID, with indexes so that no request has to search all of them."""
+
+    def __init__(self, owner_of: Callable[[E], str]) -> None:
+        """@param owner_of: returns the ID of the service that an entry belongs to."""
+        self._owner_of: Callable[[E], str] = owner_of
+        self._entries: dict[str, E] = {}
+        self._by_lower_id: dict[str, dict[str, E]] = {}
+        self._by_owner: dict[str, dict[str, E]] = {}
+
+    def __getitem__(self, id: str) -> E:
+        return self._entries[id]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._entries)
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def __setitem__(self, id: str, entry: E) -> None:
+        before = self._entries.get(id)
+        if before is not None and self._owner_of(before) != self._owner_of(entry):
+            _discard(self._by_owner, self._owner_of(before), id)
+        self._entries[id] = entry
+        self._by_lower_id.setdefault(id.lower(), {})[id] = entry
+        self._by_owner.setdefault(self._owner_of(entry), {})[id] = entry
+
+    def __delitem__(self, id: str) -> None:
+        _discard(self._by_owner, self._owner_of(self._entries.pop(id)), id)
+        _discard(self._by_lower_id, id.lower(), id)
+
+    # These are much faster than the inherited ones, and anti-entropy calls them for every entry.
+
+    def get(self, id: str) -> E | None:  # type: ignore[override]
+        """Return an entry, or None."""
+        return self._entries.get(id)
+
+    def items(self) -> ItemsView[str, E]:
+        """Return the IDs with their entries."""
+        return self._entries.items()
+
+    def values(self) -> ValuesView[E]:
+        """Return the entries."""
+        return self._entries.values()
+
+    def copy(self) -> dict[str, E]:
+        """Return the entries by their ID, without the indexes."""
+        return self._entries.copy()
+
+    def in_any_case(self, id: str) -> Iterable[E]:
+        """Return the entries whose ID is this one in any letter case."""
+        return self._by_lower_id.get(id.lower(), {}).values()
+
+    def owned_by(self, service_id: str) -> Iterable[E]:
+        """Return the entries that belong to a service."""
+        return self._by_owner.get(service_id, {}).values()
+
+
+def _discard(index: dict[str, dict[str, E]], key: str, id: str) -> None:
+    del index[key][id]
+    if not index[key]:
+        del index[key]
+
+
 class LocalState:
     """
     @param output_interval: maximum seconds before a check's new output is sent (Consul's C{check_update_interval}); 0
@@ -89,8 +157,8 @@ class LocalState:
         self._rng = rng
         self._watchers: dict[str, set[Callable[[], object]]] = {}
         self._held: dict[str, None] | None = None
-        self.services: dict[str, LocalService] = {}
-        self.checks: dict[str, LocalCheck] = {}
+        self.services: Entries[LocalService] = Entries(lambda entry: "")
+        self.checks: Entries[LocalCheck] = Entries(lambda entry: entry.check.service_id)
         self.node_in_sync = False
         self._sends_at_once = False
 
@@ -116,9 +184,7 @@ class LocalState:
 
     def checks_of(self, service_id: str) -> Iterator[HealthCheck]:
         """Yield the checks of one service; those of the node if the id is empty."""
-        return (
-            entry.check for entry in self.checks.values() if not entry.deleted and entry.check.service_id == service_id
-        )
+        return (entry.check for entry in self.checks.owned_by(service_id) if not entry.deleted)
 
     # ---- changing ----
 
