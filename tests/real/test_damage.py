@@ -106,6 +106,28 @@ class DamageTests(ProcessTestCase):
             self.assertIn(str(path), process.output)
         self.assertNotIn("Traceback", process.output)
 
+    def test_garbageInAgentFiles(self) -> None:
+        """Files that are not part of Raft never stop the start, whatever bytes they have."""
+        settings = {
+            "node_id": (self.data / "node-id").read_text(),
+            "kv_events": {"enabled": True},
+            "acl": {"enable_token_persistence": True},
+        }
+        process = self.started(**settings)
+        self.ask("PUT", "/v1/agent/service/register", '{"Name": "web", "Check": {"TTL": "1h"}}')
+        self.ask("PUT", "/v1/agent/check/pass/service:web")
+        self.stopped(process)
+        paths = [path for path in self.data.rglob("*") if path.is_file() and "raft" not in path.parts]
+        paths += [self.data / "acl-tokens.json", self.data / "watches.json"]
+        for garbage in (b'{"\xff\xfe', b"[" * 5000, b"null"):
+            for path in paths:
+                if path.name != "format":
+                    path.write_bytes(garbage)
+            process = self.started(**settings)
+            self.assertEqual(self.value("key/0"), b"value 0")
+            self.stopped(process)
+            self.assertNotIn("Traceback", process.output)
+
     def test_tornTail(self) -> None:
         """An incomplete last write is removed with a warning. All earlier writes are there."""
         start, end = self.batches()[-1]

@@ -35,3 +35,16 @@ class RecoveryTests(ProcessTestCase):
         servers = self.ask("GET", "/v1/operator/raft/configuration").json()["Servers"]
         self.assertEqual([one["ID"] for one in servers], [node_id])
         self.stopped(process)
+
+    def test_newID(self) -> None:
+        """A rebuilt server that got the old one's Raft data, and its own ID by C{peers.json}, takes over the node."""
+        process = self.started()
+        self.comes(lambda: len(self.ask("GET", "/v1/health/service/consul?passing").json()), 1)
+        self.stopped(process)
+        node_id = "99999999-2222-3333-4444-555555555555"
+        peers = [{"id": node_id, "address": f"{self.bind_host}:8300"}]
+        (self.data / "raft" / "peers.json").write_text(json.dumps(peers))
+        self.started(node_id=node_id, services=[{"name": "web"}])
+        self.comes(
+            lambda: [row["Node"]["ID"] for row in self.ask("GET", "/v1/health/service/web?passing").json()], [node_id]
+        )
