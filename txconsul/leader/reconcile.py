@@ -138,8 +138,8 @@ class Reconcile(Service):
         # The own node first: a leader with a new address must not be removed because another server has its old one.
         members = sorted(self._group.members(), key=lambda member: not self._is_own(member))
         self._members = MemberIndex(members)
-        for member in members:
-            self._wait(member.name, partial(self._look_at, member))
+        self._waiting.update({member.name: partial(self._look_at, member) for member in members})
+        self._next()
         if self._members.get(self._own.node) is None:  # before the pool is open, no other member is known
             self._wait(self._own.node, self._look_at_own)
             return
