@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+import os
+
+from twisted.internet.task import Clock
+
 from tests.agent.configuring import ConfigurationTestCase
+from txconsul.agent.auto_reload_config import INTERVAL_SECONDS, ChangedFiles, files_of
 
 OWN_FILES = {
     "server_metadata.json": '{"last_seen_unix":1000}',
@@ -47,6 +52,16 @@ class OwnFilesTests(ConfigurationTestCase):
         """An invalid file is reported, not the own files: it may be the one that names the data directory."""
         self.write("zone.json", "{", self.data)
         self.assertIn("zone.json", self.refused(*self.flags))
+
+    def test_autoReload(self) -> None:
+        """A new file causes a reload, but not an own file that the agent writes."""
+        configuration, clock, reloads = self.load(*self.flags, hcl=self.hcl), Clock(), []
+        ChangedFiles(lambda: files_of(configuration), lambda: reloads.append(True), clock).startService()
+        for name, expected in (("acl-tokens.json.new", []), ("more.json", [True])):
+            self.write(name, "{}", self.data)
+            os.utime(self.data, (len(name), len(name)))
+            clock.advance(INTERVAL_SECONDS)
+            self.assertEqual(reloads, expected)
 
     def test_settingsInOwnFile(self) -> None:
         """Settings in a file that the agent would overwrite are refused."""

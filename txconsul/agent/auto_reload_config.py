@@ -16,6 +16,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.own_files import DATA_FILES
 from txconsul.agent.timers import PeriodicService
 from txconsul.storage.disk_thread import Inline, Worker
 
@@ -37,6 +38,11 @@ def files_of(configuration: Configuration) -> Iterator[str]:
 def _stamp(path: str) -> tuple[int, ...] | None:
     """A value that changes when a file or directory is written or replaced; None if it does not exist."""
     try:
+        if os.path.isdir(path):  # it may also be the data directory, whose files the agent replaces
+            with os.scandir(path) as entries:
+                inodes = {entry.name: entry.inode() for entry in entries}
+            own = DATA_FILES if "node-id" in inodes else frozenset()
+            return tuple(sorted(hash(item) for item in inodes.items() if item[0] not in own))
         found = os.stat(path)
     except OSError:
         return None
