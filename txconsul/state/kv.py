@@ -277,10 +277,12 @@ class KV:
         return self.set(index, _with_lock(entry, existing.lock_index, ""), update_session=True)
 
     def release(self, index: int, key: bytes) -> None:
-        """Release the lock of an existing key, for any session."""
-        existing = self._find(key)
+        """Release the lock of a locked key, for any session. One session may hold thousands, so this avoids L{set}."""
+        existing, tables = self._find(key), self._tables
         assert existing is not None
-        self.set(index, _with_lock(existing, existing.lock_index, ""), update_session=True)
+        tables.kv.put(key, replace(existing, session="", modify_index=index, value=existing.value or None))
+        if tables.indexes.rows.get("kvs") != index:
+            tables.indexes.put("kvs", index)
 
     def delete(self, index: int, key: bytes) -> None:
         """Delete one key, if it exists. A tombstone keeps the index of its prefixes."""

@@ -19,7 +19,7 @@ from txconsul.records.health import CRITICAL, PASSING
 from txconsul.records.session import LOCK_DELAY_MAX, Session
 from txconsul.state.kv import KV
 from txconsul.state.prepared_queries import PreparedQueries
-from txconsul.state.tables import NAMELESS_CHECK, Tables, session_check_ids
+from txconsul.state.tables import NAMELESS_CHECK, SESSION_CHECK, Tables, session_check_ids
 
 if TYPE_CHECKING:
     from txconsul.state.registrations import Registrations
@@ -27,9 +27,6 @@ if TYPE_CHECKING:
 #: The behaviors for a session's keys.
 RELEASE = "release"
 DELETE = "delete"
-
-#: The type of a check that shows whether a session with a certain name exists.
-SESSION_CHECK = "session"
 
 Found = list[Session]
 
@@ -138,8 +135,6 @@ class Sessions:
     def _update_checks(self, index: int, session: Session, status: str, output: str) -> None:
         """Update the checks of the type session that have the session's name."""
         tables = self._tables
-        for key in tables.checks_by_node.keys(session.node.lower()):
-            check = tables.checks.rows.get(key)
-            if check is not None and check.type == SESSION_CHECK and check.definition.session_name == session.name:
-                changed = msgspec.structs.replace(check, status=status, output=output)
-                self.registrations.ensure_check(index, changed, preserve=True)
+        for key in tables.checks_by_session_name.keys((session.node.lower(), session.name)):
+            changed = msgspec.structs.replace(tables.checks.rows[key], status=status, output=output)
+            self.registrations.ensure_check(index, changed, preserve=True)
