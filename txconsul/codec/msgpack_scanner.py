@@ -7,8 +7,6 @@ are returned unchanged.
 
 from __future__ import annotations
 
-from typing import Any
-
 import msgpack
 
 from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage
@@ -109,14 +107,14 @@ class MessageScanner:
             raise BadMessage(f"a message of more than {self.bytes_max} bytes")
         self._begin = end
         data = self._data
-        found: Any = data[begin:end] if type(data) is bytes else memoryview(data)[begin:end]
+        found = data[begin:end] if type(data) is bytes else memoryview(data)[begin:end]
         if type(found) is not bytes and (self._copies or end - begin <= _COPIED_BYTES_MAX or end < len(data)):
             found = bytes(found)
         if end == len(data):
             self._release()
             if end <= _ROOM_KEPT_MAX and len(_spare) < _SPARE_MAX:
                 _spare.append(scanner)
-        return found
+        return found  # type: ignore[return-value]  # see "copies": decoders take a memoryview like bytes
 
     def rest(self) -> bytes:
         """Return the buffered bytes. The rest of the stream has another format, so nothing more may be added."""

@@ -6,7 +6,7 @@ Source: Consul's documentation of the agent HTTP API.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from ipaddress import ip_address
 from typing import Any
 
@@ -90,8 +90,9 @@ def members(server: ServerContext, request: MembersRequest, authorizer: Authoriz
 
 
 def _selected_members(
-    members: list[dict[str, Any]], request: MembersRequest, authorizer: Authorizer
+    known: Iterable[dict[str, Any]], request: MembersRequest, authorizer: Authorizer
 ) -> long_reads.Steps[LocalAnswer]:
+    members = yield from long_reads.gather(known)
     members = yield from long_reads.permitted(
         authorizer, members, lambda authorizer, member: authorizer.may("read", "node", member["Name"])
     )

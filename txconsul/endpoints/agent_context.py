@@ -4,7 +4,7 @@ What endpoints need of the agent around the server.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol, TypeVar
 
@@ -100,7 +100,7 @@ class Facts(Protocol):
     def document(self) -> dict[str, Any]:
         """Its configuration, and statistics."""
 
-    def members(self, wan: bool = False) -> list[dict[str, Any]] | None:
+    def members(self, wan: bool = False) -> Iterable[dict[str, Any]] | None:
         """The members of its gossip pool, itself included. @param wan: those of the WAN pool; None without one."""
 
     def version(self) -> dict[str, str]:

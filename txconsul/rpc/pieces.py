@@ -21,6 +21,8 @@ from txconsul.errors import PeerMisbehaved
 
 #: Maximum size of the data that is written in one turn of the reactor.
 TURN_BYTES_MAX = 1 << 19
+#: Seconds of one turn for making pieces, which may be compressed.
+TURN_SECONDS_MAX = 0.002
 #: The size that a piece counts at least. With compression, a small piece can need much work.
 PIECE_BYTES_MIN = 1 << 15
 #: Received data that was not read yet. Above this size, the connection is paused.
@@ -102,9 +104,10 @@ class PieceWriter:
             return
         self._pumping = True
         given = 0
+        until = self._clock.seconds() + TURN_SECONDS_MAX
         try:
             while not (self._paused or self._over or self._awaited is not None):
-                if given >= TURN_BYTES_MAX:
+                if given >= TURN_BYTES_MAX or (given and self._clock.seconds() > until):
                     self._soon = self._clock.callLater(0, self._go_on)
                     return
                 try:

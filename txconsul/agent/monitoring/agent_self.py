@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import platform
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 import msgspec
@@ -109,10 +109,10 @@ class AgentFacts:
             raise NotFound("Profiles need enable_debug = true in this agent's configuration")
         return profiles.make(name, seconds, as_text)
 
-    def members(self, wan: bool = False) -> list[dict[str, Any]] | None:
+    def members(self, wan: bool = False) -> Iterable[dict[str, Any]] | None:
         """See L{Facts<txconsul.endpoints.agent_context.Facts>}."""
         pool = self._pools.wan if wan else self._pools.lan
-        return None if pool is None else list(members_of(pool))
+        return None if pool is None else members_of(pool)
 
     def version(self) -> dict[str, str]:
         """Return the version of the program."""

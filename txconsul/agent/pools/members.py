@@ -29,7 +29,7 @@ def shown(member: Member) -> dict[str, Any]:
         "Name": member.name,
         "Addr": inet_ntoa(member.addr) if len(member.addr) == 4 else str(ip_address(member.addr)),
         "Port": member.port,
-        "Tags": dict(member.tags),
+        "Tags": member.tags,
         "Status": int(member.status),
         **dict(zip(_VERSIONS, member.vsn, strict=False)),
     }

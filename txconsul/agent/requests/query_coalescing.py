@@ -21,6 +21,7 @@ from txconsul.codec.gomsgpack import encode
 from txconsul.driver import Driver, TimeSlicer
 from txconsul.endpoints.blocking_query import bounded_seconds
 from txconsul.endpoints.cached_reads import View
+from txconsul.endpoints.long_reads import Steps
 from txconsul.endpoints.method_registry import Answer, Read
 from txconsul.endpoints.methods import METHODS
 from txconsul.endpoints.request_routing import Destination
@@ -117,12 +118,23 @@ class QueryCoalescer:
         answer = output.answer
         if len(output.askers) > 1 and isinstance(answer.value, list | tuple | dict):
             answer = replace(answer, view=View(answer.value, _nothing))  # its renderings are shared
-        self._slices.result(waiting.callback(answer) for waiting in _waiting(output.askers))
+
+        def steps() -> Steps[None]:
+            for waiting in _waiting(output.askers):
+                waiting.callback(answer)
+                yield
+
+        self._slices.result(steps())
 
     def _refuse(self, refused: DeliverError) -> None:
         error = refused.failure.value
-        # a shared traceback would grow each time
-        self._slices.result(waiting.errback(error.with_traceback(None)) for waiting in _waiting(refused.askers))
+
+        def steps() -> Steps[None]:
+            for waiting in _waiting(refused.askers):
+                waiting.errback(error.with_traceback(None))  # a shared traceback would grow each time
+                yield
+
+        self._slices.result(steps())
 
     def _answered(self, answer: Answer, ask: SendQuery) -> None:
         self._calls.pop(ask, None)
