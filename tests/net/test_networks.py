@@ -52,6 +52,14 @@ class DirectNetworkTests(SocketContract, TestCase):
         self.assertEqual(data, b"bye")
 
     @inlineCallbacks
+    def test_pollerPerPort(self) -> Any:
+        """Each port has its own poller, so the connections of one do not wait behind those of another."""
+        network = self.make_network()
+        first = yield self.listen(network, "tcp:0:interface=127.0.0.1", Factory.forProtocol(Echo))
+        second = yield self.listen(network, "tcp:0:interface=127.0.0.1", Factory.forProtocol(Echo))
+        self.assertIsNot(first._poller, second._poller)
+
+    @inlineCallbacks
     def test_early(self) -> Any:
         """Connections to a socket that was opened before the network are served as soon as the network exists."""
         listener = open_listener("127.0.0.1", 0)
