@@ -59,6 +59,8 @@ class Proxy(MultiService):
         self._settings = settings
         self._identity: MeshIdentity | None = None
         self._ports: dict[_Port, Any] = {}
+        #: The listeners that could not be opened at the latest attempt.
+        self._failing: set[_Port] = set()
         self._files = files
         self._limits: dict[str, ConnectionLimit] = {}
         self._settling = DeferredLock()
@@ -133,6 +135,7 @@ class Proxy(MultiService):
 
     async def _listen(self) -> None:
         wanted = self._wanted()
+        reported, self._failing = self._failing, set()
         for port in [port for port in self._ports if port not in wanted]:
             self._log.info("No longer listening for {name}", name=port[1])
             await self._ports.pop(port).stopListening()
@@ -146,8 +149,10 @@ class Proxy(MultiService):
                 continue
             try:
                 self._ports[port] = await self._agent.network.listen(place, limit.apply_to(listener.factory()))
-            except CannotListenError as error:
-                self._log.error("{error}; retrying in {seconds} s", error=error, seconds=RETRY_SECONDS)
+            except (CannotListenError, ValueError) as error:
+                if port not in reported:
+                    self._log.error("{error}; retrying every {seconds} s", error=error, seconds=RETRY_SECONDS)
+                self._failing.add(port)
                 self._alarm.set(self._agent.network.clock.seconds() + RETRY_SECONDS)
             else:
                 self._log.info("Listening for {name} on {host}:{port}", name=name, host=name.address, port=name.port)
