@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable
 from random import Random
 from typing import Any
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
 from tests.endpoints.serving import Served
 from txconsul.codec.config_entry import entry_from
+from txconsul.connect.discovery_chain import Chain
 from txconsul.endpoints.acl_context import ACLContext
 from txconsul.endpoints.authorizer import ALLOW_ALL
 from txconsul.errors import InvalidRequest
@@ -103,26 +103,40 @@ def random_entry(rng: Random) -> dict[str, Any]:
             {"Kind": "service-intentions", "Name": name, "Sources": [{"Name": other, **source}], **jwt},
             {"Kind": "jwt-provider", "Name": "okta", "JSONWebKeySet": {"Local": {"Filename": "/keys"}}},
             {"Kind": "terminating-gateway", "Name": "edge", "Services": [{"Name": name}]},
-            {
-                "Kind": "ingress-gateway",
-                "Name": rng.choice(["edge", "inner"]),
-                "Listeners": [{"Port": 80, "Protocol": protocol, "Services": [{"Name": name}]}],
-            },
+            gateway(rng.choice(["edge", "inner"]), protocol, name),
         ]
     )
 
 
-def write_entry(served: Served, raw: dict[str, Any], method: str = "ConfigEntry.Apply") -> None:
-    """Write or delete an entry, unless that is refused."""
-    with contextlib.suppress(InvalidRequest):
-        result = served.door.call(method, ConfigEntryRequest(entry=entry_from(raw), op="upsert"), ITSELF)
-        if isinstance(result, Deferred):
-            result.addErrback(lambda reason: reason.trap(InvalidRequest))
+def write_entry(served: Served, raw: dict[str, Any], method: str = "ConfigEntry.Apply") -> Deferred[Any]:
+    """Write or delete an entry. @return: fires with False if that is refused."""
+    request = ConfigEntryRequest(entry=entry_from(raw), op="upsert")
+    return maybeDeferred(served.door.call, method, request, ITSELF).addErrback(
+        lambda reason: not reason.trap(InvalidRequest)
+    )
 
 
-def entries(served: Served) -> list[Any]:
+def entries(served: Served, kind: str = "") -> list[Any]:
     """The entries without their indexes."""
-    return [replace(entry, create_index=0, modify_index=0) for entry in served.store.config_entries.list()]
+    return [replace(entry, create_index=0, modify_index=0) for entry in served.store.config_entries.list(kind)]
+
+
+def is_inconsistent(served: Served) -> bool:
+    """
+    Whether a discovery chain is invalid, or a listener for HTTP has a service with another protocol. Like Consul, the
+    state machine misses that when a distant target of a route changes. Only the same history may lead to such a state.
+    """
+    stored = served.store.config_entries
+    try:
+        protocols = {name: Chain(name, stored.get).protocol for name in SERVICES}
+    except InvalidRequest:
+        return True
+    return any(
+        listener.protocol not in ("tcp", protocols[service.name])
+        for gateway in stored.list("ingress-gateway")
+        for listener in gateway.listeners
+        for service in listener.services
+    )
 
 
 def defaults(name: str, protocol: str) -> dict[str, Any]:
@@ -133,6 +147,12 @@ def defaults(name: str, protocol: str) -> dict[str, Any]:
 def router(name: str, destination: str) -> dict[str, Any]:
     """A route between two services."""
     return {"Kind": "service-router", "Name": name, "Routes": [{"Destination": {"Service": destination}}]}
+
+
+def gateway(name: str, protocol: str, service: str) -> dict[str, Any]:
+    """An ingress gateway with one listener."""
+    listener = {"Port": 80, "Protocol": protocol, "Services": [{"Name": service}]}
+    return {"Kind": "ingress-gateway", "Name": name, "Listeners": [listener]}
 
 
 class ConfigEntryTests(Datacenters):
@@ -157,6 +177,10 @@ class ConfigEntryTests(Datacenters):
                         served, random_entry(rng), rng.choice(["ConfigEntry.Apply"] * 4 + ["ConfigEntry.Delete"])
                     )
             commands = self.replicate()
+            if is_inconsistent(self.primary):
+                intentions = [entries(served, "service-intentions") for served in (self.primary, self.secondary)]
+                self.assertEqual(*intentions, f"seed {seed}")
+                continue
             self.assertEqual(entries(self.secondary), entries(self.primary), f"seed {seed}")
             for entry in [command.entry for command in commands if command.op == "delete"]:
                 if entry.KIND == "service-intentions":
@@ -173,6 +197,26 @@ class ConfigEntryTests(Datacenters):
         commands = self.replicate()
         self.assertEqual(entries(self.secondary), entries(self.primary))
         self.assertEqual([command.entry.name for command in commands if command.op == "delete"], ["web"])
+
+    def test_onlyByHistory(self) -> None:
+        """An empty datacenter gets entries that could not be written now: they were valid when they were written."""
+        permission = {"Action": "allow", "HTTP": {"PathPrefix": "/"}}
+        for entry in (
+            gateway("a", "tcp", "web"),
+            defaults("web", "http"),
+            {"Kind": "service-intentions", "Name": "web", "Sources": [{"Name": "db", "Permissions": [permission]}]},
+            {"Kind": "mesh", "AllowEnablingPermissiveMutualTLS": True},
+            {**defaults("other", "tcp"), "MutualTLSMode": "permissive"},
+            {"Kind": "mesh"},
+            defaults("api", "http"),
+            defaults("db", "grpc"),
+            {"Kind": "service-splitter", "Name": "api", "Splits": [{"Weight": 100, "Service": "db"}]},
+            gateway("b", "grpc", "api"),
+            defaults("db", "http"),
+        ):
+            self.assertTrue(self.successResultOf(write_entry(self.primary, entry)), entry)
+        self.replicate()
+        self.assertEqual(entries(self.secondary), entries(self.primary))
 
     def test_impossible(self) -> None:
         """If an entry that is not replicated forbids a change, no route is deleted."""

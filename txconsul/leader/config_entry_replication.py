@@ -115,7 +115,8 @@ def rebuild_plan(
     Find writes that have the same result as the refused ones. The routing entries around them are deleted and written
     again: first the nearest ones, then more, until it works on a copy of the entries.
 
-    @return: the writes in their order; none if there is no way, so that no route is deleted in vain.
+    @return: the writes in their order. If only some of the refused ones can succeed, the others come last, and fail
+        again. If none can, there are no writes, so that no route is deleted in vain.
     """
     wanted: dict[Key, ConfigEntry] = {}
     routes: list[tuple[ConfigEntry, set[str]]] = []
@@ -130,17 +131,23 @@ def rebuild_plan(
             wanted.pop(_key(request.entry), None)
         else:
             wanted[_key(request.entry)] = request.entry
+    differing = {_key(request.entry) for request in refused}
     obstacles: list[ConfigEntry] = []
+    plan: list[ConfigEntryRequest] = []
     while True:
-        trial = _Trial(wanted, [_key(request.entry) for request in refused])
-        yield from trial.load(stored)
-        if (yield from trial.rebuild(obstacles)):
-            return trial.writes
+        for routes_first in (False, True):
+            trial = _Trial(wanted, differing)
+            yield from trial.load(stored)
+            remaining = yield from trial.rebuild(obstacles, routes_first)
+            if not remaining:
+                return trial.writes
+            if not plan and {_key(request.entry) for request in remaining} < differing:
+                plan = [*trial.writes, *remaining]
         nearest = [(entry, names) for entry, names in routes if not services.isdisjoint(names)]
         if len(nearest) == len(obstacles):
             nearest = routes  # proxy-defaults affects all services
         if len(nearest) <= len(obstacles):
-            return []
+            return plan
         obstacles = [entry for entry, _ in nearest]
         services.update(*[names for _, names in nearest])
 
@@ -168,41 +175,64 @@ class _Trial:
             self._store.tables.config_entries.put(_key(entry), entry)
             yield
 
-    def rebuild(self, obstacles: Sequence[ConfigEntry]) -> Steps[bool]:
-        """Delete the obstacles, then write what is wanted. @return: whether all of it was accepted."""
+    def rebuild(self, obstacles: Sequence[ConfigEntry], routes_first: bool) -> Steps[list[ConfigEntryRequest]]:
+        """
+        Delete the obstacles, then write what is wanted.
+
+        @param routes_first: write the routes while the services still have the protocols of their gateways' listeners.
+        @return: the writes that are still refused.
+        """
         yield from self._apply_all([*map(_deletion, obstacles)])
-        for key in sorted(self._differing):
-            entry = self._wanted.get(key)
-            if entry is not None and entry.KIND == _INGRESS:
-                yield from self._write_gateway(entry)
-            elif isinstance(entry, ServiceIntentionsConfigEntry):
+        entries = [self._wanted[key] for key in sorted(self._differing) if key in self._wanted]
+        for entry in entries:
+            if isinstance(entry, ServiceIntentionsConfigEntry):
                 self._release_legacy_ids(entry)
-            yield
+                yield
+        gateways: list[Any] = [entry for entry in entries if entry.KIND == _INGRESS]
+        # another listener for the same service would forbid the protocol tcp
+        gateways.sort(key=lambda gateway: all(listener.protocol != "tcp" for listener in gateway.listeners or ()))
+        for gateway in gateways:
+            yield from self._write_gateway(gateway)
+        if routes_first:
+            yield from self._settle(key for key in self._differing if key[0] in CHAIN_KINDS)
+            # a gateway is only validated again when a service that it names changes, so those come next
+            for name in self._reached_from(name for gateway in gateways for name in gateway.related_services):
+                yield from self._settle([(ServiceConfigEntry.KIND, name.lower())])
         mesh = self._stored(MeshConfigEntry.KIND, "mesh") or MeshConfigEntry()
         if any(getattr(self._wanted.get(key), "mutual_tls_mode", "") == "permissive" for key in self._differing):
             # the primary datacenter has withdrawn this permission after it was used
             self._apply(_write(replace(mesh, allow_enabling_permissive_mutual_tls=True)))
         yield from self._settle(self._differing - {_key(mesh)})
         yield from self._settle(self._differing)
-        return not self._remaining(self._differing)
+        return self._remaining(self._differing)
 
     def _write_gateway(self, gateway: Any) -> Steps[None]:
         """
-        A service may change its protocol behind a TCP listener. But the listener can only be written while the service
-        has the protocol C{tcp}, and so no intentions with HTTP permissions.
+        A listener can only be written while its services have its protocol. But they may have changed it afterwards:
+        behind a TCP listener, or as the target of another service's route.
         """
-        yield from self._settle(self._differing - {_key(gateway)}, _ROUTING_KINDS)
+        yield from self._settle(key for key in self._differing if key[0] not in _ROUTING_KINDS)
         if self._apply(_write(gateway)):
             return
         for listener in gateway.listeners or ():
-            for service in (listener.services or ()) if listener.protocol == "tcp" else ():
-                intentions = self._stored(_INTENTIONS, service.name)
-                if intentions is not None and any(source.permissions for source in intentions.sources or ()):
-                    self._apply(_write(_denying(intentions, intentions.sources)))
-                defaults = self._stored(ServiceConfigEntry.KIND, service.name) or ServiceConfigEntry(name=service.name)
-                self._apply(_write(replace(defaults, protocol="tcp")))
+            for name in self._reached_from(service.name for service in listener.services or ()):
+                intentions = self._stored(_INTENTIONS, name)
+                sources = () if intentions is None else intentions.sources or ()
+                if listener.protocol == "tcp" and any(source.permissions for source in sources):
+                    self._apply(_write(_denying(intentions, sources)))
+                defaults = self._stored(ServiceConfigEntry.KIND, name) or ServiceConfigEntry(name=name)
+                self._apply(_write(replace(defaults, protocol=listener.protocol)))
                 yield
         self._apply(_write(gateway))
+
+    def _reached_from(self, services: Iterable[str]) -> list[str]:
+        """These services, and those to which their wanted routes lead."""
+        reached = [name for name in services if name != "*"]
+        for name in reached:
+            for kind in CHAIN_KINDS:
+                route = self._wanted.get((kind, name.lower()))
+                reached += [other for other in (route.related_services if route else ()) if other not in reached]
+        return reached
 
     def _release_legacy_ids(self, wanted: ServiceIntentionsConfigEntry) -> None:
         """A source can get another legacy ID only if it was removed in between."""
@@ -229,9 +259,9 @@ class _Trial:
                 requests.append(_write(wanted))
         return requests
 
-    def _settle(self, keys: Iterable[Key], except_kinds: frozenset[str] = frozenset()) -> Steps[None]:
+    def _settle(self, keys: Iterable[Key]) -> Steps[None]:
         """Make these entries as they are wanted, as far as that is accepted."""
-        yield from self._apply_all(self._remaining(key for key in keys if key[0] not in except_kinds))
+        yield from self._apply_all(self._remaining(keys))
 
     def _apply_all(self, requests: list[ConfigEntryRequest]) -> Steps[None]:
         """Repeat refused writes as long as others succeed."""
