@@ -282,7 +282,8 @@ SAMPLES = [
     Sample("POST", "acl/logout", status=403),
     # operators
     *_reads("status/leader", "status/peers", "operator/raft/configuration", "operator/autopilot/configuration"),
-    *_reads("operator/autopilot/health", "operator/autopilot/state", "operator/usage", "snapshot"),
+    *_reads("operator/autopilot/health", "operator/autopilot/state", "operator/usage?global", "snapshot"),
+    *_reads("operator/usage", scope=Scope.DATACENTER),
     Sample("PUT", "operator/autopilot/configuration?cas=1", {"MaxTrailingLogs": 250}),
     Sample("DELETE", f"operator/raft/peer?id={_UNKNOWN}", status=500),
     Sample("POST", f"operator/raft/transfer-leader?id={_UNKNOWN}", status=500, scope=Scope.DATACENTER),

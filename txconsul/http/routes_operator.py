@@ -121,9 +121,7 @@ def _shown_health(server: AutopilotServerHealth) -> OperatorServerHealth:
 
 
 def _usage_of(api: API, target: Target, rest: bytes) -> OperatorUsageRequest:
-    return OperatorUsageRequest(
-        datacenter=datacenter(api, target), options=options_of(api, target), global_=target.has("global")
-    )
+    return OperatorUsageRequest(options=options_of(api, target), global_=target.has("global"))
 
 
 def _usage(api: API, call: Call, request: Request) -> OperatorUsageRequest:
