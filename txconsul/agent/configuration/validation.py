@@ -428,8 +428,9 @@ def _warnings(configuration: Configuration, values: Values) -> None:
                 f"acl.{key}: {policy!r} is not one of {', '.join(known)}; no agent starts with it once ACLs are on",
             )
     https = configuration.tls.https
+    from_mesh = configuration.tls.automatic or (configuration.server and configuration.connect.enabled)
     values.warn_if(
-        configuration.https_addresses and not (https.cert_file and https.key_file) and not configuration.tls.automatic,
+        configuration.https_addresses and not (https.cert_file and https.key_file) and not from_mesh,
         "ports.https is set, but there is no certificate: no client can connect to it until tls.https.cert_file and"
         " tls.https.key_file are set",
     )
