@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.errors import UnknownCommand
 from txconsul.net.http1_client import Response
-from txconsul.testing import MemoryCluster
+from txconsul.testing import MemoryCluster, memory_agent
 from txconsul.testing.memory_agent import MemoryAgent
 
 #: More than fit into one message of a leader, so that a new server gets them in several steps.
@@ -45,6 +45,7 @@ class StartingTests(SynchronousTestCase):
 
     def filled(self, servers: int) -> MemoryCluster:
         """A cluster with some data."""
+        self.patch(memory_agent, "FILES", 8192)  # nearly 3,000 requests may wait for a leader
         configuration = {"limits": {"http_max_conns_per_client": 4000}}
         cluster = MemoryCluster(servers=servers, configuration=configuration).start()
         first = cluster.leader()
