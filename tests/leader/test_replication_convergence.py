@@ -230,6 +230,18 @@ class ConfigEntryTests(Datacenters):
             [(command.op, command.entry.KIND) for command in self.replicate()], [("upsert", "service-resolver")]
         )
 
+    def test_partlyImpossible(self) -> None:
+        """An entry that can never be written does not hold back the others that need intermediate states."""
+        for served, protocol in ((self.primary, "grpc"), (self.secondary, "http")):
+            for entry in (defaults("web", protocol), defaults("api", protocol), router("web", "api")):
+                write_entry(served, entry)
+        exported = [{"Name": "db", "Consumers": [{"Peer": "p"}]}]
+        write_entry(self.secondary, {"Kind": "exported-services", "Name": "default", "Services": exported})
+        write_entry(self.primary, {"Kind": "service-resolver", "Name": "db", "Redirect": {"Datacenter": "dc3"}})
+        self.replicate()
+        for kind in ("service-defaults", "service-router"):
+            self.assertEqual(entries(self.secondary, kind), entries(self.primary, kind))
+
     def test_legacyIDs(self) -> None:
         """An intention that was created again has another ID. In between, its destination denies everything."""
         for source, between in (("web", "upsert"), ("*", "delete")):

@@ -141,7 +141,9 @@ def rebuild_plan(
             remaining = yield from trial.rebuild(obstacles, routes_first)
             if not remaining:
                 return trial.writes
-            if not plan and {_key(request.entry) for request in remaining} < differing:
+            failed = {_key(request.entry) for request in remaining}
+            written = {_key(request.entry) for request in trial.writes}
+            if not plan and failed < differing and failed.isdisjoint(written):  # none stays in an intermediate state
                 plan = [*trial.writes, *remaining]
         nearest = [(entry, names) for entry, names in routes if not services.isdisjoint(names)]
         if len(nearest) == len(obstacles):
