@@ -124,7 +124,7 @@ class Consensus(Status):
             self._on_obstacle,
             self._measures.waited,
         )
-        self._reads = ReadBarriers(self._applying)
+        self._reads = ReadBarriers(self._applying, clock)
         self._proposed = self._applying.proposed
         self._observers = Observers()
         self._driver: Driver | None = None

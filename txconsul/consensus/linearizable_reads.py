@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
 
 from txconsul.consensus.applier import Applier
+from txconsul.driver import FairQueue
 from txconsul.errors import NoLeader
 from txconsul.raft.messages import ReadFailed, ReadReady
+
+#: Seconds of one turn for reads that may be served. One round of heartbeats confirms thousands.
+_TURN_SECONDS = 0.004
 
 
 class ReadBarriers:
     """Reads wait until leadership is confirmed, then until the committed entries are applied."""
 
-    def __init__(self, applying: Applier) -> None:
+    def __init__(self, applying: Applier, clock: IReactorTime) -> None:
         self._applying = applying
+        self._queue = FairQueue(clock, _TURN_SECONDS)
         self._asked: dict[int, Deferred[None]] = {}
         self._confirmed: list[tuple[int, Deferred[None]]] = []
 
@@ -30,7 +36,7 @@ class ReadBarriers:
         """Leadership is confirmed for a read."""
         waiting = self._asked.pop(output.ticket)
         if self._applying.keeps_state:
-            waiting.callback(None)
+            self._release(waiting)
         else:
             self._serve(output.index, waiting)
 
@@ -45,9 +51,13 @@ class ReadBarriers:
 
     def _serve(self, index: int, waiting: Deferred[None]) -> None:
         if self._applying.applied >= index:
-            waiting.callback(None)
+            self._release(waiting)
         else:
             self._confirmed.append((index, waiting))
+
+    def _release(self, waiting: Deferred[None]) -> None:
+        """A read may be served in a later turn: it then sees a state that is at least as new."""
+        self._queue.run(None, waiting.callback)
 
     def failed(self, output: ReadFailed) -> None:
         """Leadership was lost before it was confirmed."""
@@ -60,7 +70,7 @@ class ReadBarriers:
             ready = [waiting for index, waiting in self._confirmed if index <= applied]
             self._confirmed = [each for each in self._confirmed if each[0] > applied]
             for waiting in ready:
-                waiting.callback(None)
+                self._release(waiting)
 
     def stop(self) -> None:
         """Fail all waiting reads."""
