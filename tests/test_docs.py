@@ -199,8 +199,10 @@ class ScheduledSnapshotsTests(TestCase):
         if not page.is_file():
             self.skipTest("there is no documentation beside the tests")
         section = page.read_text().partition("\n## Scheduled snapshots\n")[2].partition("\n## ")[0]
-        local, remote = re.findall(r"```hcl\n(.*?)```", section, re.DOTALL)
+        local, remote, several = re.findall(r"```hcl\n(.*?)```", section, re.DOTALL)
         self.assertEqual(load(agent_flags(["-dev", f"-hcl={remote}"])).snapshot_agent.bucket, "example-backups")
+        destinations = load(agent_flags(["-dev", f"-hcl={several}"])).snapshot_agent
+        self.assertEqual((len(destinations.directories), len(destinations.buckets)), (1, 1))
         folder = Path(self.mktemp()).resolve()
         folder.mkdir(parents=True)
         settings = decode(hcl.parse(local.replace("/var/backups/consul", str(folder))), json=False).values
