@@ -196,7 +196,7 @@ class IStableStore(Interface):
 
     def store(term, vote):
         """
-        Make term and vote durable before this returns. Elections are rare, so these writes need no thread.
+        Make term and vote durable before this returns. It may be called in a thread, one call at a time.
 
         @raise DiskFull: there is no space; the earlier record is still valid.
         @raise DiskFailed: the sync failed.

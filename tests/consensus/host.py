@@ -20,6 +20,7 @@ from txconsul.raft.messages import Role
 from txconsul.raft.timing import Timing
 from txconsul.records.raft import Configuration, Entry, Server
 from txconsul.simulation.network import Network, Transport
+from txconsul.storage.disk_thread import Worker
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
 from txconsul.testing.clock import SimulatedClock
 
@@ -122,6 +123,7 @@ class Host:
         self.machine = WordMachine()
         self.log: CountingLog
         self.watcher = Watcher()
+        self.vote_worker: Worker | None = None
         self.consensus: Consensus
 
     def start(self, *servers: str, recovery: Recovery | None = None) -> Deferred[None]:
@@ -141,6 +143,7 @@ class Host:
             timing=TIMING,
             policy=SnapshotPolicy(threshold=20, interval=1.0, trailing=self.trailing),
             slices=TimeSlicer(self.clock, 0.0, 0.001),
+            vote_worker=self.vote_worker,
         )
         self.consensus.observe(self.watcher)
         self.network.servers[self.id] = self.consensus

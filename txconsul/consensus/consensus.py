@@ -33,7 +33,7 @@ from txconsul.consensus.snapshots import DiscardedSnapshot, SnapshotPolicy, Snap
 from txconsul.consensus.startup import Recovery, Startup, Stored
 from txconsul.consensus.status import Status
 from txconsul.consensus.user_snapshot_restore import UserRestore
-from txconsul.driver import Driver, TimeSlicer
+from txconsul.driver import HOLD, Driver, TimeSlicer
 from txconsul.errors import (
     DiskFull,
     LeadershipLost,
@@ -60,6 +60,7 @@ from txconsul.raft.timing import Timing
 from txconsul.records.command import SINCE
 from txconsul.records.raft import NO_TIME, Configuration, EntryType, Suffrage
 from txconsul.records.snapshot import SnapshotMeta
+from txconsul.storage.disk_thread import Inline, Worker
 
 
 class Consensus(Status):
@@ -88,6 +89,7 @@ class Consensus(Status):
         slices: TimeSlicer | None = None,
         metrics: Metrics | None = None,
         releases: Callable[[], Mapping[str, tuple[int, int, int]]] | None = None,
+        vote_worker: Worker | None = None,
     ) -> None:
         """
         @param clock: monotonic.
@@ -95,11 +97,13 @@ class Consensus(Status):
         @param slices: splits long work, by default into slices of 10 ms.
         @param metrics: where to register the metrics.
         @param releases: returns the txconsul releases of the servers, by id; None if all run this one.
+        @param vote_worker: writes term and vote; None to do it in the reactor's thread.
         """
         self.id = id
         self.is_leader = False
         self._log_store = log_store
         self._stable_store = stable_store
+        self._vote_worker = vote_worker or Inline()
         self._transport = transport
         self._clock = clock
         self._seconds = clock.seconds
@@ -191,6 +195,7 @@ class Consensus(Status):
             core,
             log_store=self._log_store,
             stable_store=self._stable_store,
+            vote_worker=self._vote_worker,
             transport=self._transport,
             clock=self._clock,
             resume=self._resume,
@@ -218,7 +223,7 @@ class Consensus(Status):
             self._clock,
             {
                 raft.Send: durability.send,
-                raft.PersistState: durability.persist_state,
+                raft.PersistState: self._on_persist_state,
                 raft.Persist: self._on_persist,
                 raft.Truncate: durability.truncate,
                 raft.ResetLog: durability.reset_log,
@@ -500,6 +505,13 @@ class Consensus(Status):
 
     def _on_caught_up(self, _: None) -> None:
         self._observers.notify(lambda observer: observer.caught_up())
+
+    def _on_persist_state(self, output: raft.PersistState) -> object:
+        outcome = self._durability.persist_state(output)
+        if outcome is HOLD and self.is_leader:
+            # A leader stores only a newer term. It must stop serving now, however long the disk takes.
+            self._on_role(raft.RoleChanged(Role.FOLLOWER, output.term))
+        return outcome
 
     def _on_persist(self, output: raft.Persist) -> None:
         self._measures.dispatched_logs.value = len(output.entries)

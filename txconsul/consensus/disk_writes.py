@@ -28,6 +28,7 @@ from txconsul.raft.messages import (
     Truncate,
 )
 from txconsul.records.raft import Entry
+from txconsul.storage.disk_thread import Worker
 
 #: How long to wait, in seconds, before term or vote are written again after the disk was full.
 _RETRY_SECONDS = 1.0
@@ -40,6 +41,7 @@ class Durability:
     Carries out a core's outputs for the disk, and sends the messages that depend on it.
 
     @ivar full: whether the disk was full at the last write.
+    @ivar held_since: since when term and vote wait for the disk, and all later outputs with them; None if they do not.
     """
 
     log = Logger()
@@ -50,6 +52,7 @@ class Durability:
         *,
         log_store: ILogStore,
         stable_store: IStableStore,
+        vote_worker: Worker,
         transport: IRaftTransport,
         clock: IReactorTime,
         resume: Callable[[], object],
@@ -58,6 +61,7 @@ class Durability:
         failed: Callable[[str, Failure], object],
     ) -> None:
         """
+        @param vote_worker: calls the stable store.
         @param resume: continues with the outputs that were held.
         @param timed: measures a sync of the log; gets its Deferred and returns it.
         @param synced: called after the core received the result of a write: drain it.
@@ -66,6 +70,8 @@ class Durability:
         self._core = core
         self._log_store = log_store
         self._stable_store = stable_store
+        self._vote_worker = vote_worker
+        self._resume = resume
         self._transport = transport
         self._clock = clock
         self._synced = synced
@@ -74,7 +80,9 @@ class Durability:
         self._newest: Entry | None = None
         self._changed = False
         self._refused = False
-        self._held = False  # term and vote wait for free space, and all later outputs with them
+        self.held_since: float | None = None
+        self._storing = False  # the worker is writing them
+        self._outcome: list[Failure | None] = []  # of that write, until the held output is carried out again
         self._term = core.term  # the newest stored term; the core may have a newer one
         self._sends: list[Send] = []
         # Each sync belongs to an era. When the disk is full, the era ends, and later syncs of it are ignored.
@@ -87,15 +95,28 @@ class Durability:
     # ---- outputs ----
 
     def persist_state(self, output: PersistState) -> object:
-        """Store term and vote. While the disk is full, all later outputs wait."""
-        try:
-            self._stable_store.store(output.term, output.vote)
-        except DiskFull as error:
-            self._log_full(error)
-            self._held = True
+        """
+        Store term and vote. All later outputs wait until these are durable, also while the disk is full. The driver
+        repeats this call with the same output after each C{resume}.
+        """
+        if self.held_since is None:
+            self.held_since = self._clock.seconds()
+        if not self._storing:
+            self._storing = True
+            stored = self._vote_worker.run(self._stable_store.store, output.term, output.vote)
+            stored.addBoth(self._outcome.append)
+            if not self._outcome:
+                stored.addCallback(lambda _: self._resume())
+        if not self._outcome:
+            return HOLD
+        self._storing, outcome = False, self._outcome.pop()
+        if isinstance(outcome, Failure):
+            if not isinstance(outcome.value, DiskFull):
+                outcome.raiseException()
+            self._log_full(outcome.value)
             self._retry.start(_RETRY_SECONDS)
             return HOLD
-        self._held = False
+        self.held_since = None
         self._term = output.term
         return None
 
@@ -138,7 +159,7 @@ class Durability:
             self._sends = [send for send in self._sends if _claim(send) <= last]
         if self._newest is not None or self._changed or self._sends:
             self._sync()
-        if self._refused and not self._held:
+        if self._refused and self.held_since is None:
             self._refused = False
             self._dropped()
 
@@ -192,7 +213,7 @@ class Durability:
         self._sends = []
         # The core created its queued outputs before it knew about the failure. Refuse them first, then report it.
         self._refused = True
-        if not self._held:
+        if self.held_since is None:
             self._synced()
 
     def _dropped(self) -> None:

@@ -126,7 +126,10 @@ class Status:
             return self._seconds() - self._applying.blocked_at
         if self._driver is None:
             return None
-        seconds = self._seconds() - self.core.last_contact
+        contact, held_since = self.core.last_contact, self._durability.held_since
+        if held_since is not None:  # nothing is applied until term and vote are stored
+            contact = min(contact, held_since)
+        seconds = self._seconds() - contact
         return seconds if seconds < float("inf") else None
 
     def follower_contacts(self) -> list[float]:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from random import Random
 from typing import TYPE_CHECKING, Any
 
+from twisted.internet.defer import Deferred
+from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from txconsul.consensus import Consensus, Observer, SnapshotPolicy
@@ -19,6 +21,7 @@ from txconsul.simulation import invariants
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.simulation.network import Transport
 from txconsul.simulation.state_machine import ListMachine, Place
+from txconsul.storage.disk_thread import Inline
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
 from txconsul.testing.clock import ProcessClock
 
@@ -68,6 +71,18 @@ class _Stable(MemoryStableStore):
         super().store(term, vote)
         self._server.trace(f"persist term={term} vote={vote}")
         self._server.may_crash()
+
+
+class _DelayedWorker(Inline):
+    """Writes term and vote in the time of a sync, while the server goes on receiving messages."""
+
+    def __init__(self, server: SimulatedServer) -> None:
+        self._server = server
+
+    def run(self, work: Callable[..., Any], *arguments: Any) -> Deferred[Any]:
+        """See L{Inline.run}."""
+        server = self._server
+        return deferLater(server.clock, server.sync_seconds * 2 * server.rng.random(), work, *arguments)
 
 
 class SimulatedServer(Observer):
@@ -144,6 +159,7 @@ class SimulatedServer(Observer):
             timing=self.timing,
             policy=self.policy,
             slices=TimeSlicer(clock, 0.0, 0.001),
+            vote_worker=_DelayedWorker(self),
         )
         consensus.observe(self)
 

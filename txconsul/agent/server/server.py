@@ -131,6 +131,7 @@ class Server(MultiService, Observer):
             settings.id,
             log_store=stores.log,
             stable_store=stores.stable,
+            vote_worker=stores.votes,
             snapshot_store=stores.snapshots,
             machine=self.machine,
             transport=transport,

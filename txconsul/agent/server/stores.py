@@ -47,9 +47,10 @@ class Stores(NamedTuple):
     @ivar counts: what C{log} and C{stable} count; None in memory.
     @ivar archives: writes and proves the archives of scheduled snapshots, which may take minutes.
     @ivar prove: restores such an archive into an empty state.
-    @ivar files: writes the agent's registrations and tokens.
-    @ivar configuration: reads the configuration, which may be on another disk.
+    @ivar files: writes the agent's registrations and tokens, and reads the data directory for requests.
+    @ivar configuration: reads the configuration and the UI's files, which may be on another disk.
     @ivar audit: writes the audit log, likewise.
+    @ivar votes: writes term and vote to C{stable}.
     """
 
     node_id: str
@@ -68,6 +69,7 @@ class Stores(NamedTuple):
     files: Worker = Inline()
     configuration: Worker = Inline()
     audit: Worker = Inline()
+    votes: Worker = Inline()
 
 
 def volatile(reactor: Any, node_id: str, *, kv_events: bool = False, disk: MemoryDisk | None = None) -> Stores:
@@ -141,6 +143,7 @@ def on_disk(
         files_thread = DiskThread(reactor, "agent files")
         configuration_thread = DiskThread(reactor, "configuration")
         audit_thread = DiskThread(reactor, "audit")
+        vote_thread = DiskThread(reactor, "raft vote")
         counts = LogCounts()
         log = SegmentLog(
             str(directory.raft), log_thread, segment_bytes=segment_bytes, tail_bytes_max=tail_bytes_max, counts=counts
@@ -170,6 +173,7 @@ def on_disk(
             await _ended(configuration_thread, reactor)
             await _ended(audit_thread, reactor)
             await files_thread.close()
+            await vote_thread.close()
             await log.close()
             if history is not None:
                 await history.close()
@@ -196,6 +200,7 @@ def on_disk(
         files_thread,
         configuration_thread,
         audit_thread,
+        vote_thread,
     )
 
 
