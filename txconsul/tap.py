@@ -7,22 +7,29 @@ agents to join it elects itself, and its data directory is C{./txconsul-data}.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
-from typing import Any
+from functools import partial
+from io import StringIO
+from typing import Any, TextIO
 
 import msgspec
 from twisted.application.service import IService, MultiService
-from twisted.logger import globalLogPublisher
+from twisted.logger import ILogObserver, LogEvent, globalLogPublisher
 from twisted.python.usage import UsageError
 
 from txconsul.agent.configuration import Configuration
 from txconsul.agent.configuration.flags import AGENT_FLAGS, AgentFlags, agent_flags
-from txconsul.agent.monitoring.logs import at_level, observer
+from txconsul.agent.monitoring.log_thread import Out
+from txconsul.agent.monitoring.logs import BackgroundLines, at_level, json_line, text_line
 from txconsul.agent.startup import assemble, default_data_dir, explained, log_file, syslog
 from txconsul.agent.startup_validation import configured
 from txconsul.errors import TxconsulError
 from txconsul.language.goflags import FlagError, HelpWanted, defaults_text
 from txconsul.process import handle_signals, monotonic, stop_failed
+
+#: The option of C{twist} that makes the observer for its log file.
+_LOG_FACTORY = "fileLogObserverFactory"
 
 
 class Options(dict[str, Any]):
@@ -95,6 +102,17 @@ def _with_bootstrap(configuration: Configuration) -> Configuration:
     return msgspec.structs.replace(configuration, bootstrap=True)
 
 
+def _formatter(factory: Callable[[TextIO], ILogObserver]) -> Callable[[LogEvent], str]:
+    """Return a function that formats an event as the observers of C{factory} write it."""
+
+    def format_line(event: LogEvent) -> str:
+        line = StringIO()
+        factory(line)(event)
+        return line.getvalue()
+
+    return format_line
+
+
 def makeService(options: Options) -> IService:
     """
     Make the agent for these options.
@@ -104,17 +122,31 @@ def makeService(options: Options) -> IService:
     from twisted.internet import reactor
 
     monotonic(reactor)
+    logs: list[BackgroundLines] = []
+
+    def open_log(out: Out, line: Callable[[LogEvent], str]) -> BackgroundLines:
+        logs.append(BackgroundLines(out, line))
+        return logs[-1]
+
+    def fail() -> None:
+        # The process will end without its exit handlers.
+        reactor.addSystemEventTrigger("after", "shutdown", lambda: [log.close() for log in logs])  # type: ignore[attr-defined]
+        stop_failed(reactor)
+
+    if options.parent is not None and _LOG_FACTORY in options.parent:  # twist starts to log after this function
+        options.parent[_LOG_FACTORY] = partial(open_log, line=_formatter(options.parent[_LOG_FACTORY]))
 
     parent = MultiService()
     configuration = options.configuration
     try:
         file = log_file(configuration)
         if file is not None:  # in addition to the log of twist's own options
-            globalLogPublisher.addObserver(observer(file, level=configuration.log.level, json=configuration.log.json))
+            lines = open_log(file, json_line if configuration.log.json else text_line)
+            globalLogPublisher.addObserver(at_level(lines, configuration.log.level))
         to_syslog = syslog(configuration)
         if to_syslog is not None:
             globalLogPublisher.addObserver(at_level(to_syslog, configuration.log.level))
-        agent = assemble(configuration, reactor, lambda: stop_failed(reactor), options.reread)
+        agent = assemble(configuration, reactor, fail, options.reread)
         agent.setServiceParent(parent)
     except (TxconsulError, OSError) as error:
         raise SystemExit(f"txconsul: {explained(error)}") from None

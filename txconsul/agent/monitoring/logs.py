@@ -117,33 +117,18 @@ def json_line(event: LogEvent) -> str:
 
 
 @implementer(ILogObserver)
-class TextLines:
-    """Writes L{text_line}s."""
-
-    _line = staticmethod(text_line)
-
-    def __init__(self, out: Out) -> None:
-        self._out = out
-
-    def __call__(self, event: LogEvent) -> None:
-        self._out.write(self._line(event))
-        self._out.flush()
-
-
-class JSONLines(TextLines):
-    """Writes L{json_line}s."""
-
-    _line = staticmethod(json_line)
-
-
-@implementer(ILogObserver)
 class BackgroundLines:
     """Writes lines in a thread. Warnings and errors wait briefly for it, since the process may be about to crash."""
 
-    def __init__(self, out: Out, json: bool) -> None:
-        self._line = json_line if json else text_line
+    def __init__(self, out: Out, line: Callable[[LogEvent], str]) -> None:
+        """@param line: formats an event."""
+        self._line = line
         self._thread = LogThread(out, self._describe_loss)
-        atexit.register(self._thread.close)
+        atexit.register(self.close)
+
+    def close(self) -> None:
+        """Write the last lines. This happens by itself when the interpreter exits."""
+        self._thread.close()
 
     def __call__(self, event: LogEvent) -> None:
         self._thread.write(self._line(event))
@@ -155,15 +140,6 @@ class BackgroundLines:
         return self._line(
             {"log_format": text, "log_level": LogLevel.warn, "log_namespace": __name__, "log_time": time.time()}
         )
-
-
-def observer(out: Out, *, level: str, json: bool) -> ILogObserver:
-    """
-    Return an observer that writes the events of a level and above.
-
-    @param level: one of L{LEVELS}, in any case.
-    """
-    return at_level(JSONLines(out) if json else TextLines(out), level)
 
 
 def at_level(inner: ILogObserver, level: str) -> ILogObserver:
@@ -179,7 +155,7 @@ def begin(level: str, json: bool, file: Out | None = None, syslog: ILogObserver 
     """
     threshold = LogLevelFilterPredicate(defaultLogLevel=LEVELS[level.lower()])
     outs: list[Out] = [sys.stdout] if file is None else [sys.stdout, file]
-    observers: list[ILogObserver] = [BackgroundLines(out, json) for out in outs]
+    observers: list[ILogObserver] = [BackgroundLines(out, json_line if json else text_line) for out in outs]
     if syslog is not None:
         observers.append(syslog)
     globalLogBeginner.beginLoggingTo(
