@@ -23,12 +23,19 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.agent.monitoring.agent_self import AgentFacts, AgentInfo
 from txconsul.agent.monitoring.log_file import CannotLog, LogFile
-from txconsul.agent.monitoring.logs import LEVELS, observer
+from txconsul.agent.monitoring.logs import LEVELS, at_level, json_line, text_line
 from txconsul.agent.monitoring.telemetry import Telemetry
 from txconsul.errors import DiskFull
 from txconsul.metrics.metrics import Metrics
 from txconsul.process import PidFile, handle_signals, monotonic, notify
 from txconsul.serf.coordinate import ORIGIN
+
+
+def observer(out: io.StringIO, *, level: str, json: bool) -> Any:
+    """An observer that writes lines at once."""
+    line = json_line if json else text_line
+    write: Any = lambda event: out.write(line(event))  # noqa: E731
+    return at_level(write, level)
 
 
 def written(level: str, as_json: bool) -> str:
@@ -273,11 +280,11 @@ class FactsTests(SynchronousTestCase):
         self.assertEqual(document["DebugConfig"], {"a": 1})
         self.assertEqual(document["Coord"], ORIGIN)
         self.assertNotIn("xDS", document)
-        self.assertEqual(self.facts.members(), [])
+        self.assertEqual(list(self.facts.members() or ()), [])
 
     def test_host(self) -> None:
         """The machine, without errors on this one."""
-        host = self.facts.host()
+        host = self.successResultOf(self.facts.host())
         self.assertIsNone(host["Errors"])
         self.assertGreater(host["Memory"]["total"], 0)
         self.assertGreater(host["Disk"]["total"], 0)

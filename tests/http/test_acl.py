@@ -6,6 +6,7 @@ from typing import Any
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from twisted.internet.defer import succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
@@ -51,8 +52,8 @@ class BootstrapTests(SynchronousTestCase):
         refusal = f"Permission denied: ACL bootstrap no longer allowed (reset index: {index})"
         self.assertEqual(it.say("PUT", "/v1/acl/bootstrap", token=""), (403, refusal))
         given, forgotten = [index + 1, index], []
-        it.granting.reset_index = lambda: given[0]
-        it.granting.forget_reset = lambda: forgotten.append(given[0])
+        it.granting.reset_index = lambda: succeed(given[0])
+        it.granting.forget_reset = lambda: succeed(forgotten.append(given[0]))
         self.assertIn("Invalid bootstrap reset index", it.say("PUT", "/v1/acl/bootstrap", token="")[1])
         given.pop(0)
         secret = an_id(5)

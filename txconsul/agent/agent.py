@@ -44,7 +44,7 @@ from txconsul.agent.local.state import LocalState
 from txconsul.agent.monitoring.agent_self import AgentFacts, agent_stats, portrait
 from txconsul.agent.monitoring.debug_config import debug_config
 from txconsul.agent.monitoring.gauges import runtime_gauges
-from txconsul.agent.monitoring.host_info import CPUTimes, host_gauges
+from txconsul.agent.monitoring.host_info import CPUTimes, DiskUsage, host_gauges
 from txconsul.agent.monitoring.log_file import LogFile
 from txconsul.agent.monitoring.metric_sinks import sinks_for
 from txconsul.agent.monitoring.operator_doctor import Examiner
@@ -125,6 +125,7 @@ class Agent(MultiService):
         self._failed = failed
         self.reloading = reloading.Reloading(configuration, reread, self._reloadable, stores.configuration)
         self._file_writer = FileWriter(stores.files)
+        self._disk_usage = DiskUsage(configuration.data_dir, stores.files, self._clock)
         self._change_log_level = change_log_level
         #: Fires when all services and checks are loaded, from the configuration and the data directory.
         self._loaded: Deferred[None] = Deferred()
@@ -266,6 +267,7 @@ class Agent(MultiService):
             certificates=self._own_certificates,
             refused=self.catalog.anti_entropy.refused,
             syncs=self.server.consensus.recent_syncs if self._configuration.server else lambda seconds: (),
+            disk_usage=self._disk_usage,
         )
 
     def _own_certificates(self) -> Iterator[tuple[str, Certificate]]:
@@ -279,7 +281,7 @@ class Agent(MultiService):
         return API(
             self.door,
             http_settings(configuration),
-            http_routes(configuration, self._network),
+            http_routes(configuration, self._network, self._stores.configuration),
             self.cache,
             self._telemetry.metrics,
             do_long=self.context.slices.result,
@@ -300,7 +302,8 @@ class Agent(MultiService):
         metrics.gauges(lambda: self.delegate.gauges())
         if configuration.telemetry.enable_host_metrics:
             times = CPUTimes()
-            metrics.gauges(lambda: host_gauges(times, configuration.data_dir))
+            self._disk_usage.refresh()
+            metrics.gauges(lambda: host_gauges(times, self._disk_usage))
         return telemetry
 
     def _make_pools(self) -> Pools:
@@ -339,6 +342,7 @@ class Agent(MultiService):
             self._telemetry,
             self.pools,
             lambda: profiles if self.reloading.current.enable_debug or self._configuration.acl.enabled else None,
+            self._stores.configuration,
         )
 
     def _make_delegate(self) -> ServerDelegate | ClientDelegate:

@@ -4,11 +4,11 @@ What the ACL methods need of their server.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, succeed
 
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.records.acl import ACLAuthMethod
@@ -93,8 +93,8 @@ class ACLContext:
         is_primary: bool = True,
         replicates_tokens: bool = False,
         replication_token: Callable[[], str] = str,
-        reset_index: Callable[[], int] = int,
-        forget_reset: Callable[[], object] = lambda: None,
+        reset_index: Callable[[], Awaitable[int]] = lambda: succeed(0),
+        forget_reset: Callable[[], Awaitable[None]] = lambda: succeed(None),
         methods: AuthMethods | None = None,
     ) -> None:
         self.default_policy = default_policy

@@ -95,15 +95,16 @@ async def bootstrap(
     """Create the first management token: once, and again if an operator allows it after it was lost."""
     if server.primary:
         raise TxconsulError(ACLDisabled.text)  # with the status of any error, as in Consul
-    store, granting, secret = server.store, server.acl, request.bootstrap_secret
-    last, given = store.acl_tokens.bootstrapped, 0
+    granting, secret = server.acl, request.bootstrap_secret
+    last, given = server.store.acl_tokens.bootstrapped, 0
     if last:
-        given = granting.reset_index()
+        given = await granting.reset_index()
         if not given:
             raise InvalidRequest(f"{BOOTSTRAP_REFUSED} (reset index: {last})")
         if given != last:
             raise InvalidRequest(f"Invalid bootstrap reset index (specified {given}, reset index: {last})")
-    granting.forget_reset()
+    await granting.forget_reset()
+    store = server.store
     if secret:
         if not is_uuid(secret):
             raise InvalidRequest("uuid string is wrong length" if len(secret) != 36 else "uuid is improperly formatted")

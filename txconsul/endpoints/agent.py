@@ -39,10 +39,10 @@ def version(server: ServerContext, request: DCSpecificRequest, authorizer: Autho
 
 
 @server("Agent.Host", DCSpecificRequest, Rule.AGENT)
-def host(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, Any]:
+async def host(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, Any]:
     """The machine: memory, processors, disk."""
     authorizer.require("read", "operator")
-    return server.facts.host()
+    return await server.facts.host()
 
 
 @server("Agent.Metrics", DCSpecificRequest, Rule.AGENT)

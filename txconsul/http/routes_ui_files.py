@@ -11,11 +11,13 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from html import escape
 from mimetypes import guess_type
 from pathlib import Path
+from typing import Any
 
+from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.logger import Logger
 
 from txconsul.http.request import Request
@@ -60,7 +62,11 @@ def disabled_routes(content_path: str) -> list[Route]:
 
 
 def web_routes(
-    content_path: str, directory: str, datacenter: str, options: Mapping[str, object] | None = None
+    content_path: str,
+    directory: str,
+    datacenter: str,
+    options: Mapping[str, object] | None = None,
+    run_blocking: Callable[..., Deferred[Any]] = maybeDeferred,
 ) -> list[Route]:
     """
     The routes of the UI, which have priority over others with the same path.
@@ -69,6 +75,7 @@ def web_routes(
     @param directory: contains files that replace the program's own; empty for none.
     @param datacenter: the datacenter that the page shows first.
     @param options: what else the page needs from the configuration.
+    @param run_blocking: calls a function that reads files with its arguments, in a thread.
     """
     root = Path(directory) if directory else _OWN
     head = b"" if directory else _POLICY
@@ -83,10 +90,17 @@ def web_routes(
         found = Path(os.path.normpath(root / path.lstrip("/")))
         return found if path and found.is_relative_to(root) and found.is_file() else root / _INDEX
 
-    def show(api: API, call: Call, request: Request) -> Response:
-        file = find(text(call.path_suffix))
+    def read(path: str) -> tuple[Path, bytes, str]:
+        """The file for a path, its content and its type. The first search for a type reads files too."""
+        file = find(path)
+        return file, file.read_bytes(), guess_type(file.name)[0] or "application/octet-stream"
+
+    def show(api: API, call: Call, request: Request) -> Deferred[Response]:
+        return Deferred.fromCoroutine(respond(api, text(call.path_suffix)))
+
+    async def respond(api: API, path: str) -> Response:
         try:
-            data = file.read_bytes()
+            file, data, kind = await run_blocking(read, path)
         except OSError as error:
             _log.warn("Failed to read the files of the web UI: error={error}", error=error)
             raise NotAPath("404 page not found\n") from None
@@ -95,7 +109,6 @@ def web_routes(
             for name, value in names.items():
                 page = page.replace(name, value)
             data = page.encode()
-        kind = guess_type(file.name)[0] or "application/octet-stream"
         charset = "; charset=utf-8" if kind.startswith("text/") else ""
         return Response(200, api.settings.index_head + head + f"Content-Type: {kind}{charset}\r\n".encode(), data)
 

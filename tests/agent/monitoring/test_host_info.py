@@ -6,10 +6,21 @@ import contextlib
 
 from hypothesis import given
 from hypothesis import strategies as st
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.monitoring.host_info import CPUTimes, disk, file_system, host_gauges, machine, memory, processors
+from txconsul.agent.monitoring.host_info import (
+    CPUTimes,
+    DiskUsage,
+    disk,
+    file_system,
+    host_gauges,
+    machine,
+    memory,
+    processors,
+)
 from txconsul.metrics.names import METRICS
+from txconsul.storage.disk_thread import Inline
 
 MEMINFO = (
     "MemTotal: 1000 kB\nMemFree: 400 kB\nBuffers: 50 kB\nCached: 150 kB\nHugePages_Total: 3\nHugepagesize: 2048 kB\n"
@@ -84,6 +95,12 @@ class MachineTests(SynchronousTestCase):
 
     def test_gauges(self) -> None:
         """All gauges are documented; without a data directory, there are none for the disk."""
-        found = {one.name for one in host_gauges(CPUTimes(), "/")}
+        found = {one.name for one in host_gauges(CPUTimes(), DiskUsage("/", Inline(), Clock()))}
         self.assertEqual(found, {name for name in METRICS if name.startswith("host.")})
-        self.assertFalse([one for one in host_gauges(CPUTimes(), "") if one.name.startswith("host.disk")])
+        self.assertFalse(
+            [
+                one
+                for one in host_gauges(CPUTimes(), DiskUsage("", Inline(), Clock()))
+                if one.name.startswith("host.disk")
+            ]
+        )

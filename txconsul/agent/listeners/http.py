@@ -14,6 +14,8 @@ from txconsul.http.routes_ui_files import disabled_routes, web_routes
 from txconsul.http.settings import HTTPSettings
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND
+from txconsul.storage.disk_thread import Worker
+from txconsul.storage.limited_worker import LimitedWorker
 
 
 def http_settings(configuration: Configuration) -> HTTPSettings:
@@ -42,8 +44,8 @@ def http_settings(configuration: Configuration) -> HTTPSettings:
     )
 
 
-def http_routes(configuration: Configuration, network: INetwork) -> list[Route]:
-    """Return the routes: the API and, if it is enabled, the web UI."""
+def http_routes(configuration: Configuration, network: INetwork, worker: Worker) -> list[Route]:
+    """Return the routes: the API and, if it is enabled, the web UI. @param worker: reads the files of the UI."""
     ui = configuration.ui
     routes = ROUTES_WITH_ACL if configuration.acl.enabled else ROUTES
     if not ui.enabled:
@@ -57,4 +59,8 @@ def http_routes(configuration: Configuration, network: INetwork) -> list[Route]:
         "dashboard": ui.dashboard_url_templates.get("service", ""),
         "accessControl": configuration.acl.enabled,
     }
-    return [*routes, metrics, *web_routes(ui.content_path, ui.dir, configuration.datacenter, options)]
+    return [
+        *routes,
+        metrics,
+        *web_routes(ui.content_path, ui.dir, configuration.datacenter, options, LimitedWorker(worker).run),
+    ]

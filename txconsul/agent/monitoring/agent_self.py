@@ -10,6 +10,7 @@ import os
 import platform
 import threading
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -29,6 +30,8 @@ from txconsul.agent.pools.members import member_of, members_of
 from txconsul.agent.pools.pools import Pools
 from txconsul.errors import NotFound
 from txconsul.records.coordinate import Position
+from txconsul.storage.disk_thread import Worker
+from txconsul.storage.limited_worker import LimitedWorker
 
 #: The Envoy versions that were tested with this configuration.
 ENVOY_VERSIONS = ("1.40.2", "1.39.3", "1.36.2")
@@ -59,6 +62,7 @@ class AgentFacts:
     @param stats: returns the agent's statistics, by topic.
     @param pools: the gossip pools.
     @param profiles: creates profiles of the process; None if they are disabled.
+    @param worker: reads the facts about the machine.
     @ivar portrait: may be replaced at any time.
     @ivar log: the clients that follow the log.
     """
@@ -72,6 +76,7 @@ class AgentFacts:
         telemetry: Telemetry,
         pools: Pools,
         profiles: Callable[[], Profiles | None] = lambda: None,
+        worker: Worker | None = None,
     ) -> None:
         self.portrait = portrait
         self._debug = debug
@@ -85,7 +90,7 @@ class AgentFacts:
         self.follow_metrics = telemetry.follow
         self.metrics = telemetry.metrics.document
         self.exposed_metrics = telemetry.metrics.exposed
-        self.host = machine
+        self.host = partial(LimitedWorker(worker).run, machine)
 
     def document(self) -> dict[str, Any]:
         """Return the configuration and the current state of the agent."""

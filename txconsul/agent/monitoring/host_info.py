@@ -12,7 +12,14 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+from twisted.internet.defer import Deferred, succeed
+from twisted.internet.interfaces import IReactorTime
+
 from txconsul.metrics.metrics import Gauge
+from txconsul.storage.disk_thread import Worker
+
+#: Maximum seconds for which L{DiskUsage.measure} waits for the disk.
+MEASURE_SECONDS = 0.5
 
 _KIB = 1024
 #: The names in the result, and the fields of /proc/meminfo.
@@ -207,6 +214,38 @@ def disk(path: str) -> dict[str, Any]:
     }
 
 
+class DiskUsage:
+    """
+    Calls L{disk} in a worker thread, one call at a time.
+
+    @ivar latest: the last result; None before the first one, after an error, and without a path.
+    """
+
+    def __init__(self, path: str, worker: Worker, clock: IReactorTime) -> None:
+        """@param path: a directory on the disk; empty for none."""
+        self._path = path
+        self._worker = worker
+        self._clock = clock
+        self._busy = False
+        self.latest: dict[str, Any] | None = None
+
+    def refresh(self) -> Deferred[None]:
+        """Update L{latest}, unless an update is running. @return: a Deferred that fires when this call is done."""
+        if self._busy or not self._path:
+            return succeed(None)
+        self._busy = True
+        return self._worker.run(disk, self._path).addErrback(lambda failure: None).addCallback(self._finished)
+
+    def _finished(self, usage: dict[str, Any] | None) -> None:
+        self._busy, self.latest = False, usage
+
+    def measure(self) -> Deferred[dict[str, Any] | None]:
+        """Return a new result, or the last one if the disk is slow or another update is running."""
+        done: Deferred[None] = Deferred()
+        self.refresh().addCallback(done.callback)
+        return done.addTimeout(MEASURE_SECONDS, self._clock, lambda *_: None).addCallback(lambda _: self.latest)
+
+
 def _percent(part: float, whole: float) -> float:
     return 100 * part / whole if whole else 0.0
 
@@ -243,12 +282,9 @@ class CPUTimes:
         return found
 
 
-def host_gauges(times: CPUTimes, data_dir: str) -> Iterator[Gauge]:
-    """
-    The gauges of C{telemetry.enable_host_metrics}.
-
-    @param data_dir: a directory on the disk to report; empty for none.
-    """
+def host_gauges(times: CPUTimes, disk_usage: DiskUsage) -> Iterator[Gauge]:
+    """The gauges of C{telemetry.enable_host_metrics}. Those of the disk were measured after the previous call."""
+    disk_usage.refresh()
     try:
         kinds = memory()
         for name, key in (("total", "total"), ("available", "available"), ("used", "used"), ("free", "free")):
@@ -257,8 +293,8 @@ def host_gauges(times: CPUTimes, data_dir: str) -> Iterator[Gauge]:
         for cpu, shares in times.look().items():
             for name, share in shares.items():
                 yield Gauge(f"host.cpu.{name}", share, (("cpu", cpu),))
-        if data_dir:
-            usage, labels = disk(data_dir), (("path", data_dir),)
+        if (usage := disk_usage.latest) is not None:
+            labels = (("path", usage["path"]),)
             for name, key in (("size", "total"), ("used", "used"), ("available", "free")):
                 yield Gauge(f"host.disk.{name}", usage[key], labels)
             yield Gauge("host.disk.used_percent", usage["usedPercent"], labels)

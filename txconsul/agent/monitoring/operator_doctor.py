@@ -18,7 +18,7 @@ from twisted.internet.protocol import Factory, Protocol
 from twisted.python.failure import Failure
 
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.monitoring.host_info import disk
+from txconsul.agent.monitoring.host_info import DiskUsage
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.routing import Routing
 from txconsul.endpoints.server_context import ServerContext
@@ -84,6 +84,7 @@ class Examiner:
         certificates: Certificates,
         refused: Mapping[str, str],
         syncs: Callable[[float], Sequence[float]],
+        disk_usage: DiskUsage,
     ) -> None:
         """
         @param certificates: those of this agent that nothing renews by itself.
@@ -100,6 +101,7 @@ class Examiner:
         self._certificates = certificates
         self._refused = refused
         self._syncs = syncs
+        self._disk_usage = disk_usage
 
     # ---- this agent ----
 
@@ -109,10 +111,10 @@ class Examiner:
 
     async def _report(self) -> AgentReport:
         closed = await self._closed_ports()
+        space = await self._disk_usage.measure() or {"free": 0, "total": 0}
         context, configuration = self._context, self._configuration
         group = context.consensus.configuration.servers
         syncs = self._syncs(_SYNC_AGE_SECONDS)
-        space = disk(configuration.data_dir) if configuration.data_dir else {"free": 0, "total": 0}
         own = next((server for server in self._servers() if server.name == configuration.node_name), None)
         return AgentReport(
             node=configuration.node_name,

@@ -7,11 +7,14 @@ Source: Consul's documentation of resetting the ACL system.
 
 from __future__ import annotations
 
-import contextlib
 import re
+from functools import partial
 from pathlib import Path
 
 from twisted.logger import Logger
+
+from txconsul.storage.disk_thread import Worker
+from txconsul.storage.limited_worker import LimitedWorker
 
 _FILE = "acl-bootstrap-reset"
 _NUMBER = re.compile(r"\s*([0-9]{1,20})", re.ASCII)
@@ -22,15 +25,16 @@ class BootstrapReset:
 
     _log = Logger("txconsul.server")
 
-    def __init__(self, directory: str) -> None:
+    def __init__(self, directory: str, worker: Worker) -> None:
         self._path = Path(directory) / _FILE if directory else None
+        self._worker = LimitedWorker(worker)
 
-    def index(self) -> int:
+    async def index(self) -> int:
         """The index in the file; 0 without one."""
         if self._path is None:
             return 0
         try:
-            found = _NUMBER.match(self._path.read_text("utf-8", "replace"))
+            found = _NUMBER.match(await self._worker.run(self._path.read_text, "utf-8", "replace"))
         except FileNotFoundError:
             return 0
         except OSError as error:
@@ -41,8 +45,7 @@ class BootstrapReset:
             return 0
         return int(found[1])
 
-    def forget(self) -> None:
+    async def forget(self) -> None:
         """Delete the file."""
         if self._path is not None:
-            with contextlib.suppress(FileNotFoundError):
-                self._path.unlink()
+            await self._worker.run(partial(self._path.unlink, missing_ok=True))

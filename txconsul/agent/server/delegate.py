@@ -103,7 +103,7 @@ class ServerDelegate(MultiService):
             group=group,
             forwarder=forwarder,
             other_datacenters=routing.other_datacenters,
-            acl=_acl_context(configuration, tokens, network, environment),
+            acl=_acl_context(configuration, tokens, network, environment, stores),
             remote_tokens=_remote_tokens(configuration, network, environment, metrics),
         )
         self.departing = ServerLeave(stores.node_id, self.server.consensus, network.clock)
@@ -222,9 +222,9 @@ class ServerDelegate(MultiService):
 
 
 def _acl_context(
-    configuration: Configuration, tokens: AgentTokens, network: INetwork, environment: Environment
+    configuration: Configuration, tokens: AgentTokens, network: INetwork, environment: Environment, stores: Stores
 ) -> ACLContext:
-    reset = BootstrapReset(configuration.data_dir)
+    reset = BootstrapReset(configuration.data_dir, stores.files)
     return ACLContext(
         configuration.acl.default_policy if configuration.acl.enabled else "allow",
         configuration.acl.down_policy,

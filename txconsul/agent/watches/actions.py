@@ -7,7 +7,6 @@ Source: Consul's documentation "Watches", its handlers.
 from __future__ import annotations
 
 import os
-import tempfile
 from collections.abc import Awaitable, Callable
 
 from twisted.internet.defer import CancelledError
@@ -17,7 +16,7 @@ from txconsul.agent.checks.http import HTTPCheck
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.checks.programs import Start
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch
-from txconsul.children import CannotStart
+from txconsul.children import CannotStart, input_file
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import OutgoingTLS, TLSOptions
 from txconsul.records.health import PASSING
@@ -49,9 +48,7 @@ def _running(words: list[str], start: Start) -> Handler:
 
     async def run(change: Change) -> bool:
         output = OutputTail(OUTPUT_BYTES_MAX)
-        with tempfile.TemporaryFile() as stdin:
-            stdin.write(render(change.data) + b"\n")
-            stdin.seek(0)
+        with input_file(render(change.data) + b"\n") as stdin:
             try:
                 program = start(words, output, stdin=stdin, environment={"CONSUL_INDEX": str(change.index)})
             except CannotStart as error:

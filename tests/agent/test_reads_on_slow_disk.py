@@ -1,0 +1,59 @@
+"""What requests read from the disk is read by a worker."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.storage.held_worker import HeldWorker
+from txconsul.agent.monitoring.host_info import MEASURE_SECONDS, CPUTimes, DiskUsage, host_gauges
+from txconsul.agent.server.acl_bootstrap_reset import BootstrapReset
+from txconsul.errors import Unavailable
+from txconsul.storage.limited_worker import TASKS_MAX, LimitedWorker
+
+
+class SlowDiskTests(SynchronousTestCase):
+    """The worker waits for the test."""
+
+    def setUp(self) -> None:
+        self.worker = HeldWorker()
+        self.directory = Path(self.mktemp()).absolute()
+        self.directory.mkdir(parents=True)
+
+    def test_limit(self) -> None:
+        """Too many tasks are refused. Those of clients that have disconnected count until they have run."""
+        limited = LimitedWorker(self.worker)
+        for _ in range(TASKS_MAX):
+            task = limited.run(int)
+            task.cancel()
+            self.failureResultOf(task, CancelledError)
+        self.failureResultOf(limited.run(int), Unavailable)
+        self.worker.release()
+        task = limited.run(int, "7")
+        self.worker.release()
+        self.assertEqual(self.successResultOf(task), 7)
+
+    def test_bootstrapReset(self) -> None:
+        """The file is read and deleted by the worker."""
+        file = self.directory / "acl-bootstrap-reset"
+        reset = BootstrapReset(str(self.directory), self.worker)
+        index = Deferred.fromCoroutine(reset.index())
+        forgotten = Deferred.fromCoroutine(reset.forget())
+        missing = Deferred.fromCoroutine(reset.index())
+        file.write_text("12\n")
+        self.worker.release()
+        self.assertEqual([self.successResultOf(result) for result in (index, forgotten, missing)], [12, None, 0])
+
+    def test_diskUsage(self) -> None:
+        """A hanging measurement is neither repeated nor awaited for long."""
+        clock = Clock()
+        usage = DiskUsage(str(self.directory), self.worker, clock)
+        measured = usage.measure()
+        self.assertNotIn("host.disk.size", [gauge.name for gauge in host_gauges(CPUTimes(), usage)])
+        clock.advance(MEASURE_SECONDS)
+        self.assertEqual((self.successResultOf(measured), len(self.worker.tasks)), (None, 1))
+        self.worker.release()
+        self.assertIn("host.disk.size", [gauge.name for gauge in host_gauges(CPUTimes(), usage)])

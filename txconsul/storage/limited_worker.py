@@ -1,0 +1,40 @@
+"""Limit the disk work that requests can queue, so that a hanging disk does not fill the memory."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from twisted.internet.defer import Deferred, fail
+
+from txconsul.errors import Unavailable
+from txconsul.storage.disk_thread import Inline, Worker
+
+T = TypeVar("T")
+
+#: The maximum number of unfinished tasks. More are refused.
+TASKS_MAX = 1024
+
+
+class LimitedWorker:
+    """Passes tasks to a L{Worker}, which may have other users too."""
+
+    def __init__(self, worker: Worker | None = None) -> None:
+        """@param worker: None to work in the caller's thread."""
+        self._worker = worker or Inline()
+        self._unfinished = 0
+
+    def run(self, work: Callable[..., T], *arguments: Any) -> Deferred[T]:
+        """Like L{Worker.run}, but fail with L{Unavailable} at the limit. A cancelled task counts until it has run."""
+        if self._unfinished >= TASKS_MAX:
+            return fail(Unavailable("too many requests are waiting for the disk"))
+        result: Deferred[T] = Deferred()
+
+        def finished(outcome: Any) -> None:
+            self._unfinished -= 1
+            result.callback(outcome)
+
+        task = self._worker.run(work, *arguments)
+        self._unfinished += 1
+        task.addBoth(finished)
+        return result
