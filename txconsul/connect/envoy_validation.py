@@ -56,7 +56,16 @@ def validate_entry(entry: ConfigEntry) -> Iterator[None]:
 
     @raise InvalidRequest: Envoy would reject a value.
     """
-    for problem in _entry_problems(entry):
+    return _validating(_entry_problems(entry))
+
+
+def validate_permissions(permissions: Iterable[IntentionPermission | None] | None) -> Iterator[None]:
+    """Like L{validate_entry}, for the permissions of one intention."""
+    return _validating(_permission_problems(permissions or ()))
+
+
+def _validating(problems: Iterable[str]) -> Iterator[None]:
+    for problem in problems:
         if problem:
             raise InvalidRequest(problem)
         yield

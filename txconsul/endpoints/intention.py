@@ -15,11 +15,12 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, maybeDeferred
 
 from txconsul.caching.entry import CachedType
-from txconsul.connect.envoy_validation import permissions_problem
+from txconsul.connect.envoy_validation import validate_permissions
 from txconsul.connect.spiffe import DEFAULT, BadSpiffeID, ServiceID, parse_spiffe_id
 from txconsul.endpoints import long_reads
 from txconsul.endpoints.authorizer import Authorizer
 from txconsul.endpoints.leader_context import LeaderContext
+from txconsul.endpoints.long_reads import Steps
 from txconsul.endpoints.method_registry import Answer, NoCommit, Rule, read, server, write
 from txconsul.endpoints.server_context import ServerContext
 from txconsul.endpoints.write_permissions import WritePermissions
@@ -81,7 +82,7 @@ def _written(request: IntentionRequest, result: Any, leader: LeaderContext) -> s
 )
 def apply(
     store: Store, request: IntentionRequest, authorizer: Authorizer, leader: LeaderContext
-) -> IntentionRequest | NoCommit:
+) -> Steps[IntentionRequest | NoCommit]:
     """Create, change or delete an intention; returns the ID of one that is written by ID."""
     wanted = request.intention or Intention()
     if wanted.source_peer:
@@ -98,7 +99,7 @@ def apply(
         case "update":
             change = _updated(store, wanted, permissions, leader)
         case "upsert":
-            change = _upserted(store, wanted, permissions)
+            change = yield from _upserted(store, wanted, permissions)
         case "delete":
             change = _deleted(store, wanted, permissions)
         case unknown:
@@ -138,7 +139,7 @@ def _updated(
     return IntentionMutation(id=wanted.id, value=_with_id(wanted, leader))
 
 
-def _upserted(store: Store, wanted: Intention, permissions: WritePermissions) -> IntentionMutation:
+def _upserted(store: Store, wanted: Intention, permissions: WritePermissions) -> Steps[IntentionMutation]:
     if wanted.id:
         raise InvalidRequest("ID must not be specified")
     _require_write(wanted, permissions)
@@ -148,9 +149,9 @@ def _upserted(store: Store, wanted: Intention, permissions: WritePermissions) ->
             raise InvalidRequest("Meta must not be specified")
         if present.meta != wanted.meta:
             raise InvalidRequest("Meta must not be specified, or should be unchanged during an update.")
-    problem = permissions_problem(wanted.permissions)
-    if problem:
-        raise InvalidRequest(problem)
+    if wanted.permissions:
+        yield from validate_permissions(wanted.permissions)
+        _require_write(wanted, permissions)  # the stored entry may have changed between the steps
     source = replace(_source(wanted), permissions=wanted.permissions)
     return IntentionMutation(
         destination=ServiceName(name=wanted.destination_name), source=ServiceName(name=source.name), value=source
