@@ -27,10 +27,10 @@ class Calling:
 
     message_bytes_max = 1 << 20
 
-    def __init__(self, id: str) -> None:
+    def __init__(self, id: str, listeners: dict[str, str] | None = None) -> None:
         self._call: Call | None = None
         self._saying: list[bytes] = []
-        self.envoy = Envoy(self._say, id)
+        self.envoy = Envoy(self._say, id, listeners)
 
     def _say(self, request: bytes) -> None:
         self._saying.append(request)

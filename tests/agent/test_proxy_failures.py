@@ -6,20 +6,29 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 from twisted.internet.protocol import Factory
+from twisted.internet.task import deferLater
 from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.test_proxies_cluster import ANONYMOUS, PATH, PORTS, SECRET, Calling
 from tests.xds.envoy import Envoy
+from txconsul.agent.proxies import xds_stream
 from txconsul.agent.proxies.proxy_state import ProxyState
+from txconsul.agent.proxies.xds_stream import RESUME_SECONDS
+from txconsul.driver import TimeSlicer
 from txconsul.endpoints import config_entry
 from txconsul.errors import CallLost, Unavailable
 from txconsul.rpc.grpc_client import Call, CallFailed
 from txconsul.rpc.grpc_server import Status
 from txconsul.testing import MemoryCluster
+from txconsul.xds import endpoints
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
 
 PUBLIC = "public_listener:0.0.0.0:21000"
+EXT_AUTHZ = {
+    "Name": "builtin/ext-authz",
+    "Arguments": {"ProxyType": "connect-proxy", "Config": {"GrpcService": {"Target": {"URI": "127.0.0.1:9191"}}}},
+}
 LOOKAHEAD = "/(?!public).*"
 ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": SECRET, "agent": SECRET}}
 
@@ -80,9 +89,9 @@ class MeshTestCase(SynchronousTestCase):
         service = {"Kind": kind, "Name": kind, "Port": 8443, "Proxy": {"Config": config}}
         self.ask("PUT", "agent/service/register", service)
 
-    def connect(self, id: str = "web-sidecar-proxy") -> tuple[Envoy, Call]:
-        """Connect an Envoy without a token."""
-        calling = Calling(id)
+    def connect(self, id: str = "web-sidecar-proxy", listeners: dict[str, str] | None = None) -> tuple[Envoy, Call]:
+        """Connect an Envoy without a token. @param listeners: the versions that it has already."""
+        calling = Calling(id, listeners)
         call = Call(PATH, "agent", calling.begin)
         factory: Any = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
         self.addCleanup(lambda: call.ended.addErrback(lambda reason: reason.trap(CallLost)))
@@ -176,6 +185,44 @@ class FailedQueryTests(MeshTestCase):
             self.cluster.advance(20)
             self.assertEqual(envoy.received, [])
 
+    def test_defaults(self) -> None:
+        """Without the central configuration, only upstreams listen. The others open when it arrives."""
+        self.sidecar("db")
+        self.gateway("mesh-gateway")
+        for count, failure in enumerate(
+            (self.unavailable, lambda: deferLater(self.cluster.clock, 20, self.unavailable))
+        ):
+            for name in ("web", "mesh-gateway"):
+                self.broken["ConfigEntry.ResolveServiceConfig", name] = failure
+            (sidecar, _), (gateway, _) = self.connect(), self.connect("mesh-gateway")
+            self.cluster.advance(10)
+            self.assertEqual(([*sidecar.has[LISTENER]], gateway.has[LISTENER]), (["db:127.0.0.1:9000"], {}))
+            self.broken.clear()
+            self.cluster.advance(20)
+            self.assertEqual((PUBLIC in sidecar.has[LISTENER], len(gateway.has[LISTENER])), (True, 1))
+            self.assertEqual(self.logged("service-defaults are not known"), 2 * (count + 1))
+
+    def test_defaultsAfterRestart(self) -> None:
+        """An Envoy that has listeners keeps them if the query fails only briefly, and loses them otherwise."""
+        self.sidecar()
+        for seconds, removed in ((0, []), (RESUME_SECONDS, [PUBLIC])):
+            self.broken["ConfigEntry.ResolveServiceConfig", "web"] = self.unavailable
+            envoy, _ = self.connect(listeners={PUBLIC: "old"})
+            self.cluster.advance(seconds)
+            self.assertEqual([PUBLIC] if PUBLIC not in envoy.has[LISTENER] else [], removed)
+            self.broken.clear()
+            self.cluster.advance(6)
+            self.assertEqual(envoy.has[LISTENER][PUBLIC]["name"], PUBLIC)
+
+    def test_defaultsOfNewUpstream(self) -> None:
+        """The query for a changed registration does not close its listener."""
+        self.sidecar()
+        envoy, _ = self.connect()
+        self.broken["ConfigEntry.ResolveServiceConfig", "web"] = self.unavailable
+        self.sidecar("db")
+        self.cluster.advance(4)
+        self.assertEqual([*envoy.has[LISTENER]], [PUBLIC, "db:127.0.0.1:9000"])
+
     def test_gateways(self) -> None:
         """Each kind of gateway serves the services whose queries work."""
         self.broken["DiscoveryChain.Get", "db"] = self.broken["Health.ServiceNodes", "db"] = Deferred
@@ -198,6 +245,29 @@ class FailedQueryTests(MeshTestCase):
         self.ask("PUT", "agent/service/deregister/web")
         self.deny("shop")
         self.assertEqual(named_sources(envoy.has[LISTENER][PUBLIC]), ["shop"])
+
+
+class SliceTests(MeshTestCase):
+    """A configuration is computed in several turns."""
+
+    def test_changesMeanwhile(self) -> None:
+        """No change is lost, and the instances of several steps arrive together."""
+        self.patch(xds_stream, "TimeSlicer", lambda clock, seconds: TimeSlicer(clock, 0.0, 0.02))
+        self.patch(endpoints, "_INSTANCES_PER_STEP", 2)
+        self.start()
+        for port in range(1, 6):
+            service = {"Service": "db", "ID": f"db{port}", "Port": port, "Connect": {"Native": True}}
+            self.ask("PUT", "catalog/register", {"Node": "n", "Address": "10.1.0.1", "Service": service})
+        self.sidecar("db")
+        envoy, _ = self.connect()
+        for tenths in range(1, 6):
+            self.write("service-intentions", "web", Sources=[{"Name": "first", "Action": "deny"}])
+            self.cluster.advance(tenths / 10)
+            self.deny("second")
+            self.cluster.advance(2)
+            self.assertEqual(named_sources(envoy.has[LISTENER][PUBLIC]), ["second"])
+        (assignment,) = envoy.has[ENDPOINT].values()
+        self.assertEqual([len(group["lb_endpoints"]) for group in assignment["endpoints"]], [5])
 
 
 class InvalidValueTests(MeshTestCase):
@@ -335,6 +405,20 @@ class PermissionTests(MeshTestCase):
         self.permit('service_prefix "" { policy = "read" }')
         for _, call in streams:
             self.assert_refused(call)
+
+    def test_registrationTokenDeleted(self) -> None:
+        """Restrictions in config entries apply although the agent cannot read them with the registration's token."""
+        self.permit('service_prefix "" { policy = "write" }')
+        token = self.ask("PUT", "acl/token", {"ServiceIdentities": [{"ServiceName": "api"}]}).json()
+        service = {"Name": "api", "Port": 82, "Connect": {"SidecarService": {}}}
+        headers = {"X-Consul-Token": token["SecretID"]}
+        self.assertEqual(self.cluster["client1"].ask("PUT", "/v1/agent/service/register", service, headers).status, 200)
+        self.ask("DELETE", f"acl/token/{token['AccessorID']}")
+        envoy, _ = self.connect("api-sidecar-proxy")
+        self.assertEqual(len(envoy.has[LISTENER]), 1)
+        self.write("service-defaults", "api", EnvoyExtensions=[EXT_AUTHZ])
+        self.cluster.advance(3)
+        self.assertEqual(envoy.has[LISTENER], {})
 
     def test_linkedServiceLost(self) -> None:
         """A terminating gateway stops serving a service when its token loses the permission for it."""

@@ -6,11 +6,13 @@ import time
 from random import Random
 from typing import Any
 
+from twisted.internet.defer import Deferred
 from twisted.internet.protocol import DatagramProtocol, Factory, Protocol, connectionDone
 from twisted.logger import globalLogPublisher
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
+from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.net.tls_client import ClientTLS
 from txconsul.proxy.agent_client import AgentAddress, AgentClient
 from txconsul.proxy.proxy import RETRY_SECONDS, Proxy
@@ -239,6 +241,38 @@ class ProxyTests(SynchronousTestCase):
             self.assertEqual([port for port in (8181, 8182) if self.web.bound("TCP", "127.0.0.1", port)], ports)
             for port in ports:
                 self.assertEqual(self.visit(b"a", port).heard, b"A")
+
+    def test_defaults(self) -> None:
+        """
+        Without C{proxy-defaults} only upstreams listen. When it arrives, its address applies, although the agent has
+        not merged it into the registration.
+        """
+        self.patch(ServiceEntries, "_ask", lambda entries, registration: None)
+        entry = {"Kind": "proxy-defaults", "Name": "global", "Config": {"bind_address": "127.0.0.1"}}
+        proxy = {"DestinationServiceName": "web", "Upstreams": [{"DestinationName": "db", "LocalBindPort": 8181}]}
+        sidecar = {"Kind": "connect-proxy", "Name": "web-proxy", "Address": "10.9.0.2", "Port": 8443, "Proxy": proxy}
+        for path, body in (("/v1/config", entry), ("/v1/agent/service/register", sidecar)):
+            self.assertEqual(self.agent.ask("PUT", path, body).status, 200)
+        released: Deferred[None] = Deferred()
+        follow = AgentClient.follow
+
+        async def follow_late(agent: AgentClient, watched: Any, changed: Any) -> None:
+            if getattr(watched, "type", "") == "proxy-defaults":
+                await released
+            await follow(agent, watched, changed)
+
+        def listening() -> list[bool]:
+            places = (("127.0.0.1", 8181), ("127.0.0.1", 8443), ("10.9.0.2", 8443))
+            return [bool(self.web.bound("TCP", *place)) for place in places]
+
+        self.patch(AgentClient, "follow", follow_late)
+        self.run_proxy(self.web, id="web-proxy")
+        self.cluster.advance(20)
+        self.assertEqual(listening(), [True, False, False])
+        self.assertEqual(sum("not known yet" in error for error in self.logged), 1)
+        released.callback(None)
+        self.cluster.advance(1)
+        self.assertEqual(listening(), [True, True, False])
 
     def test_metrics(self) -> None:
         """Each proxy sends the connections and bytes of its listeners to the address in its registration."""

@@ -20,15 +20,19 @@ class Envoy:
     @ivar received: the types that it received, in order.
     """
 
-    def __init__(self, say: Callable[[bytes], object], id: str = "") -> None:
-        """@param say: is called with each C{DeltaDiscoveryRequest}."""
+    def __init__(self, say: Callable[[bytes], object], id: str = "", listeners: dict[str, str] | None = None) -> None:
+        """
+        @param say: is called with each C{DeltaDiscoveryRequest}.
+        @param listeners: the versions that it has from an earlier stream.
+        """
         self._say = say
         self.has: dict[str, dict[str, Any]] = {url: {} for url in (CLUSTER, ENDPOINT, LISTENER, ROUTE)}
         self.received: list[str] = []
         self._nonce = ""
         self._awaited: set[str] = set()
+        self.has[LISTENER] = {name: {"name": "earlier"} for name in listeners or ()}
         for url in _WITHIN:
-            self.say(url, node={"id": id})
+            self.say(url, node={"id": id}, initial_resource_versions=listeners if url == LISTENER else None)
 
     def say(self, url: str, **fields: Any) -> None:
         """Send a request."""

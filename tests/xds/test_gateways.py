@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.test_discovery_chain import HTTP, compiled
-from tests.xds.test_resources import DB, generated, instance, known, reach
+from tests.xds.test_resources import DB, configuration, generated, instance, known, reach
 from txconsul.records.catalog import CheckServiceNode
 from txconsul.records.certificate_requests import IssuedCert
 from txconsul.records.config_entry.balancing import HashPolicy, LoadBalancer
@@ -36,7 +36,6 @@ from txconsul.records.virtual_ip import ServiceName
 from txconsul.xds.config_snapshot import ConfigSnapshot, IngressPort, LinkedService, PeeredService
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
 from txconsul.xds.listeners import believed
-from txconsul.xds.resources import configuration
 from txconsul.xds.unsupported_listeners import asks_for_tls
 
 EXT = "ext.default.dc1.internal.t.consul"

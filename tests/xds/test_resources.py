@@ -12,6 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.connect.test_discovery_chain import ENTRIES, HERE, HTTP, compiled
 from tests.xds.reading import envoy_reads
 from tests.xds.rules import broken_rules
+from txconsul.driver import finish
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog import CheckServiceNode, Node
 from txconsul.records.certificate_requests import IndexedCARoots, IssuedCert
@@ -42,7 +43,7 @@ from txconsul.records.service import (
 )
 from txconsul.xds.config_snapshot import ConfigSnapshot, PeeredService, UpstreamTarget
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
-from txconsul.xds.resources import configuration
+from txconsul.xds.resources import Configuration, configuring
 
 GRPC = {"protocol": "grpc", "max_inbound_connections": 5}
 DB = "db.default.dc1.internal.t.consul"
@@ -88,6 +89,11 @@ def reach(chain: CompiledDiscoveryChain, *instances: CheckServiceNode, **upstrea
         if target.peer
     }
     return UpstreamTarget(upstream=to, chain=chain, instances=dict.fromkeys(targets, instances), peered=peered)
+
+
+def configuration(inputs: ConfigSnapshot) -> Configuration:
+    """Return the result of all steps."""
+    return finish(configuring(inputs))
 
 
 def generated(inputs: ConfigSnapshot) -> dict[str, dict[str, Any]]:

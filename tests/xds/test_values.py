@@ -108,7 +108,7 @@ ANYTHING = st.recursive(
 
 
 class AnyValueTests(SynchronousTestCase):
-    """See L{txconsul.xds.resources.configuration}."""
+    """See L{txconsul.xds.resources.configuring}."""
 
     @given(POLICY, HASHES, ONE_ROUTE)
     def test_entries(self, policy: dict[str, Any], hashes: dict[str, Any], route: dict[str, Any]) -> None:

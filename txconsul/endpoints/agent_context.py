@@ -185,6 +185,9 @@ class LocalServices(Protocol):
     def checks(self) -> dict[str, HealthCheck]:
         """All checks, by id."""
 
+    def unmerged(self, service_id: str) -> NodeService | None:
+        """A proxy without the values of config entries; None if no entries apply to it."""
+
     def watch(self, service_id: str, woken: Callable[[], object]) -> Callable[[], None]:
         """Call back at each change of a service. @return: call this to stop that."""
 

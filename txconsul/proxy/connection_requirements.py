@@ -20,7 +20,7 @@ from txconsul.watches.result_fields import AS_IS
 from txconsul.xds.config_snapshot import HTTP_LIKE
 from txconsul.xds.proxy_config import settings
 from txconsul.xds.tls import cipher_name
-from txconsul.xds.unsupported_listeners import INBOUND, why_closed
+from txconsul.xds.unsupported_listeners import INBOUND, OWN_LISTENER, why_closed
 
 _MESH, _GLOBAL, _SERVICE, _INTENTIONS = "mesh", "proxy-defaults", "service-defaults", "intentions"
 #: The wildcard for all services.
@@ -49,8 +49,21 @@ class Requirements:
 
     @property
     def known(self) -> bool:
-        """Whether every watch has had an answer."""
-        return len(self._answers) == len(self.plans())
+        """Whether the entries that every listener needs have arrived."""
+        return _MESH in self._answers and _INTENTIONS in self._answers
+
+    @property
+    def has_defaults(self) -> bool:
+        """Whether C{proxy-defaults} and C{service-defaults} have arrived. Incoming connections need them."""
+        return _GLOBAL in self._answers and _SERVICE in self._answers
+
+    def restrictions(self) -> dict[str, Any]:
+        """The settings in these two entries that restrict the listener for the mesh, in the form of C{Config}."""
+        common = settings(self._answers.get(_GLOBAL, {}).get("Config"))
+        config = {name: common.get(name) for name in ("bind_address", "max_inbound_connections", OWN_LISTENER)}
+        if maximum := self._answers.get(_SERVICE, {}).get("MaxInboundConnections"):
+            config["max_inbound_connections"] = maximum
+        return {name: value for name, value in config.items() if value and value not in ("0.0.0.0", "::")}
 
     def limits(self, direction: str) -> TLSLimits:
         """The TLS versions and ciphers that the C{mesh} entry allows."""
@@ -64,7 +77,7 @@ class Requirements:
 
     def why_refused(self, direction: str) -> str:
         """Why all connections in one direction are refused; empty if they are not."""
-        common, own = self._answers[_GLOBAL], self._answers[_SERVICE]
+        common, own = self._answers.get(_GLOBAL, {}), self._answers.get(_SERVICE, {})
         protocol = str(own.get("Protocol") or settings(common.get("Config")).get("protocol") or "tcp").lower()
         extensions = tuple(
             EnvoyExtension(

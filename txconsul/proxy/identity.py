@@ -34,8 +34,12 @@ class MeshIdentity(Service):
     _log = Logger("txconsul.proxy")
     incoming: RenewableOptions
 
-    def __init__(self, agent: AgentClient, service: str) -> None:
-        """@param service: the service of the certificate."""
+    def __init__(self, agent: AgentClient, service: str, changed: Callable[[], object] = lambda: None) -> None:
+        """
+        @param service: the service of the certificate.
+        @param changed: called when the requirements have changed.
+        """
+        self._changed = changed
         self.ready: Deferred[None] = Deferred()
         self.outgoing = OutgoingTLS()
         self.requirements = Requirements(service)
@@ -80,6 +84,7 @@ class MeshIdentity(Service):
 
     def _requirement_changed(self, plan: Plan, answer: Any) -> None:
         self.requirements.update(plan, answer)
+        self._changed()  # before the listeners open
         self._renew()
 
     def _renew(self) -> None:

@@ -21,9 +21,12 @@ from txconsul.proxy.identity import MeshIdentity
 from txconsul.proxy.listeners import Inbound, Outbound
 from txconsul.proxy.metrics import Traffic
 from txconsul.proxy.settings import Public, Settings, Upstream, read_service
+from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN
 
 #: Seconds before a port that is in use is tried again.
 RETRY_SECONDS = 5.0
+#: The longest time in seconds that upstreams wait for C{proxy-defaults} and C{service-defaults}.
+DEFAULTS_SECONDS = 2.0
 
 
 #: A listener: the identity, and what it forwards.
@@ -65,6 +68,11 @@ class Proxy(MultiService):
         self._limits: dict[str, ConnectionLimit] = {}
         self._settling = DeferredLock()
         self._alarm = Alarm(agent.network.clock, self._update_listeners)
+        self._defaults_alarm = Alarm(agent.network.clock, self._stop_waiting_for_defaults)
+        self._awaits_defaults = True
+        #: The latest valid registration, and its problems, which were logged.
+        self._registration: Any = None
+        self._problems: list[str] = []
         self._following: Deferred[None] | None = None
 
     def startService(self) -> None:
@@ -80,6 +88,7 @@ class Proxy(MultiService):
     def stopService(self) -> Deferred[Any]:
         """See L{MultiService}. Open connections end with the process."""
         self._alarm.cancel()
+        self._defaults_alarm.cancel()
         if self._following is not None:
             self._following.cancel()
         stopped: Deferred[Any] = super().stopService()
@@ -92,14 +101,31 @@ class Proxy(MultiService):
     # ---- settings ----
 
     def _registration_changed(self, service: Any) -> None:
+        # The agent cannot merge config entries if the registration's token was deleted. The proxy has its own token.
+        restrictions = {} if self._identity is None else self._identity.requirements.restrictions()
         try:
-            settings, problems = read_service(service)
+            settings, problems = read_service(service, restrictions)
         except InvalidRequest as error:
             self._log.error("{error}", error=error)
             return
         for problem in problems:
-            self._log.error("{problem}", problem=problem)
+            if problem not in self._problems:
+                self._log.error("{problem}", problem=problem)
+        self._registration, self._problems = service, problems
         self._change(settings)
+
+    def _requirements_changed(self) -> None:
+        if self._registration is not None:
+            self._registration_changed(self._registration)
+        else:
+            self._update_listeners()
+
+    def _stop_waiting_for_defaults(self) -> None:
+        self._awaits_defaults = False
+        self._update_listeners()
+        settings, identity = self._settings, self._identity
+        if settings and settings.public and identity and not identity.requirements.has_defaults:
+            self._log.error("Not listening for the mesh: {error}", error=DEFAULTS_UNKNOWN)
 
     def _change(self, settings: Settings) -> None:
         """Use these settings from now on, except for C{telemetry}. Open connections are not affected."""
@@ -109,7 +135,9 @@ class Proxy(MultiService):
         if self._identity is None or before is None or before.service != settings.service:
             if self._identity is not None:
                 self._identity.disownServiceParent()
-            identity = self._identity = MeshIdentity(self._agent, settings.service)
+            identity = self._identity = MeshIdentity(self._agent, settings.service, self._requirements_changed)
+            self._awaits_defaults = True
+            self._defaults_alarm.start(DEFAULTS_SECONDS)
             identity.ready.addCallback(lambda _: self._update_listeners())
             identity.setServiceParent(self)
         self._update_listeners()
@@ -162,6 +190,8 @@ class Proxy(MultiService):
         settings, identity = self._settings, self._identity
         if not self.running or settings is None or identity is None or not identity.ready.called:
             return {}
+        if self._awaits_defaults and not identity.requirements.has_defaults:
+            return {}
         assert self._metrics is not None
         metrics, service = self._metrics, settings.service
         wanted: dict[_Port, Inbound | Outbound] = {
@@ -170,7 +200,7 @@ class Proxy(MultiService):
             )
             for upstream in settings.upstreams
         }
-        if settings.public is not None:
+        if settings.public is not None and identity.requirements.has_defaults:
             traffic = Traffic(metrics, "inbound", dst=service)
             wanted[identity, settings.public] = Inbound(self._agent, identity, traffic, service, settings.public)
         return wanted

@@ -103,10 +103,11 @@ def read_upstream(text: str) -> Upstream:
     return Upstream(name=name, port=number, address=address.strip("[]") or "127.0.0.1", is_query=kind == "query")
 
 
-def read_service(service: Mapping[str, Any]) -> tuple[Settings, list[str]]:
+def read_service(service: Mapping[str, Any], defaults: Mapping[str, Any] | None = None) -> tuple[Settings, list[str]]:
     """
     Read the settings from a proxy's registration, as the agent returns it.
 
+    @param defaults: for the settings that its C{Config} lacks.
     @return: the settings, and the invalid and unsupported parts of the registration.
     @raise InvalidRequest: it is not a proxy.
     """
@@ -114,22 +115,23 @@ def read_service(service: Mapping[str, Any]) -> tuple[Settings, list[str]]:
     if service.get("Kind") != "connect-proxy" or not isinstance(proxy, Mapping):
         raise InvalidRequest(f"service {service.get('ID', '')} is not a connect-proxy")
     problems: list[str] = []
-    config = settings(proxy.get("Config"))
+    config = dict(settings(proxy.get("Config")))
+    config |= {name: value for name, value in (defaults or {}).items() if not config.get(name)}
     public = None
     if proxy.get("LocalServiceSocketPath"):
         problems.append("local_service_socket_path is not supported: no incoming connections")
     elif config.get(OWN_LISTENER):
         problems.append(f"{OWN_LISTENER} is not supported: no incoming connections")
     elif service.get("Port"):
-        public = _public(service, problems)
+        public = _public(service, config, problems)
     upstreams = [*_upstreams(proxy.get("Upstreams") or (), problems)]
     return Settings(proxy["DestinationServiceName"], public, tuple(upstreams), config.get("telemetry")), problems
 
 
-def _public(service: Mapping[str, Any], problems: list[str]) -> Public | None:
+def _public(service: Mapping[str, Any], config: dict[str, Any], problems: list[str]) -> Public | None:
     """The listener for the mesh; None if its port is invalid."""
     proxy = service["Proxy"]
-    config, common = settings(proxy.get("Config")), proxy_settings(proxy.get("Config"))
+    common = proxy_settings(config)
     problems += common.problems
     try:
         port = read_integer(config.get("bind_port") or 0) or service["Port"]

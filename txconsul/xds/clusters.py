@@ -18,7 +18,7 @@ from txconsul.records.service import ConnectProxyConfig, ExposePath, PeeringServ
 from txconsul.xds.config_snapshot import ConfigSnapshot, PeeredService, UpstreamTarget
 from txconsul.xds.endpoints import address, instances, is_ip, nanoseconds, waits, where
 from txconsul.xds.envoy_protobuf import encoded, typed
-from txconsul.xds.omitted import Omitted, Resource, omitted_on_error
+from txconsul.xds.omitted import Omitted, Resource, ResourceSteps, omitted_on_error
 from txconsul.xds.proxy_config import UpstreamSettings, proxy_settings, upstream_settings
 from txconsul.xds.tls import common_tls, trust_in
 
@@ -236,7 +236,7 @@ def balanced(balancer: LoadBalancer | None) -> dict[str, Any]:
 # ---- endpoints ----
 
 
-def endpoints(inputs: ConfigSnapshot) -> Iterator[Resource]:
+def endpoints(inputs: ConfigSnapshot) -> ResourceSteps:
     """The instances of each cluster that does not contain them itself, by its name."""
     for reached in inputs.reached:
         for node in (reached.chain.nodes or {}).values():
@@ -244,13 +244,10 @@ def endpoints(inputs: ConfigSnapshot) -> Iterator[Resource]:
                 continue
             for cluster, target in _parts(reached, node.resolver):
                 is_far = _is_far(inputs, reached, target)
-                found = instances(cluster, reached.instances.get(target, ()), is_far=is_far)
-                if found is not None:
-                    yield cluster, found
+                yield from instances(cluster, reached.instances.get(target, ()), is_far=is_far)
     for peered in inputs.peered:
-        found = instances(peered_name(peered), peered.instances, is_far=True)
-        if peered.meta is not None and found is not None:
-            yield peered_name(peered), found
+        if peered.meta is not None:
+            yield from instances(peered_name(peered), peered.instances, is_far=True)
 
 
 def _is_far(inputs: ConfigSnapshot, reached: UpstreamTarget, target: str) -> bool:

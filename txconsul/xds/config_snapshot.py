@@ -99,6 +99,7 @@ class ConfigSnapshot(Record, frozen=True):
     The complete state.
 
     @ivar service: the proxy's registration, merged with config entries.
+    @ivar lacks_defaults: whether the config entries for C{service} are unknown. They may restrict access.
     @ivar leaf: the certificate of its destination service; a terminating gateway has those of C{linked}.
     @ivar intentions: those for the destination service, by precedence.
     @ivar default_allow: the decision if no intention matches.
@@ -114,6 +115,7 @@ class ConfigSnapshot(Record, frozen=True):
     roots: IndexedCARoots
     default_allow: bool
     datacenter: str
+    lacks_defaults: bool = False
     leaf: IssuedCert = IssuedCert()
     mesh: MeshConfigEntry = MeshConfigEntry()
     intentions: tuple[Intention, ...] = ()

@@ -113,6 +113,11 @@ class Deltas:
         for kind in self._kinds.values():
             kind.refused.clear()
 
+    def has_earlier_listeners(self) -> bool:
+        """Whether Envoy has listeners from an earlier stream, and none were sent on this one."""
+        kind = self._kinds.get(LISTENER)
+        return kind is not None and bool(kind.known) and not kind.is_answered
+
     def requested(self, request: Any) -> str:
         """
         Handle a request. Unsupported types of resources are ignored.

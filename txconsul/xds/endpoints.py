@@ -9,6 +9,7 @@ Source: Consul's documentation of gateways; Envoy's API reference.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from ipaddress import ip_address
 from typing import Any
@@ -18,7 +19,7 @@ from txconsul.language.host_port import PORT_MAX
 from txconsul.records.catalog import CheckServiceNode
 from txconsul.records.health import CRITICAL, WARNING
 from txconsul.xds.envoy_protobuf import encoded
-from txconsul.xds.omitted import omitted_on_error
+from txconsul.xds.omitted import Omitted, ResourceSteps, omitted_on_error
 from txconsul.xds.proxy_config import DURATION_MAX
 
 _CONNECT_SECONDS = 5
@@ -26,6 +27,8 @@ _CONNECT_SECONDS = 5
 _LOOKUP_SECONDS = 10
 #: The highest weight in a valid registration. Envoy rejects a cluster whose weights add up to more than 32 bits.
 _WEIGHT_MAX = 65_535
+_INSTANCES_PER_STEP = 200
+_IPV4 = re.compile(r"\.".join(["(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"] * 4))
 ADS = {"ads": {}, "resource_api_version": "V3"}
 
 
@@ -59,28 +62,45 @@ def where(
         "type": "STRICT_DNS" if all_names else "LOGICAL_DNS",
         "dns_refresh_rate": nanoseconds(_LOOKUP_SECONDS * SECOND),
         "dns_lookup_family": "V4_ONLY",
-        "load_assignment": _assignment(name, named, is_far=is_far),
+        "load_assignment": {"cluster_name": name, "endpoints": [_endpoints(named, is_far=is_far)]},
     }
 
 
-@omitted_on_error
-def instances(name: str, nodes: Sequence[CheckServiceNode], *, is_far: bool = False) -> bytes | None:
-    """Envoy's C{ClusterLoadAssignment} of a cluster; None if the cluster itself contains its instances."""
+def instances(name: str, nodes: Sequence[CheckServiceNode], *, is_far: bool = False) -> ResourceSteps:
+    """Envoy's C{ClusterLoadAssignment} of a cluster; nothing if the cluster itself contains its instances."""
     if _named(nodes, is_far=is_far):
-        return None
-    return encoded("ClusterLoadAssignment", **_assignment(name, nodes, is_far=is_far))
+        return
+    pieces = []
+    for start in range(0, len(nodes), _INSTANCES_PER_STEP):
+        yield None
+        piece = _encoded_endpoints(nodes[start : start + _INSTANCES_PER_STEP], is_far=is_far)
+        if isinstance(piece, Omitted):
+            yield name, piece
+            return
+        pieces.append(piece)
+    # Protobuf reads concatenated messages as one, with the items of their lists.
+    yield name, encoded("EncodedAssignment", cluster_name=name, endpoints=[b"".join(pieces)])
 
 
-def _assignment(name: str, nodes: Sequence[CheckServiceNode], *, is_far: bool) -> dict[str, Any]:
+@omitted_on_error
+def _encoded_endpoints(nodes: Sequence[CheckServiceNode], *, is_far: bool) -> bytes:
+    return encoded("LocalityLbEndpoints", **_endpoints(nodes, is_far=is_far))
+
+
+def _endpoints(nodes: Sequence[CheckServiceNode], *, is_far: bool) -> dict[str, Any]:
     """Instances without a valid address are left out, because Envoy would refuse the others with them."""
-    ends = [endpoint(instance, is_far=is_far) for instance in nodes if _is_usable(*_place(instance, is_far=is_far))]
-    return {"cluster_name": name, "endpoints": [{"lb_endpoints": ends}]}
+    usable = [instance for instance in nodes if _is_usable(*_place(instance, is_far=is_far))]
+    return {"lb_endpoints": [endpoint(instance, is_far=is_far) for instance in usable]}
 
 
 def _named(nodes: Sequence[CheckServiceNode], *, is_far: bool) -> list[CheckServiceNode]:
     """Those with a host name as address."""
-    places = [(instance, *_place(instance, is_far=is_far)) for instance in nodes]
-    return [instance for instance, host, port in places if _is_usable(host, port) and not is_ip(host)]
+    named = []
+    for instance in nodes:
+        host, port = _place(instance, is_far=is_far)
+        if not is_ip(host) and _is_usable(host, port):
+            named.append(instance)
+    return named
 
 
 def _is_usable(host: str, port: int) -> bool:
@@ -89,6 +109,8 @@ def _is_usable(host: str, port: int) -> bool:
 
 def is_ip(host: str) -> bool:
     """Whether this is an IP address, not a host name."""
+    if ":" not in host:
+        return _IPV4.fullmatch(host) is not None  # much faster than ip_address
     try:
         ip_address(host)
     except ValueError:

@@ -73,6 +73,7 @@ HttpProtocolOptions: 3 explicit_http_config ExplicitHttpConfig
 ExplicitHttpConfig: 2 http2_protocol_options Http2ProtocolOptions
 Http2ProtocolOptions
 ClusterLoadAssignment: 1 cluster_name, 2 endpoints LocalityLbEndpoints*
+EncodedAssignment: 1 cluster_name, 2 endpoints bytes*
 LocalityLbEndpoints: 2 lb_endpoints LbEndpoint*
 LbEndpoint: 1 endpoint Endpoint, 2 health_status HealthStatus, 4 load_balancing_weight UInt32Value
 Endpoint: 1 address Address

@@ -26,7 +26,7 @@ from txconsul.xds.omitted import Omitted, Resource, omitted_on_error
 from txconsul.xds.proxy_config import proxy_settings
 from txconsul.xds.rbac import rules
 from txconsul.xds.tls import bundle, common_tls, trust_in
-from txconsul.xds.unsupported_listeners import INBOUND, OUTBOUND, why_closed
+from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INBOUND, OUTBOUND, why_closed
 
 #: The beginning of the name of a sidecar's listener for the mesh.
 PUBLIC = "public_listener"
@@ -70,10 +70,10 @@ def listeners(inputs: ConfigSnapshot) -> Iterator[Resource]:
     """The listeners of a sidecar proxy, by name."""
     proxy = inputs.service.proxy
     if inputs.service.port:
-        yield _public(inputs)
+        yield (PUBLIC, Omitted(DEFAULTS_UNKNOWN)) if inputs.lacks_defaults else _public(inputs)
     for path in proxy.expose.paths or ():
         name = f"exposed_path_{_ODD.sub('', path.path)}:{default_host(inputs.service)}:{path.listener_port}"
-        yield name, _exposed(inputs, name, path)
+        yield name, Omitted(DEFAULTS_UNKNOWN) if inputs.lacks_defaults else _exposed(inputs, name, path)
     for reached in inputs.reached:
         name, made = way_to(reached)
         why = why_closed(proxy, OUTBOUND, reached.chain.protocol)

@@ -17,7 +17,7 @@ from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.endpoints import address, instances, waits, where
 from txconsul.xds.envoy_protobuf import encoded
 from txconsul.xds.listeners import listener, passed_on, passed_on_by_name, usable_server_names
-from txconsul.xds.omitted import Omitted, Resource, omitted_on_error
+from txconsul.xds.omitted import Omitted, Resource, ResourceSteps, omitted_on_error
 
 
 def _far(inputs: ConfigSnapshot) -> dict[str, str]:
@@ -46,12 +46,10 @@ def _cluster(name: str, nodes: tuple[CheckServiceNode, ...], is_far: bool, all_n
     return encoded("Cluster", name=name, connect_timeout=waits(), outlier_detection={}, **discovery)
 
 
-def endpoints(inputs: ConfigSnapshot) -> Iterator[Resource]:
+def endpoints(inputs: ConfigSnapshot) -> ResourceSteps:
     """The instances of each cluster, except those that Envoy resolves by DNS."""
     for name, some, is_far in _reached(inputs):
-        found = instances(name, some, is_far=is_far)
-        if found is not None:
-            yield name, found
+        yield from instances(name, some, is_far=is_far)
 
 
 def listeners(inputs: ConfigSnapshot) -> Iterator[Resource]:

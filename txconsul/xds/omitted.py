@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import wraps
 from typing import NamedTuple, ParamSpec, TypeVar
 
@@ -18,6 +18,8 @@ class Omitted(NamedTuple):
 
 #: The name of a resource, and its message.
 Resource = tuple[str, bytes | Omitted]
+#: Resources, and None for each step of long work between them.
+ResourceSteps = Iterator[Resource | None]
 
 
 def omitted_on_error(build: Callable[P, T]) -> Callable[P, T | Omitted]:

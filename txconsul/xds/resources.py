@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from typing import NamedTuple
 
 from txconsul.connect.envoy_validation import hash_policy_problem, header_text_problem, modifiers_problem, route_problem
@@ -16,10 +16,11 @@ from txconsul.xds.delta import Resources
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
 from txconsul.xds.listeners import PUBLIC
 from txconsul.xds.listeners import listeners as sidecar_listeners
-from txconsul.xds.omitted import Omitted, Resource
+from txconsul.xds.omitted import Omitted, Resource, ResourceSteps
 from txconsul.xds.proxy_config import proxy_settings, settings, upstream_settings
 from txconsul.xds.rbac import why_denied
 from txconsul.xds.routes import routes
+from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN
 
 
 class Configuration(NamedTuple):
@@ -39,13 +40,23 @@ class Configuration(NamedTuple):
     problems: list[str]
 
 
-def configuration(inputs: ConfigSnapshot) -> Configuration:
-    """Compute the resources, by type and name. An invalid value costs the setting or resource that has it."""
+def configuring(inputs: ConfigSnapshot) -> Generator[None, None, Configuration]:
+    """Compute the resources in steps. An invalid value costs the setting or resource that has it."""
     kind = inputs.service.kind
     resources: dict[str, dict[str, bytes]] = {url: {} for url in _PARTS[kind]}
-    closed, problems = [], [*_invalid_values(inputs)]
+    closed, problems = [], []
+    for problem in _invalid_values(inputs):
+        yield
+        if problem:
+            problems.append(problem)
     for url, part in _PARTS[kind].items():
-        for name, resource in part(inputs):
+        for step in part(inputs):
+            yield
+            if step is None:
+                continue
+            name, resource = step
+            if url == LISTENER and inputs.lacks_defaults and kind != "connect-proxy":
+                resource = Omitted(DEFAULTS_UNKNOWN)  # they may have the gateway's bind addresses
             if not isinstance(resource, Omitted):
                 resources[url][name] = resource
             elif url == LISTENER:
@@ -64,7 +75,7 @@ def _sidecar_clusters(inputs: ConfigSnapshot) -> Iterator[Resource]:
 
 
 #: By kind of proxy and type of resource.
-_PARTS: dict[str, dict[str, Callable[[ConfigSnapshot], Iterator[Resource]]]] = {
+_PARTS: dict[str, dict[str, Callable[[ConfigSnapshot], ResourceSteps]]] = {
     "connect-proxy": {CLUSTER: _sidecar_clusters, ENDPOINT: endpoints, ROUTE: routes, LISTENER: sidecar_listeners},
     "ingress-gateway": {
         CLUSTER: clusters,
@@ -110,13 +121,15 @@ def _missing(inputs: ConfigSnapshot) -> list[str]:
 
 
 def _invalid_values(inputs: ConfigSnapshot) -> Iterator[str]:
-    """The values that the resources leave out."""
+    """The values that the resources leave out, and an empty text for each step between them."""
     if inputs.service.kind == "connect-proxy":
         yield from (f"Config.{problem}" for problem in proxy_settings(inputs.service.proxy.config).problems)
     for upstream in [target.upstream for target in inputs.reached] + [peered.upstream for peered in inputs.peered]:
+        yield ""
         for problem in upstream_settings(upstream.config).problems:
             yield f"upstream {upstream.destination_name}: {problem}"
     for target in inputs.reached:
+        yield ""
         yield from (f"upstream {target.name}: {problem}" for problem in _chain_problems(target.chain))
     for service in [service for port in inputs.entrances for service, _ in port.services]:
         if problem := header_text_problem(service.name):
@@ -127,6 +140,7 @@ def _invalid_values(inputs: ConfigSnapshot) -> Iterator[str]:
         for problem in _balancer_problems(linked.resolver.load_balancer):
             yield f"service {linked.link.service.name}: {problem}"
     for intention in [*inputs.intentions, *(intention for linked in inputs.linked for intention in linked.intentions)]:
+        yield ""
         if problem := why_denied(intention):
             yield f"the intention {intention.source_name} => {intention.destination_name} denies everything: {problem}"
 

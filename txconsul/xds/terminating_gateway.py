@@ -17,7 +17,7 @@ from txconsul.xds.config_snapshot import ConfigSnapshot, LinkedService
 from txconsul.xds.endpoints import address, instances, waits, where
 from txconsul.xds.envoy_protobuf import encoded, typed
 from txconsul.xds.listeners import guarded, listener, passed_on, usable_server_names
-from txconsul.xds.omitted import Omitted, Resource, omitted_on_error
+from txconsul.xds.omitted import Omitted, Resource, ResourceSteps, omitted_on_error
 from txconsul.xds.routes import hashed
 
 
@@ -60,26 +60,23 @@ def _tls(linked: LinkedService) -> dict[str, Any] | None:
     return {"name": "tls", "typed_config": typed("UpstreamTlsContext", common_tls_context=context, sni=link.sni)}
 
 
-def endpoints(inputs: ConfigSnapshot) -> Iterator[Resource]:
+def endpoints(inputs: ConfigSnapshot) -> ResourceSteps:
     """The instances of each cluster, except those that Envoy resolves by DNS."""
     for linked in inputs.linked:
         for subset, nodes in linked.instances.items():
-            name = _name(inputs, linked, subset)
-            found = instances(name, nodes)
-            if found is not None:
-                yield name, found
+            yield from instances(_name(inputs, linked, subset), nodes)
 
 
-def listeners(inputs: ConfigSnapshot) -> Iterator[Resource]:
+def listeners(inputs: ConfigSnapshot) -> ResourceSteps:
     """
     One listener for each address. The server name (SNI) selects the service; connections without a known one are
     closed.
     """
-    by_name = {
-        _name(inputs, linked, subset): _chain(inputs, linked, subset)
-        for linked in inputs.linked
-        for subset in linked.instances
-    }
+    by_name = {}
+    for linked in inputs.linked:
+        for subset in linked.instances:
+            by_name[_name(inputs, linked, subset)] = _chain(inputs, linked, subset)
+            yield None
     usable, chains = {*usable_server_names(by_name)}, []
     for name in sorted(by_name):
         chain = by_name[name] if name in usable else Omitted("Envoy would reject this server name")

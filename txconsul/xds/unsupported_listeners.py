@@ -20,6 +20,8 @@ _FILTERS = frozenset({"builtin/ext-authz", "builtin/lua", "builtin/wasm"})
 _OF_REQUESTS = frozenset({"builtin/lua"})
 #: A custom listener from the user, which may have its own filters and TLS settings.
 OWN_LISTENER = "envoy_public_listener_json"
+#: Why nothing listens for other machines while the config entries, which may restrict access, are unknown.
+DEFAULTS_UNKNOWN = "proxy-defaults and service-defaults are not known yet"
 
 
 def why_closed(proxy: ConnectProxyConfig, direction: str, protocol: str) -> str:

@@ -106,6 +106,11 @@ class ServiceEntries(Service):
             self._ask(registration)
         return registration.merged()
 
+    def unmerged(self, id: str) -> NodeService | None:
+        """Return a service as it was registered; None if no entries apply to it."""
+        registration = self._followed.get(id)
+        return None if registration is None else registration.service
+
     def forget(self, id: str) -> None:
         """A service was removed."""
         registration = self._followed.pop(id, None)

@@ -329,6 +329,10 @@ class Registrations(PeriodicService):
         """Return all services, by id."""
         return self._local.living_services()
 
+    def unmerged(self, service_id: str) -> NodeService | None:
+        """Return a proxy without the values of config entries; None if no entries apply to it."""
+        return self._entries.unmerged(service_id)
+
     def watch(self, service_id: str, woken: Callable[[], object]) -> Callable[[], None]:
         """Call C{woken} for every change of a service. @return: a function that ends this."""
         return self._local.watch(service_id, woken)

@@ -20,6 +20,8 @@ from txconsul.agent.proxies.blocking_watch import Ask, BlockingWatch
 from txconsul.connect.sni import name_within
 from txconsul.endpoints.agent_context import Leaves, LocalServices
 from txconsul.endpoints.authorizer import Authorizer
+from txconsul.endpoints.central_config import asked_for, merged_proxy
+from txconsul.endpoints.long_reads import Steps
 from txconsul.endpoints.method_registry import Answer
 from txconsul.endpoints.peering import PeeringDisabled
 from txconsul.errors import PermissionDenied, TxconsulError, Unavailable
@@ -43,6 +45,7 @@ from txconsul.records.intention import IntentionMatchEntry, IntentionQueryMatch,
 from txconsul.records.peering import PeerTrust
 from txconsul.records.query import Context, QueryOptions
 from txconsul.records.service import NodeService, Upstream
+from txconsul.records.service_config import ServiceConfigResponse
 from txconsul.xds.config_snapshot import (
     ConfigSnapshot,
     IngressPort,
@@ -81,13 +84,18 @@ class ProxySources(NamedTuple):
 
 
 class ProxyState:
-    """The data of one proxy. Each query is repeated as a blocking query, for as long as its result is used."""
+    """
+    The data of one proxy. Each query is repeated as a blocking query, for as long as its result is used.
+
+    @ivar was_pending: whether a query had neither a result nor an error when the latest snapshot used it.
+    """
 
     def __init__(self, token: str, sources: ProxySources, changed: Callable[[], object]) -> None:
         """
         @param token: for the queries.
         @param changed: called when a result has changed, or a query has failed.
         """
+        self.was_pending = False
         self._token = token
         self._context = Context(token=token, source="proxy")
         self._sources = sources
@@ -96,7 +104,9 @@ class ProxyState:
         self._watches: dict[Hashable, BlockingWatch] = {}
         #: The queries that the latest snapshot used, with their names for the log.
         self._used: dict[Hashable, str] = {}
-        self._kinds: dict[str, Callable[[ConfigSnapshot], ConfigSnapshot]] = {
+        #: The latest result of the query for the central configuration, by the service's name.
+        self._defaults: dict[str, ServiceConfigResponse] = {}
+        self._kinds: dict[str, Callable[[ConfigSnapshot], Steps[ConfigSnapshot]]] = {
             "connect-proxy": self._sidecar,
             "ingress-gateway": self._ingress,
             "mesh-gateway": self._mesh,
@@ -107,26 +117,26 @@ class ProxyState:
         """Whether this is a kind of proxy."""
         return kind in self._kinds
 
-    def snapshot(self, service: NodeService, authorizer: Authorizer) -> ConfigSnapshot | None:
+    def snapshot(self, service: NodeService, authorizer: Authorizer, *, merge: bool) -> Steps[ConfigSnapshot | None]:
         """
         Return the data for a registration, and start the queries for it; None while required data is missing.
 
         @param authorizer: the present permissions of the token.
+        @param merge: whether config entries must be merged into the registration.
         @raise PermissionDenied: the token may not read required data.
         """
-        self._used, self._authorizer = {}, authorizer
+        self._used, self._authorizer, self.was_pending = {}, authorizer, False
         required = self._required(service)
+        merged = self._merged(service) if merge else service
         if required is None:
             return None
-        snapshot = self._kinds[service.kind](required)
+        yield None
+        required = replace(required, service=merged or service, lacks_defaults=merged is None)
+        snapshot = yield from self._kinds[service.kind](required)
         for key in self._watches.keys() - self._used.keys():
             self._watches.pop(key).stop()
+            yield None
         return snapshot
-
-    @property
-    def is_pending(self) -> bool:
-        """Whether a query for the latest snapshot has neither a result nor an error yet."""
-        return any(self._watches[key].is_pending for key in self._used)
 
     def failures(self) -> dict[str, str]:
         """The errors of the queries for the latest snapshot, by the names of the queries."""
@@ -139,12 +149,12 @@ class ProxyState:
             if self._watches[key].is_pending:
                 self._watches[key].error = Unavailable("no response yet")
 
-    def stop(self) -> None:
+    def stopping(self) -> Steps[None]:
         """Stop all queries."""
-        for query in self._watches.values():
-            query.stop()
-        self._watches.clear()
         self._used = {}
+        while self._watches:
+            self._watches.popitem()[1].stop()
+            yield None
 
     def _known(self, name: str, ask: Ask, request: Hashable = None) -> Any:
         """
@@ -157,6 +167,7 @@ class ProxyState:
         watch = self._watches.get(key)
         if watch is None:
             watch = self._watches[key] = BlockingWatch(ask, self._changed, self._sources.clock)
+        self.was_pending |= watch.is_pending
         return watch.value
 
     def _read(self, method: str, request: Any, index: int) -> Any:
@@ -192,36 +203,50 @@ class ProxyState:
             intentions=tuple(intentions[0]),
         )
 
-    def _sidecar(self, required: ConfigSnapshot) -> ConfigSnapshot:
+    def _merged(self, service: NodeService) -> NodeService | None:
+        """
+        Return a registration with its central configuration; None while that is unknown.
+
+        The agent merges its registrations too, but with their own tokens, which may have been deleted since.
+        """
+        request = replace(asked_for(service.service, service.kind, service.proxy), datacenter=self._sources.datacenter)
+        ask = partial(self._read, "ConfigEntry.ResolveServiceConfig", request)
+        defaults = self._known(f"the defaults of {request.name}", ask, request) or self._defaults.get(request.name)
+        if defaults is None:
+            return None
+        self._defaults = {request.name: defaults}  # other upstreams need a new query, which must not close a listener
+        return replace(service, proxy=merged_proxy(service.proxy, defaults))
+
+    def _sidecar(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
         proxy = required.service.proxy
         upstreams = [
             upstream if upstream.mesh_gateway.mode else replace(upstream, mesh_gateway=proxy.mesh_gateway)
             for upstream in proxy.upstreams or ()
             if is_served(upstream)
         ]
-        return replace(
-            required,
-            reached=_available(self._reached(upstream) for upstream in upstreams if not upstream.destination_peer),
-            peers=self._peers(),
-            peered=tuple([self._peered(upstream) for upstream in upstreams if upstream.destination_peer]),
-        )
+        reached = yield from _available(self._reached(each) for each in upstreams if not each.destination_peer)
+        peered = yield from _available(self._peered(each) for each in upstreams if each.destination_peer)
+        return replace(required, reached=reached, peers=self._peers(), peered=peered)
 
-    def _ingress(self, required: ConfigSnapshot) -> ConfigSnapshot:
+    def _ingress(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
         service = required.service
         (stored,) = self._entry(IngressGatewayConfigEntry.KIND, service.service) or (None,)
         entry: IngressGatewayConfigEntry = stored or IngressGatewayConfigEntry()
-        ports = tuple([self._entrance(service, entry, listener) for listener in entry.listeners or ()])
+        ports = []
+        for listener in entry.listeners or ():
+            ports.append((yield from self._entrance(service, entry, listener)))
         reached = tuple([reached for port in ports for _, reached in port.services])
-        return replace(required, entrances=ports, reached=reached)
+        return replace(required, entrances=tuple(ports), reached=reached)
 
-    def _terminating(self, required: ConfigSnapshot) -> ConfigSnapshot:
+    def _terminating(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
         links = self._links(required.service)
         # The agent keeps a certificate until it expires, also if the token has lost its permission.
         permitted = [link for link in links if self._authorizer.may("write", "service", link.service.name)]
         refused = {link.service.name for link in links} - {link.service.name for link in permitted}
-        return replace(required, linked=_available(map(self._linked, permitted)), refused=tuple(sorted(refused)))
+        linked = yield from _available(map(self._linked, permitted))
+        return replace(required, linked=linked, refused=tuple(sorted(refused)))
 
-    def _mesh(self, required: ConfigSnapshot) -> ConfigSnapshot:
+    def _mesh(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
         here = self._sources.datacenter
         names = self._known(
             "the list of services", partial(self._read, "Catalog.ListServices", DCSpecificRequest(datacenter=here))
@@ -229,12 +254,12 @@ class ProxyState:
         request = ConfigEntryQuery(datacenter=here, kind=ServiceResolverConfigEntry.KIND)
         resolvers = self._known("the list of resolvers", partial(self._read, "ConfigEntry.List", request))
         subsets = {resolver.name: resolver.subsets or {} for resolver in resolvers or ()}
-        instances = {
-            name_within(required.roots.trust_domain, here, name, subset): self._instances(name, chosen, here)
-            for name in sorted(names or ())
-            for subset, chosen in {"": ServiceResolverSubset(), **subsets.get(name, {})}.items()
-        }
-        behind = {name: some for name, some in instances.items() if some}
+        behind = {}
+        for name in sorted(names or ()):
+            for subset, chosen in {"": ServiceResolverSubset(), **subsets.get(name, {})}.items():
+                if instances := self._instances(name, chosen, here):
+                    behind[name_within(required.roots.trust_domain, here, name, subset)] = instances
+                yield None
         return replace(required, behind=behind, gateways=self._gateways(), peers=self._peers())
 
     # ---- parts ----
@@ -357,7 +382,7 @@ class ProxyState:
 
     def _entrance(
         self, gateway: NodeService, entry: IngressGatewayConfigEntry, listener: IngressListener
-    ) -> IngressPort:
+    ) -> Steps[IngressPort]:
         """Return the services behind one port."""
         services = listener.services or ()
         if any(service.name == ANY_SERVICE for service in services):
@@ -372,6 +397,7 @@ class ProxyState:
             )
             if reached is not None:
                 targets.append((service, reached))
+            yield None
         return IngressPort(listener=listener, services=tuple(targets), is_secure=asks_for_tls(entry.tls, listener))
 
     def _linked(self, link: GatewayService) -> LinkedService | None:
@@ -398,8 +424,13 @@ def service_name_of(proxy: NodeService) -> str:
     return proxy.proxy.destination_service_name if proxy.kind == "connect-proxy" else proxy.service
 
 
-def _available(results: Iterable[T | None]) -> tuple[T, ...]:
-    return tuple([result for result in results if result is not None])
+def _available(results: Iterable[T | None]) -> Steps[tuple[T, ...]]:
+    available = []
+    for result in results:
+        if result is not None:
+            available.append(result)
+        yield None
+    return tuple(available)
 
 
 def _limits(service: IngressService, defaults: IngressServiceConfig) -> dict[str, Any]:

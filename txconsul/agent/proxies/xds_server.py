@@ -131,7 +131,15 @@ class _Envoy:
             if not self._id:
                 raise BadRequest("the first request must name the proxy: node.id")
             token = self._stream.metadata.get("x-consul-token", "")
-            self._following = XDSStream(self._id, token, self._sources, self._rate, self._send, self._refused)
+            self._following = XDSStream(
+                self._id,
+                token,
+                self._sources,
+                self._rate,
+                self._send,
+                self._refused,
+                self._deltas.has_earlier_listeners,
+            )
             self._log.info("Envoy connected proxy={id}", id=self._id)
         self._stream.wake()
 
