@@ -10,10 +10,11 @@ Source: Consul's page on agents, reloadable configuration.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Generator, Iterable
+from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
-from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.defer import Deferred, DeferredLock, maybeDeferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -22,6 +23,7 @@ from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.listeners.dns import dns_settings
 from txconsul.agent.monitoring.telemetry import Telemetry, rules_for
 from txconsul.consensus import SnapshotPolicy
+from txconsul.driver import finish
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.storage.disk_thread import Inline, Worker
 
@@ -35,7 +37,8 @@ if TYPE_CHECKING:
     from txconsul.http.server import HTTPFactory
     from txconsul.net.tls import RenewableOptions
 
-#: Makes a prepared change. Only the first change may raise L{TxconsulError}.
+#: Makes a prepared change. Only the first change may raise L{TxconsulError}. A long one returns a generator of its
+#: steps.
 Change = Callable[[], object]
 #: Prepares a L{Change} for a configuration. It raises L{TxconsulError} if the configuration cannot be used. It
 #: runs in a thread, and must not change anything.
@@ -66,12 +69,15 @@ class Reloading:
         reread: Callable[[], Configuration] | None,
         parts: Callable[[], Iterable[Part]],
         worker: Worker | None = None,
+        run_steps: Callable[[Generator[None, None, None]], Deferred[None]] = lambda steps: maybeDeferred(finish, steps),
     ) -> None:
         """
         @param reread: reads the configuration; None if there are no files to read.
         @param parts: returns the parts to reload.
         @param worker: reads the files; None to do that in the caller's thread.
+        @param run_steps: runs the steps of a long change.
         """
+        self._run_steps = run_steps
         self.current = configuration
         self._reread = reread
         self._parts = parts
@@ -113,10 +119,21 @@ class Reloading:
 
     async def _apply(self, configuration: Configuration, parts: Callable[[], Iterable[Part]]) -> None:
         changes = [] if self._stopped else await self._worker.run(prepare_all, configuration, list(parts()))
+        await self._run_steps(self._make_changes(changes))
+
+    def _make_changes(self, changes: Iterable[Change]) -> Generator[None, None, None]:
+        self._require_running()
+        for change in changes:
+            steps = change()
+            if isinstance(steps, Generator):
+                with closing(steps):
+                    for _ in steps:
+                        yield
+                        self._require_running()
+
+    def _require_running(self) -> None:
         if self._stopped:
             raise Unavailable("The agent is stopping")
-        for change in changes:
-            change()
 
     def _report(self, outcome: Failure | None, waiting: Iterable[Deferred[Any]]) -> None:
         if outcome is not None and outcome.check(TxconsulError):

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Generator, Iterable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
 from txconsul.agent.local.definition_conversion import from_configuration
 from txconsul.agent.local.registration_rules import vet_runnable
 from txconsul.agent.local.sidecar import SUFFIX, checks_of
+from txconsul.driver import finish
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.language.goquote import quote
 from txconsul.records.agent import CheckDefinition
@@ -35,21 +36,31 @@ def configured(
     vet: Callable[[CheckType], object],
     warn: Callable[[str], object] | None = None,
 ) -> Configured:
+    """Run L{convert_in_steps} at once."""
+    return finish(convert_in_steps(services, checks, elsewhere, vet, warn))
+
+
+def convert_in_steps(
+    services: Iterable[Mapping[str, Any]],
+    checks: Iterable[Mapping[str, Any]],
+    elsewhere: Collection[str],
+    vet: Callable[[CheckType], object],
+    warn: Callable[[str], object] | None = None,
+) -> Generator[None, None, Configured]:
     """
-    Convert definitions that passed the checks of the configuration parser.
+    Convert definitions that passed the checks of the configuration parser, one in each step.
 
     @param elsewhere: ids of other existing services, which checks may belong to.
     @param vet: raises L{TxconsulError} for an invalid check.
     @param warn: called for each check whose service does not exist, which is left out; without it, this is an error.
     @raise TxconsulError: of the same class, or L{InvalidRequest} for a service; the text has its name and the reason.
     """
-    found = Configured(
-        [from_configuration(ServiceDefinition, values) for values in services],
-        [from_configuration(CheckDefinition, values) for values in checks],
-        set(),
-    )
+    found = Configured([], [], set())
     each_service, each_check = _Once("service"), _Once("check")
-    for service in found.services:
+    for values in services:
+        yield
+        service = from_configuration(ServiceDefinition, values)
+        found.services.append(service)
         subject = f"service {quote(service.name)}"
         _vet(vet_runnable, service, subject)
         id = service.id or service.name
@@ -60,7 +71,9 @@ def configured(
             _vet(vet, check, subject)
             if check.check_id:
                 each_check.see(check.check_id, (id, check), subject)
-    for standing in [*found.checks]:
+    for values in checks:
+        yield
+        standing = from_configuration(CheckDefinition, values)
         subject = f"check '{standing.name}'"
         if (
             standing.service_id
@@ -71,8 +84,8 @@ def configured(
             if warn is None:
                 raise InvalidRequest(problem)
             warn(problem)
-            found.checks.remove(standing)
             continue
+        found.checks.append(standing)
         _vet(vet, standing, subject)
         each_check.see(standing.id or standing.name, standing, subject)
     return found
