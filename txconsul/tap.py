@@ -128,9 +128,13 @@ def makeService(options: Options) -> IService:
         logs.append(BackgroundLines(out, line))
         return logs[-1]
 
+    def close_logs() -> None:
+        for log in logs:
+            log.close()
+
     def fail() -> None:
         # The process will end without its exit handlers.
-        reactor.addSystemEventTrigger("after", "shutdown", lambda: [log.close() for log in logs])  # type: ignore[attr-defined]
+        reactor.addSystemEventTrigger("after", "shutdown", close_logs)  # type: ignore[attr-defined]
         stop_failed(reactor)
 
     if options.parent is not None and _LOG_FACTORY in options.parent:  # twist starts to log after this function

@@ -4,6 +4,7 @@ C{twist txconsul}, as the README's first command runs it.
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import shutil
@@ -52,6 +53,22 @@ class TwistTests(ProcessTestCase):
             self.assertEqual(process.wait(), 0, process.output)
             self.assertIn("Stopped", process.output)
             self.assertFalse(os.path.exists(self.socket_path))
+
+    def test_blockedLog(self) -> None:
+        """It serves although twist's log, or C{log_file}, is a full pipe."""
+        pipe = self.directory / "pipe.log"
+        os.mkfifo(pipe)
+        descriptor = os.open(pipe, os.O_RDWR | os.O_NONBLOCK)
+        self.addCleanup(os.close, descriptor)
+        with contextlib.suppress(BlockingIOError):
+            while True:
+                os.write(descriptor, bytes(4096))
+        for of_twist, of_agent in ((pipe, "/dev/stdout"), ("-", pipe)):
+            flags = ("--dev", self.listening(), f"-log-file={of_agent}")
+            process = self.run_program(*TWIST, "--log-format=text", f"--log-file={of_twist}", "txconsul", *flags)
+            self.wait_until_it_serves(process)
+            self.put("a", "1")
+            process.kill()
 
     def test_badConfiguration(self) -> None:
         """A configuration that cannot be used ends it with status 1, unknown flags with 64; both with a message."""

@@ -68,6 +68,7 @@ from txconsul.agent.watches.actions import handler_of
 from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch, configured_watches
 from txconsul.agent.watches.watcher import Watcher, Watchers
+from txconsul.driver import TimeSlicer
 from txconsul.endpoints.agent_context import AgentContext
 from txconsul.http.request_dispatch import API
 from txconsul.interfaces import INetwork
@@ -123,7 +124,9 @@ class Agent(MultiService):
         self._clock = network.clock
         self._environment = environment
         self._failed = failed
-        self.reloading = reloading.Reloading(configuration, reread, self._reloadable, stores.configuration)
+        self.reloading = reloading.Reloading(
+            configuration, reread, self._reloadable, stores.configuration, TimeSlicer(self._clock).run
+        )
         self._file_writer = FileWriter(stores.files)
         self._disk_usage = DiskUsage(configuration.data_dir, stores.files, self._clock)
         self._change_log_level = change_log_level
@@ -484,11 +487,10 @@ class Agent(MultiService):
 
     def hang_up(self, log_file: LogFile | None) -> None:
         """Handle SIGHUP. Logs that were moved are reopened first, since the reload may fail."""
-        try:
-            if log_file is not None:
-                log_file.reopen()
-        except OSError as error:
-            self._log.error("Cannot reopen log_file: error={error}", error=error)
+        if log_file is not None and self.running:
+            self._stores.configuration.run(log_file.reopen).addErrback(
+                lambda failure: self._log.error("Cannot reopen log_file: error={error}", error=failure.value)
+            )
         self._auditing.reopen()
         self.reloading.hang_up()
 

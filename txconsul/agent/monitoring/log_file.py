@@ -13,6 +13,7 @@ import stat
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from threading import Lock
 
 from txconsul.errors import TxconsulError
 
@@ -68,6 +69,7 @@ class LogFile:
         self._archives = archives
         self._mode = mode
         self._now_ns = now_ns
+        self._lock = Lock()  # one thread writes, another one may reopen
         try:
             self._remove_archives()
             self._open()
@@ -87,7 +89,8 @@ class LogFile:
 
     def write(self, text: str) -> None:
         """Write a line. See L{append}."""
-        self.append(text.encode("utf-8", "backslashreplace"))
+        with self._lock:
+            self.append(text.encode("utf-8", "backslashreplace"))
 
     def append(self, lines: bytes) -> None:
         """
@@ -117,12 +120,15 @@ class LogFile:
 
         @raise OSError: it cannot be opened, and the old file is still used.
         """
-        with suppress(FileNotFoundError):
-            if not self._is_file or os.path.samestat(os.stat(self.path), os.fstat(self._file)):
-                return
-        old = self._file
-        self._open()
-        os.close(old)
+        if not self._is_file:
+            return
+        with self._lock:
+            with suppress(FileNotFoundError):
+                if os.path.samestat(os.stat(self.path), os.fstat(self._file)):
+                    return
+            old = self._file
+            self._open()
+            os.close(old)
 
     def close(self) -> None:
         """Close the file."""
