@@ -70,7 +70,8 @@ class Change:
 
     def present_among(self, kind: str, names: set[str]) -> list[Any]:
         """Those of them with one of these names, which are in lower case."""
-        return [self._rows[kind, name] for name in sorted(names) if (kind, name) in self._rows]
+        rows = self._rows
+        return [rows[kind, name] for name in sorted([name for name in names if (kind, name) in rows])]
 
     @cached_property
     def exported(self) -> set[str]:
@@ -184,15 +185,18 @@ def _check_chains(change: Change) -> None:
                 gateways.append(entry)
     for gateway in gateways:
         services |= dict.fromkeys(gateway.related_services)
-    # intentions without permissions are valid with every protocol, and most have none
-    strict = [entry for entry in intentions if has_permissions(entry)]
-    chained = [entry for entry in intentions if is_chained(entry.name, change.read)]
-    services |= dict.fromkeys([entry.name for entry in (*strict, *chained)])
+    # An untouched service without a router, splitter or resolver has a valid chain. There may be thousands.
+    chained = {entry.name: None for entry in intentions if is_chained(entry.name, change.read)}
+    for entry in intentions:
+        if (entry.name in chained or entry.name.lower() in touched or not entry.name) and has_permissions(entry):
+            services[entry.name] = None
+    services |= chained
     chains = {service: _checked_chain(change, service, service.lower() in touched) for service in services}
     for gateway in gateways:
         _check_gateway(gateway, chains, strict=change.kind == "ingress-gateway")
-    for entry in strict:
-        protocol = chains[entry.name].protocol
+    # intentions without permissions are valid with every protocol, and most have none
+    for entry in filter(has_permissions, intentions):
+        protocol = (chains.get(entry.name) or _checked_chain(change, entry.name, False)).protocol
         if protocol not in HTTP_LIKE:
             raise InvalidRequest(
                 f"service {quote(entry.name)} has protocol {quote(protocol)},"
