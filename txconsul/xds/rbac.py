@@ -40,16 +40,16 @@ def rules(
     """
     domains = {"": trust, **(peers or {})}
     wanted = "deny" if default_allow else "allow"
-    spoken_of: dict[str, list[str]] = {peer: [] for peer in domains}
+    spoken_of: dict[str, dict[str, None]] = {peer: {} for peer in domains}
     plain: list[Any] = []
     policies: dict[str, Any] = {}
     for intention in intentions:
         name, peer = intention.source_name, intention.source_peer
-        seen = spoken_of.get(peer, [_EVERYBODY])
+        seen = spoken_of.get(peer, {_EVERYBODY: None})
         if name in seen or _EVERYBODY in seen:
             continue
-        principal = _principal(name, [] if name != _EVERYBODY else seen, domains[peer])
-        seen.append(name)
+        principal = _principal(name, [] if name != _EVERYBODY else [*seen], domains[peer])
+        seen[name] = None
         about = [permission for permission in intention.permissions or () if permission is not None]
         is_unusable = bool(why_denied(intention))
         if not about or not is_http or is_unusable:
