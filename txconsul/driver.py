@@ -256,9 +256,9 @@ class TimeSlicer:
                 next(steps)
         except StopIteration as over:
             return over.value  # type: ignore[no-any-return]
-        return self.result_later(steps)
+        return self.queue(steps)
 
-    def result_later(self, steps: Generator[object, None, R]) -> Deferred[R]:
+    def queue(self, steps: Generator[object, None, R]) -> Deferred[R]:
         """Like L{result}, but no step runs now. This is for work that many callers may start in one turn."""
         done: Deferred[R] = Deferred(self._cancelled)
         self._waiting.append((steps, done))

@@ -164,7 +164,7 @@ class XDSStream:
         self._gathering = None
         if self._authorizer is not None and not self._is_stopped:
             self._is_outdated = False
-            self._updating = self._rate.slices.result_later(self._configuring(self._authorizer))
+            self._updating = self._rate.slices.queue(self._configuring(self._authorizer))
             self._updating.addCallback(self._send).addErrback(self._update_failed).addCallback(self._updated)
 
     def _send(self, config: Configuration | None) -> None:
