@@ -106,7 +106,7 @@ class Facts(Protocol):
     def version(self) -> dict[str, str]:
         """The version of the program."""
 
-    def host(self) -> dict[str, Any]:
+    def host(self) -> Deferred[dict[str, Any]]:
         """The machine: memory, processors, disk."""
 
     def metrics(self) -> dict[str, Any]:
