@@ -7,7 +7,7 @@ Source: Consul's documentation of the agent's services and checks.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping
 from typing import Any, NamedTuple
 
 import msgspec
@@ -19,7 +19,7 @@ from txconsul.agent.checks.check_runner import INTERVAL_SECONDS_MIN
 from txconsul.agent.checks.check_types import kind_of, runs_as
 from txconsul.agent.configuration.definition_validation import check_problem
 from txconsul.agent.local.config_entry_merging import ServiceEntries
-from txconsul.agent.local.config_file_definitions import Configured, configured
+from txconsul.agent.local.config_file_definitions import Configured, convert_in_steps
 from txconsul.agent.local.definition_conversion import as_configured
 from txconsul.agent.local.exposed_checks import ExposedChecks, destination_of
 from txconsul.agent.local.maintenance import maintenance_check, maintenance_id
@@ -39,6 +39,7 @@ from txconsul.agent.local.sidecar import (
 )
 from txconsul.agent.local.state import LocalState
 from txconsul.agent.timers import PeriodicService
+from txconsul.driver import finish
 from txconsul.endpoints.agent_context import Stored
 from txconsul.endpoints.service_validation import dns_name_warning
 from txconsul.errors import BadRequest, InvalidRequest, NotFound, TxconsulError, Unavailable
@@ -153,14 +154,16 @@ class Registrations(PeriodicService):
         @raise TxconsulError: a definition is invalid.
         """
         stored = self._files.services()
-        read = self._read(services, checks, stored, lambda problem: self._log.warn("{problem}", problem=problem))
+        read = finish(
+            self._read(services, checks, stored, lambda problem: self._log.warn("{problem}", problem=problem))
+        )
         self._loading = self._loaded = True
         try:
             with self._local.at_once():
-                self._load_services(read)
+                finish(self._load_services(read))
                 for kept in stored:
                     self._restore_service(kept)
-                self._load_checks(read)
+                finish(self._load_checks(read))
                 for kept_check in self._files.checks():
                     self._restore_check(kept_check)
         finally:
@@ -174,29 +177,50 @@ class Registrations(PeriodicService):
 
         @raise TxconsulError: a definition is invalid. Nothing has changed then.
         """
-        read = self._read(services, checks, () if self._loaded else self._files.services())
+        finish(self._reload(services, checks))
+
+    def reload_in_steps(
+        self, services: Iterable[Mapping[str, Any]], checks: Iterable[Mapping[str, Any]]
+    ) -> Generator[None, None, None]:
+        """Like L{reload}, but requests may run between the steps. Watches see one change, at the end."""
+        if self._loaded:
+            yield from self._reload(services, checks)
+        else:  # load() must not run in between
+            self.reload(services, checks)
+
+    def _reload(
+        self, services: Iterable[Mapping[str, Any]], checks: Iterable[Mapping[str, Any]]
+    ) -> Generator[None, None, None]:
+        read = yield from self._read(services, checks, () if self._loaded else self._files.services())
         try:
             with self._local.at_once():
-                self._replace(read)
+                yield from self._replace(read)
         finally:
             self._files.commit_unobserved()
 
-    def _replace(self, read: Configured) -> None:
+    def _replace(self, read: Configured) -> Generator[None, None, None]:
         old_checks = {id: registered for id, registered in self._checks.items() if registered.configured}
-        gone = [id for id, registered in self._services.items() if registered.configured and id not in read.service_ids]
+        gone = {id: old for id, old in self._services.items() if old.configured and id not in read.service_ids}
         # Their ports are free for new sidecars. Their checks may move to another service.
-        for id in gone:
-            self._remove_service_only(id)
-        self._load_services(read)
-        self._load_checks(read)
+        for id, service in gone.items():
+            if self._services.get(id) is service:
+                self._remove_service_only(id)
+            yield
+        yield from self._load_services(read)
+        yield from self._load_checks(read)
         for id, registered in old_checks.items():
             if self._checks.get(id) is registered:
                 self._remove_check(id)
+            yield
         for id in gone:
-            self._remove_checks_of(id)
-        for registered in self._checks.values():
-            if not registered.configured and registered.check.service_id in read.service_ids:
-                self._run_check(registered)  # the name or the tags of its service may have changed
+            if id not in self._services:  # a request may have registered it again
+                self._remove_checks_of(id)
+            yield
+        for id in list(self._checks):
+            check = self._checks.get(id)
+            if check is not None and not check.configured and check.check.service_id in read.service_ids:
+                self._run_check(check)  # the name or the tags of its service may have changed
+                yield
 
     def _read(
         self,
@@ -204,20 +228,24 @@ class Registrations(PeriodicService):
         checks: Iterable[Mapping[str, Any]],
         stored: Iterable[PersistedService],
         warn: Callable[[str], object] | None = None,
-    ) -> Configured:
+    ) -> Generator[None, None, Configured]:
         by_api = {id for id, registered in self._services.items() if not registered.configured}
         by_api.update(kept.service.id for kept in stored)
-        return configured(services, checks, by_api, lambda check: self._running.vet(check, configured=True), warn)
+        return convert_in_steps(services, checks, by_api, lambda check: self._running.vet(check, configured=True), warn)
 
-    def _load_services(self, read: Configured) -> None:
+    def _load_services(self, read: Configured) -> Generator[None, None, None]:
         for definition in read.services:
             self._register(definition, definition.token, replace_checks=False, configured=True)
+            yield
 
-    def _load_checks(self, read: Configured) -> None:
+    def _load_checks(self, read: Configured) -> Generator[None, None, None]:
         for definition in read.checks:
+            if definition.service_id and definition.service_id not in self._services:
+                continue  # a request has deregistered its service since the validation
             # As in Consul, separate checks in files have no type. Aliases need theirs to recognize each other.
             type = "alias" if runs_as(definition) == "alias" else ""
             self._register_check(definition, definition.token, configured=True, type=type)
+            yield
 
     def _restore_service(self, kept: PersistedService) -> None:
         service = kept.service
