@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from twisted.internet.defer import CancelledError
+from twisted.internet.defer import CancelledError, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.rpc.linked import Agent, Known, datacenter
@@ -27,6 +27,7 @@ from txconsul.records.catalog import RegisterRequest
 from txconsul.records.catalog_requests import DCSpecificRequest
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.kv import DirEntry, KeyRequest, KVSRequest
+from txconsul.records.prepared_query import PreparedQueryExecuteRequest
 from txconsul.records.query import Context, QueryOptions, Relayed
 from txconsul.records.service import NodeService
 from txconsul.rpc.methods import SERVED
@@ -60,6 +61,19 @@ class LeaderTests(SynchronousTestCase):
         answer = self.successResultOf(self.follower.call("KVS.Get", get()))
         self.assertEqual(answer, self.leader.call("KVS.Get", get()))
         self.assertEqual([method for _, method, _, _ in self.follower.calls.made], ["KVS.Apply", "KVS.Get"])
+
+    def test_anonymousFiltered(self) -> None:
+        """If a server reports filtered results to the anonymous token, the flag is not passed on."""
+        reply = pack({"Index": 1, "ResultsFilteredByACLs": True})
+        self.patch(self.follower.calls, "call", lambda *arguments: succeed(reply))
+        for method, request in (
+            ("Catalog.ListNodes", DCSpecificRequest()),
+            ("PreparedQuery.Execute", PreparedQueryExecuteRequest(query_id_or_name="web")),
+        ):
+            for token, is_reported in (("", False), ("anonymous", False), ("secret", True)):
+                answer = self.successResultOf(self.follower.door.call(method, request, Context(token=token)))
+                self.assertEqual(answer.hidden, is_reported)
+                self.assertEqual(getattr(answer.value, "results_filtered_by_acls", is_reported), is_reported)
 
     def test_lists(self) -> None:
         """Summaries of this program use Consul's methods, and are computed here."""

@@ -10,10 +10,12 @@ from collections.abc import Callable, Generator
 from ipaddress import ip_address
 from typing import Any, NoReturn, Protocol
 
+from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.codec.gomsgpack import BadMessage
+from txconsul.endpoints.method_registry import Answer
 from txconsul.endpoints.request_routing import Destination
 from txconsul.endpoints.retries import blocking_seconds
 from txconsul.errors import (
@@ -28,6 +30,7 @@ from txconsul.errors import (
     Unreachable,
 )
 from txconsul.metrics.metrics import Metrics
+from txconsul.records.acl_builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.query import Context, Relayed
 from txconsul.records.snapshot_requests import SnapshotRequest
 from txconsul.rpc.bodies import LongReplyForm, RawReply
@@ -131,6 +134,8 @@ class Forwarder:
             callbackArgs=(row, request),
             errbackArgs=(server,),
         )
+        if context.token in ("", ANONYMOUS_SECRET):
+            answer.addCallback(_without_filtered_flag)
         return answer
 
     def ask(self, server: Any, method: str, request: Any, token: str = "") -> Deferred[Any]:
@@ -204,6 +209,16 @@ def _reading(form: LongReplyForm, body: bytes, row: Method) -> Generator[None, N
         return (yield from form.reading(body))
     except (BadMessage, RecursionError) as error:  # a record may contain one of its own class
         raise _misbehaved(row, error) from None
+
+
+def _without_filtered_flag(response: Any) -> Any:
+    """The anonymous token never learns that results were filtered, even if the server is one that reports it."""
+    if type(response) is not Answer or not response.hidden:
+        return response
+    value = response.value
+    if getattr(value, "results_filtered_by_acls", False):
+        value = replace(value, results_filtered_by_acls=False)
+    return replace(response, value=value, hidden=False)
 
 
 def _relayed(body: bytes, row: Method, request: Any) -> RawReply:
