@@ -256,6 +256,22 @@ class ConfigEntryTests(Datacenters):
             if between == "upsert":
                 self.assertEqual([(source.name, source.action) for source in first.entry.sources], [("*", "deny")])
 
+    def test_legacyIDOfWildcard(self) -> None:
+        """While the wildcard is removed to get another ID, the entry stays, and denies the sources that it names."""
+        for served, ids in ((self.primary, IDS[:2]), (self.secondary, IDS[2:])):
+            sources = (
+                SourceIntention(name="web", action="deny", legacy_id=ids[0]),
+                SourceIntention(name="*", action="allow", legacy_id=ids[1]),
+            )
+            entry = ServiceIntentionsConfigEntry(name="db", sources=sources)
+            apply(served, Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=entry))
+        _, *between, _ = self.replicate()
+        self.assertEqual(entries(self.secondary), entries(self.primary))
+        self.assertEqual(
+            [(command.op, [(source.name, source.action) for source in command.entry.sources]) for command in between],
+            [("upsert", [("*", "deny")]), ("upsert", [("web", "deny")])],
+        )
+
 
 def write_policy(served: Served, id: str, name: str, description: str = "", rules: str = "") -> None:
     """Write a policy, unless its name is in use."""

@@ -237,14 +237,22 @@ class _Trial:
         return reached
 
     def _release_legacy_ids(self, wanted: ServiceIntentionsConfigEntry) -> None:
-        """A source can get another legacy ID only if it was removed in between."""
+        """
+        A source can get another legacy ID only if it was removed in between. The wildcard denies the removed sources
+        meanwhile. While the wildcard itself is removed, the named sources are denied.
+        """
         present = self._stored(*_key(wanted))
         if present is None or _keeps_legacy_ids(wanted, present):
             return
-        wildcard = next((source for source in wanted.sources or () if source and source.name == "*"), None)
-        peers = [source for source in present.sources or () if source.peer and not source.legacy_id]
-        closed = _denying(present, [wildcard or SourceIntention(name="*"), *peers])
-        if not (_keeps_legacy_ids(wanted, closed) and self._apply(_write(closed))):
+        sources = {
+            (source.peer, source.name): source for source in (*present.sources, *(wanted.sources or ())) if source
+        }
+        wildcard = sources.pop(("", "*"), SourceIntention(name="*"))
+        peers = [source for source in present.sources if source.peer and not source.legacy_id]
+        if not self._apply(_write(_denying(present, [wildcard, *peers]))) and sources:
+            self._apply(_write(_denying(present, [replace(wildcard, legacy_id=""), *peers])))
+            self._apply(_write(_denying(present, sources.values())))
+        if not _keeps_legacy_ids(wanted, self._stored(*_key(wanted))):
             self._apply(_deletion(present))
 
     def _stored(self, kind: str, name: str) -> Any:
