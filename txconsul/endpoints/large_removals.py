@@ -17,9 +17,9 @@ from txconsul.state.store import Store
 from txconsul.state.tables import Pair, Tables
 
 #: The most services, checks and sessions that one entry removes. Each takes 12 to 25 us.
-ROWS_MAX = 800
+ROWS_MAX = 400
 #: Commands that are proposed together. Other writes come between two batches.
-BATCH_COMMANDS = 200
+BATCH_COMMANDS = 100
 
 Commands = list[tuple[Command, Any]]
 
