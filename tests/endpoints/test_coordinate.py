@@ -12,9 +12,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
 from tests.endpoints.serving import Served
+from txconsul.driver import finish
 from txconsul.endpoints import rtt_sort
 from txconsul.endpoints.agent_context import AgentContext
-from txconsul.endpoints.rtt_sort import SOURCES_KEPT, nearest
+from txconsul.endpoints.long_reads import by_distance
+from txconsul.endpoints.rtt_sort import SOURCES_KEPT, distance_of
 from txconsul.errors import NoPathToDatacenter, TxconsulError
 from txconsul.leader.coordinates import PERIOD_SECONDS, CoordinateUpdates
 from txconsul.records.catalog import DeregisterRequest, RegisterRequest
@@ -235,7 +237,7 @@ class NearestTests(SynchronousTestCase):
             for node, where in place.items():
                 if where is not None:
                     near.place(node, at(where))
-            found = nearest(near.served.store, source("a"), "dc1", rows, lambda row: row)
+            found = finish(by_distance(distance_of(near.served.store, source("a"), "dc1"), rows, str))
             own = place["a"]
             if own is None:
                 self.assertEqual(found, rows)
@@ -253,11 +255,11 @@ class NearestTests(SynchronousTestCase):
         for name in names:
             self.near.place(name, at(1))
         for name in names:
-            nearest(store, source(name), "dc1", ["a", "b"], lambda row: row)
+            finish(by_distance(distance_of(store, source(name), "dc1"), ["a", "b"], str))
         kept = rtt_sort._KEPT[store.coordinates]
         self.assertEqual(len(kept._by_source), SOURCES_KEPT)
         self.near.place("a", at(2))
-        nearest(store, source("b"), "dc1", ["a"], lambda row: row)
+        finish(by_distance(distance_of(store, source("b"), "dc1"), ["a"], str))
         self.assertEqual(list(kept._by_source), ["b"])
 
 

@@ -12,6 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
 from tests.endpoints.serving import Served
+from txconsul.driver import TimeSlicer, finish
 from txconsul.endpoints.instance_selection import Selections, select
 from txconsul.endpoints.method_registry import Answer
 from txconsul.endpoints.prepared_query import QueryNotFound
@@ -367,15 +368,31 @@ class ExecutionTests(SynchronousTestCase):
         """A selection is cached for the same query and view. The oldest ones are dropped."""
         selections = Selections(2)
         query, view = ServiceQuery(tags=("a",)), [CheckServiceNode(service=NodeService(tags=("a",)))]
-        first = selections.select(query, view)
+        first = finish(selections.select(query, view))
         first.clear()
-        self.assertEqual(selections.select(query, view), view)
+        self.assertEqual(finish(selections.select(query, view)), view)
         view.clear()  # no other code does this: it shows that the selection is not repeated
-        self.assertEqual(len(selections.select(query, view)), 1)
-        self.assertEqual(selections.select(query, []), [])
+        self.assertEqual(len(finish(selections.select(query, view))), 1)
+        self.assertEqual(finish(selections.select(query, [])), [])
         for _ in range(3):
-            selections.select(ServiceQuery(tags=("b",)), view)
+            finish(selections.select(ServiceQuery(tags=("b",)), view))
         self.assertEqual(len(selections), 2)
+
+    def test_inSlices(self) -> None:
+        """A query for a large service takes several turns. It finds each healthy instance, in random order."""
+        served = Querying()
+        for number in range(250):
+            served.instance(number, "critical" if number % 10 == 0 else "passing")
+        served.put(name="large")
+        served.context.slices = served.context.views._slices = TimeSlicer(served.clock, 0.0, 0.001)
+        request = PreparedQueryExecuteRequest(datacenter="dc1", query_id_or_name="large")
+        waiting = [served.call("PreparedQuery.Execute", request) for _ in range(2)]
+        self.assertNoResult(waiting[0])
+        served.clock.pump([0.001] * 100)
+        first, second = [nodes(self.successResultOf(answer).value) for answer in waiting]
+        self.assertNotEqual(first, second)
+        for names in (first, second):
+            self.assertCountEqual(names, [f"n{number}" for number in range(250) if number % 10])
 
     def test_measured(self) -> None:
         """The duration of queries is measured under Consul's name, whether they are answered at once or not."""

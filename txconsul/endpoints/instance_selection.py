@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from txconsul.endpoints.long_reads import Steps, in_steps
 from txconsul.records.catalog import CheckServiceNode
 from txconsul.records.health import CRITICAL, PASSING
 from txconsul.records.prepared_query import ServiceQuery
@@ -30,14 +31,19 @@ class Selections:
     def __len__(self) -> int:
         return len(self._kept)
 
-    def select(self, service: ServiceQuery, instances: Sequence[CheckServiceNode]) -> Instances:
+    def select(self, service: ServiceQuery, instances: Sequence[CheckServiceNode]) -> Steps[Instances]:
         """The instances that a query selects, as a new list in their order."""
         kept = self._kept.get(id(service))
         if kept is None or kept[0] is not service or kept[1] is not instances:
-            if kept is None and len(self._kept) >= self._selections_kept:
+            selected: Instances = []
+            for number, some in enumerate(in_steps(instances)):
+                if number:
+                    yield
+                selected += select(service, some)
+            if id(service) not in self._kept and len(self._kept) >= self._selections_kept:
                 del self._kept[next(iter(self._kept))]
             # both are referenced, so that their identities cannot be reused
-            kept = self._kept[id(service)] = (service, instances, select(service, instances))
+            kept = self._kept[id(service)] = (service, instances, selected)
         return kept[2][:]
 
 

@@ -12,6 +12,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from heapq import merge
 from itertools import islice
 from operator import itemgetter
+from random import Random
 from typing import Any, TypeVar
 
 from txconsul.endpoints.authorizer import Authorizer
@@ -26,7 +27,7 @@ R = TypeVar("R")
 
 #: Rows in one step.
 STEP_ROWS = 100
-#: Rows that are sorted in one step.
+#: Rows that are sorted or shuffled in one step.
 _SORTED_ROWS = 1000
 
 #: Long work, with the type of its result.
@@ -72,6 +73,16 @@ def ordered(rows: list[R], key: Callable[[R], Any]) -> Steps[list[R]]:
         runs.append(sorted(rows[start : start + _SORTED_ROWS], key=key))
         yield
     return (yield from gather(merge(*runs, key=key)))
+
+
+def shuffle(rows: list[R], rng: Random) -> Steps[None]:
+    """As C{rng.shuffle}."""
+    random = rng.random
+    for place in range(1, len(rows)):
+        other = int(random() * (place + 1))
+        rows[place], rows[other] = rows[other], rows[place]
+        if place % _SORTED_ROWS == 0:
+            yield
 
 
 def by_id(services: Range[NodeService]) -> Steps[dict[str, NodeService]]:
@@ -138,7 +149,12 @@ def nearest(
     """
     found = yield from choose(chosen, rows)
     distance = distance_of(store, request.source, request.datacenter) if request.source.node else None
+    return (yield from by_distance(distance, found, node))
+
+
+def by_distance(distance: Callable[[str], float] | None, rows: list[R], node: Callable[[R], str]) -> Steps[list[R]]:
+    """The rows, the nearest first. @param distance: see L{distance_of}; None keeps the order."""
     if distance is None:
-        return found
-    measured = yield from make(lambda row: (distance(node(row)), row), found)
+        return rows
+    measured = yield from make(lambda row: (distance(node(row)), row), rows)
     return [row for _, row in (yield from ordered(measured, itemgetter(0)))]

@@ -16,11 +16,13 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from txconsul.caching.entry import CachedType
-from txconsul.endpoints import acl_filters
+from txconsul.endpoints import acl_filters, long_reads
 from txconsul.endpoints.authorizer import ALLOW_ALL, Authorizer
+from txconsul.endpoints.cached_reads import Found
+from txconsul.endpoints.long_reads import Steps
 from txconsul.endpoints.method_registry import METHODS, Answer, Read, Rule, server
 from txconsul.endpoints.prepared_query import QueryNotFound, visible
-from txconsul.endpoints.rtt_sort import instance_node, nearest
+from txconsul.endpoints.rtt_sort import distance_of, instance_node
 from txconsul.endpoints.server_context import ServerContext
 from txconsul.errors import TxconsulError
 from txconsul.records.catalog import CheckServiceNode
@@ -77,11 +79,24 @@ def execute(
 ) -> Answer | Deferred[Answer]:
     """A L{PreparedQueryExecuteResponse}: the result of the query for an ID or a name."""
     query = _resolve(server, request)
-    answer = _UNASKED
-    if not query.service.failover.skip_local_datacenter:
-        answer = _execute_here(server, request, query, authorizer)
-        if answer.value.nodes:
-            return answer
+    if query.service.failover.skip_local_datacenter:
+        return _fail_over(_UNASKED, server, request, query, authorizer)
+    answer = _execute_here(server, request, query, authorizer)
+    if isinstance(answer, Deferred):
+        return answer.addCallback(_fail_over, server, request, query, authorizer)
+    return _fail_over(answer, server, request, query, authorizer)
+
+
+def _fail_over(
+    answer: Answer,
+    server: ServerContext,
+    request: PreparedQueryExecuteRequest,
+    query: PreparedQuery,
+    authorizer: Authorizer,
+) -> Any:
+    """The local result or, if that is empty, a Deferred of that of the failover targets."""
+    if answer.value.nodes:
+        return answer
     targets = failover_targets(query.service, server.other_datacenters(), server.status.datacenter)
     if not targets:
         return answer
@@ -95,10 +110,11 @@ def execute(
     timer="prepared-query.execute_remote",
     reply=PreparedQueryExecuteResponse,
 )
-def execute_remote(server: ServerContext, request: PreparedQueryExecuteRemoteRequest, authorizer: Authorizer) -> Answer:
+def execute_remote(
+    server: ServerContext, request: PreparedQueryExecuteRemoteRequest, authorizer: Authorizer
+) -> Answer | Deferred[Answer]:
     """The result of another datacenter's query here, without failover or sorting."""
-    found, hidden = _find(server, request.query, request.connect, authorizer)
-    return _answer(server, request.query, _drawn(server, found, request.limit), hidden)
+    return _run(server, request.query, request.connect, request.limit, NOWHERE, authorizer)
 
 
 def _watched(server: ServerContext, request: PreparedQueryExecuteRequest) -> tuple[Key, ...] | None:
@@ -140,28 +156,17 @@ def _answer(server: ServerContext, query: PreparedQuery, found: Instances, hidde
 
 def _execute_here(
     server: ServerContext, request: PreparedQueryExecuteRequest, query: PreparedQuery, authorizer: Authorizer
-) -> Answer:
-    found, hidden = _find(server, query, request.connect, authorizer)
+) -> Answer | Deferred[Answer]:
     near = request.source.node or query.service.near
     source = _source(server, request, near) if near else NOWHERE
-    if not source.node:
-        return _answer(server, query, _drawn(server, found, request.limit), hidden)
-    server.rng.shuffle(found)
-    found = _nearest_first(server, source, found, is_local=not query.service.peer)
-    return _answer(server, query, found[: request.limit] if request.limit > 0 else found, hidden)
+    return _run(server, query, request.connect, request.limit, source, authorizer)
 
 
-def _drawn(server: ServerContext, found: Instances, limit: int) -> Instances:
-    """A random choice up to the limit; without a limit, all."""
-    if 0 < limit < len(found):
-        return server.rng.sample(found, limit)
-    server.rng.shuffle(found)
-    return found
-
-
-def _find(server: ServerContext, query: PreparedQuery, connect: bool, authorizer: Authorizer) -> tuple[Instances, bool]:
+def _run(
+    server: ServerContext, query: PreparedQuery, connect: bool, limit: int, source: QuerySource, authorizer: Authorizer
+) -> Answer | Deferred[Answer]:
     """
-    The instances that a query finds, as a new list, and whether some were left out that the token may not read.
+    The result of a query in this datacenter; a Deferred if it takes more than one slice.
 
     If the query has a token of its own, that one counts.
     """
@@ -174,14 +179,27 @@ def _find(server: ServerContext, query: PreparedQuery, connect: bool, authorizer
         peer_name=service.peer,
         connect=service.connect or connect,
     )
-    health = cast(Read, METHODS["Health.ServiceNodes"])
-    if request.connect:  # the right to the service itself is checked, not only that to its proxies
-        authorizer = authorizer.for_answer()
-        found = authorizer.permitted(server.views.read_at_once(health, request, ALLOW_ALL)[1], acl_filters.instance)
-        hidden = authorizer.hidden
-    else:
-        _, found, _, hidden = server.views.read_at_once(health, request, authorizer)
-    return server.selections.select(service, found), hidden and reports_filtered
+
+    def steps(health: Found) -> Steps[Answer]:
+        _, instances, _, hidden = health
+        if request.connect:  # the permission for the service itself is checked, not only that for its proxies
+            recording = authorizer.for_answer()
+            instances = yield from long_reads.permitted(recording, instances, acl_filters.instance)
+            hidden = recording.hidden
+        instances = yield from server.selections.select(service, instances)
+        if 0 < limit < len(instances) and limit <= long_reads.STEP_ROWS and not source.node:
+            instances = server.rng.sample(instances, limit)
+        else:
+            yield from long_reads.shuffle(instances, server.rng)
+        if source.node:
+            instances = yield from _nearest_first(server, source, instances, is_local=not service.peer)
+        return _answer(server, query, instances[:limit] if limit > 0 else instances, hidden and reports_filtered)
+
+    endpoint = cast(Read, METHODS["Health.ServiceNodes"])
+    health = server.views.read(endpoint, request, ALLOW_ALL if request.connect else authorizer)
+    if isinstance(health, Deferred):  # all queries that wait for this read continue in one turn
+        return health.addCallback(lambda result: server.slices.queue(steps(result)))
+    return server.slices.result(steps(health))
 
 
 # ---- distance ----
@@ -199,8 +217,9 @@ def _source(server: ServerContext, request: PreparedQueryExecuteRequest, node: s
     return replace(source, datacenter=source.datacenter or agent.datacenter, node=node)
 
 
-def _nearest_first(server: ServerContext, source: QuerySource, found: Instances, is_local: bool) -> Instances:
-    found = nearest(server.store, source, server.status.datacenter, found, instance_node)
+def _nearest_first(server: ServerContext, source: QuerySource, found: Instances, is_local: bool) -> Steps[Instances]:
+    distance = distance_of(server.store, source, server.status.datacenter)
+    found = yield from long_reads.by_distance(distance, found, instance_node)
     if is_local and source.datacenter == server.status.datacenter:
         name = source.node.lower()
         for place, instance in enumerate(found[:_FRONT]):
@@ -254,7 +273,8 @@ async def _execute_elsewhere(
         datacenter = server.status.datacenter if target.peer else target.datacenter
         try:
             if query.service.failover.skip_local_datacenter and datacenter == server.status.datacenter:
-                answer = _execute_here(server, request, there, authorizer)
+                local = _execute_here(server, request, there, authorizer)
+                answer = await local if isinstance(local, Deferred) else local
             else:
                 answer = await _ask(server, request, there, datacenter, authorizer.secret)
         except TxconsulError as error:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from math import inf
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakKeyDictionary
 
 from txconsul.records.catalog import CheckServiceNode, Node, ServiceNode
@@ -23,8 +23,6 @@ from txconsul.serf.coordinate import closest_segment, compatible, distance
 from txconsul.state.coordinates import Coordinates
 from txconsul.state.store import Store
 from txconsul.state.watches import Key, table
-
-Row = TypeVar("Row")
 
 #: The most nodes whose distances are cached. Each takes at most one number for each other node.
 SOURCES_KEPT = 16
@@ -92,20 +90,6 @@ def distance_of(store: Store, source: QuerySource, datacenter: str) -> Callable[
         kept = _KEPT[coordinates] = _Kept()
     distances = kept.distances(coordinates, source.node.lower())
     return None if distances is None else lambda node: distances[node.lower()]
-
-
-def nearest(
-    store: Store, source: QuerySource, datacenter: str, rows: list[Row], node: Callable[[Row], str]
-) -> list[Row]:
-    """
-    The rows, the nearest first; in their order if no distance is known.
-
-    @param datacenter: see L{distance_of}.
-    @param node: the name of a row's node.
-    @return: a new list, or C{rows} itself.
-    """
-    distance = distance_of(store, source, datacenter)
-    return rows if distance is None else sorted(rows, key=lambda row: distance(node(row)))
 
 
 def order(request: Any) -> tuple[Key, ...]:
