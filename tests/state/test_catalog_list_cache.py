@@ -12,8 +12,10 @@ from tests import tries
 from tests.state.driving import Driven
 from txconsul.codec import json
 from txconsul.driver import finish
+from txconsul.records.catalog import CheckServiceNode, Node
 from txconsul.records.command import Command
 from txconsul.records.config_entry.intentions import SourceIntention
+from txconsul.records.health import HealthCheck
 from txconsul.records.intention import IntentionMutation, IntentionRequest
 from txconsul.records.service import ConnectProxyConfig, NodeService, ServiceConnect, Upstream
 from txconsul.records.ui import CatalogSummary, HealthSummary, IntentionDecision, ServiceListing
@@ -21,6 +23,7 @@ from txconsul.records.virtual_ip import ServiceName
 from txconsul.state import catalog_list_cache
 from txconsul.state.catalog_list_cache import Listings
 from txconsul.state.catalog_overview import overview
+from txconsul.state.service_summaries import STEP_CHECKS, Summaries
 from txconsul.state.topology import service_neighbours, service_topology
 
 
@@ -122,6 +125,13 @@ class ListingsTests(SynchronousTestCase):
         self.assertEqual((len(rows), rows["big"].record.instance_count, "s0" in rows), (300, 301, False))
         self.assertTrue(all(row.is_made for row in rows.values()))
         self.assertEqual(len([*listing.making()]), 0)
+
+    def test_manyChecksInSteps(self) -> None:
+        """Each instance on a node with many checks is a step of its own."""
+        checks = tuple([HealthCheck(check_id=f"c{number}") for number in range(STEP_CHECKS)])
+        instance = CheckServiceNode(node=Node(node="n"), service=NodeService(service="web"), checks=checks)
+        summaries = Summaries()
+        self.assertEqual([summaries.by_name["web"].count for _ in summaries.adding([instance] * 3)], [1, 2, 3])
 
     def test_nothingIsKeptUnasked(self) -> None:
         """Before the first read, and some time after the last one, writes have no overhead."""

@@ -38,7 +38,7 @@ from txconsul.records.ui import (
 from txconsul.records.virtual_ip import ServiceName
 from txconsul.state.catalog_list_cache import Row
 from txconsul.state.exported_services import EXPORTED, exported_to
-from txconsul.state.service_summaries import Gathered, Summaries, listed, summarize
+from txconsul.state.service_summaries import STEP_CHECKS, Gathered, Summaries, listed, summarize
 from txconsul.state.store import Store
 from txconsul.state.topology import service_neighbours, service_topology
 from txconsul.state.watches import Key, table
@@ -84,7 +84,14 @@ class ServiceRows(Summaries):
             # A row is made once. So the sums are freed one by one, and not all with the last row.
             return listed(by_name.pop(name), name in linked, leads[name])
 
-        return (yield from long_reads.make(lambda name: Row(name, summary), sorted(by_name)))
+        rows = yield from long_reads.make(lambda name: Row(name, summary), sorted(by_name))
+        for some in long_reads.in_steps(rows):
+            for row in some:
+                if by_name[row.name].size > STEP_CHECKS:  # rendering makes many rows in one step
+                    yield from row.making()
+                    yield
+            yield
+        return rows
 
 
 def _visible_part(authorizer: Authorizer, info: NodeInfo) -> long_reads.Steps[NodeInfo]:
@@ -142,9 +149,7 @@ def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -
     index, behind = store.catalog.everything_index(), _behind_gateways(store, authorizer)
     found = yield from long_reads.permitted(authorizer, instances, acl_filters.instance)
     summaries = ServiceRows()
-    for some in long_reads.in_steps((yield from long_reads.choose(chosen, found))):
-        summaries.add(some)
-        yield
+    yield from summaries.adding((yield from long_reads.choose(chosen, found)))
     return index, (yield from summaries.rows(behind))
 
 

@@ -33,9 +33,8 @@ from txconsul.state.watches import Key
 #: often.
 STALE_MAX = 10_000
 
-#: Names processed, and instances added up, in one step: a few hundred microseconds of work.
+#: Names processed in one step: a few hundred microseconds of work.
 STEP_NAMES = 100
-STEP_INSTANCES = 100
 
 _VERSION = "consul-version"
 _NAME = attrgetter("name")
@@ -269,12 +268,7 @@ class Listings:
         if key in tables.services_by_mesh_name:
             keys = sorted({*keys, *tables.services_by_mesh_name.keys(key)})
         gathered = Summaries()
-        for at in range(0, len(keys), STEP_INSTANCES):
-            if at:
-                yield
-            gathered.add(
-                [self._catalog.instance(key) for key in keys[at : at + STEP_INSTANCES] if key in tables.services.rows]
-            )
+        yield from gathered.adding(self._catalog.instance(key) for key in keys if key in tables.services.rows)
         found = gathered.by_name.get(name)
         if found is None or not tables.gateways_by_service:
             return None if found is None else listed(found)

@@ -9,7 +9,7 @@ Source: Consul's internal UI endpoints.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Generator, Iterable
 
 from txconsul.records.catalog import CheckServiceNode
 from txconsul.records.health import CRITICAL, PASSING, WARNING
@@ -18,6 +18,8 @@ from txconsul.records.ui import GatewayConfig, ServiceListing, ServiceSummary
 
 #: The key in an instance's metadata for the program that registered it.
 _EXTERNAL_SOURCE = "external-source"
+#: Checks that are added up in one step. An instance counts as ten more.
+STEP_CHECKS = 1000
 
 
 class Gathered:
@@ -47,6 +49,11 @@ class Gathered:
         self._nodes: set[str] = set()
         self._sources: dict[str, None] = {}
         self._tags: set[str] = set()
+
+    @property
+    def size(self) -> int:
+        """The number of its checks and nodes."""
+        return len(self._checks) + len(self._nodes)
 
     def add(self, instance: CheckServiceNode) -> None:
         """Add an instance."""
@@ -120,6 +127,16 @@ class Summaries:
             self._of(service.service).add(instance)
             if service.kind == "connect-proxy":
                 self._of(service.proxy.destination_service_name).add_proxy(instance, service)
+
+    def adding(self, instances: Iterable[CheckServiceNode]) -> Generator[None, None, None]:
+        """L{add} in steps. Each instance has all checks of its node, which may be thousands."""
+        count = 0
+        for instance in instances:
+            self.add((instance,))
+            count += 10 + len(instance.checks or ())
+            if count >= STEP_CHECKS:
+                count = 0
+                yield
 
     def _of(self, name: str) -> Gathered:
         there = self.by_name.get(name)
