@@ -53,7 +53,7 @@ class BudgetTests(SynchronousTestCase):
     def test_slowEntries(self) -> None:
         """A turn ends after the entry that exceeds the budget, at the leader and at a follower."""
         for proposed in (True, False):
-            self.assertEqual(self.batches(0.006, proposed=proposed), [2] * 20)
+            self.assertEqual(self.batches(0.003, proposed=proposed), [2] * 20)
 
     def test_fastEntries(self) -> None:
         """Entries that fit into the budget are one batch."""
@@ -61,4 +61,4 @@ class BudgetTests(SynchronousTestCase):
 
     def test_slowWaking(self) -> None:
         """The work at the end of a batch counts, as soon as it is known."""
-        self.assertEqual(self.batches(0.0011, 0.0011), [10, *[5] * 6])
+        self.assertEqual(self.batches(0.00055, 0.00055), [10, *[5] * 6])

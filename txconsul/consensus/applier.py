@@ -24,7 +24,7 @@ from txconsul.interfaces import ILogStore, IStateMachine
 from txconsul.records.raft import EntryType
 
 #: A slice ends after this many seconds, so that heartbeats are not delayed.
-_SLICE_SECONDS = 0.01
+_SLICE_SECONDS = 0.005
 #: That includes the work at the end of a batch, such as waking watches. Entries get at least this share of the time.
 _APPLY_SHARE_MIN = 0.25
 #: Entries and bytes to read from the log at once.

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -43,7 +44,7 @@ INTERVAL_SECONDS = 60.0
 #: Seconds before a failed write is repeated.
 RETRY_SECONDS = 5.0
 #: How many members are checked in one reactor turn and written in one batch.
-MEMBERS_PER_TURN = 64
+MEMBERS_PER_TURN = 32
 
 
 class Reconcile(Service):
@@ -159,7 +160,7 @@ class Reconcile(Service):
 
     def _look_at_some(self) -> None:
         self._busy = True
-        batch = [(name, self._waiting.pop(name)) for name in list(self._waiting)[:MEMBERS_PER_TURN]]
+        batch = [(name, self._waiting.pop(name)) for name in [*islice(self._waiting, MEMBERS_PER_TURN)]]
         began = self._clock.seconds()
         looks = [
             maybeDeferred(look).addErrback(self._not_done, name).addCallback(self._member_done, began)

@@ -51,7 +51,7 @@ _FIELDS_MAX = 1 << 10
 _BUFFER_BYTES = 1 << 14
 _SMALL = (Kind.PING, Kind.ACK, Kind.ERROR)
 #: Members that are written, read or merged in one step.
-STEP_NODES = 100
+STEP_NODES = 50
 
 R = TypeVar("R")
 #: Long work, with the type of its result.
