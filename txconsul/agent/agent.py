@@ -498,7 +498,7 @@ class Agent(MultiService):
         parts = [
             # This comes first, since a definition may still be refused when it is applied.
             reloading.at_once(
-                lambda configuration: self._registrations.reload(configuration.services, configuration.checks)
+                lambda configuration: self._registrations.reload_in_steps(configuration.services, configuration.checks)
             ),
             self.tls.prepare,
             self._check_identities,

@@ -1,0 +1,45 @@
+"""A reload of many services runs in steps, with requests in between."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.agent.local_agent import LocalAgent
+from txconsul.agent.local.state import EVERYTHING
+from txconsul.driver import finish
+from txconsul.records.service import CheckType, ServiceDefinition
+
+
+class LongReloadTests(SynchronousTestCase):
+    """L{Registrations.reload_in_steps}."""
+
+    def load(self) -> None:
+        """Start an agent with the service C{old} from a file, and C{api} from a request."""
+        self.agent = LocalAgent()
+        self.registrations = self.agent.registrations
+        self.registrations.load([{"name": "old", "checks": [{"ttl": "1m"}]}], [])
+        self.registrations.register_service(ServiceDefinition(name="api"), "", False)
+
+    def test_steps(self) -> None:
+        """Each step adds at most one service, and watches are woken at the end."""
+        self.load()
+        woken: list[int] = []
+        self.agent.local.watch(EVERYTHING, lambda: woken.append(len(self.registrations.services())))
+        steps = self.registrations.reload_in_steps([{"name": f"s{number}"} for number in range(9)], [])
+        self.assertEqual({len(self.registrations.services()) for _ in steps}, set(range(1, 11)))
+        self.assertEqual(set(woken), {10})
+
+    def test_requestsInBetween(self) -> None:
+        """After any step, a registration is kept with its check, and a deregistration leaves no check behind."""
+        files = [{"name": "new"}], [{"name": "of-api", "service_id": "api", "ttl": "1m"}]
+        old = ServiceDefinition(name="old", check=CheckType(ttl=60 * 10**9))
+        for count in range(1, 10):
+            self.load()
+            steps = self.registrations.reload_in_steps(*files)
+            for _ in range(count):
+                next(steps, None)
+            self.registrations.register_service(old, "", False)
+            self.registrations.deregister_service("api")
+            finish(steps)
+            self.assertEqual(set(self.registrations.services()), {"old", "new"})
+            self.assertEqual(set(self.registrations.checks()), {"service:old"})
