@@ -276,13 +276,15 @@ class KV:
             return None
         return self.set(index, _with_lock(entry, existing.lock_index, ""), update_session=True)
 
-    def release(self, index: int, key: bytes) -> None:
-        """Release the lock of a locked key, for any session. One session may hold thousands, so this avoids L{set}."""
-        existing, tables = self._find(key), self._tables
-        assert existing is not None
-        tables.kv.put(key, replace(existing, session="", modify_index=index, value=existing.value or None))
-        if tables.indexes.rows.get("kvs") != index:
-            tables.indexes.put("kvs", index)
+    def release(self, index: int, keys: Keys) -> None:
+        """Release locked keys, for any session. One session may hold thousands, so this avoids L{set}."""
+        find, put = self._find, self._tables.kv.put
+        for key in keys:
+            existing = find(key)
+            assert existing is not None
+            put(key, replace(existing, session="", modify_index=index, value=existing.value or None))
+        if keys:
+            self._tables.indexes.put("kvs", index)
 
     def delete(self, index: int, key: bytes) -> None:
         """Delete one key, if it exists. A tombstone keeps the index of its prefixes."""

@@ -115,13 +115,14 @@ class Sessions:
         if session.behavior not in (RELEASE, DELETE):
             raise InvalidRequest(f'unknown session behavior "{session.behavior}"')
         delay = min(session.lock_delay, LOCK_DELAY_MAX)
-        for key in self._kv.held_by(id):
-            if session.behavior == DELETE:
+        keys = self._kv.held_by(id)
+        if session.behavior == DELETE:
+            for key in keys:
                 self._kv.delete(index, key)
-            else:
-                self._kv.release(index, key)
-            if delay > 0:
-                self._tables.lock_delays.append((key, delay))
+        else:
+            self._kv.release(index, keys)
+        if delay > 0:
+            self._tables.lock_delays.extend([(key, delay) for key in keys])
         self._prepared_queries.end_with(index, id)
         self._update_checks(index, session, CRITICAL, f"Session '{session.id}' is invalid")
 

@@ -69,8 +69,10 @@ class _Machine(MeasuredMachine):
 
     def applied(self, index: int) -> None:
         """Add the lock delays of a batch before any client is woken that could take the lock."""
-        for key, delay in self.store.take_lock_delays():
-            self.leader.lock_delays.add(key, delay / _NANOSECONDS, self.leader.now)
+        if delays := self.store.take_lock_delays():
+            add, now = self.leader.lock_delays.add, self.leader.now
+            for key, delay in delays:
+                add(key, delay / _NANOSECONDS, now)
         super().applied(index)
 
 
