@@ -25,6 +25,7 @@ from txconsul.records.health import HealthCheck
 from txconsul.records.service import NodeService
 from txconsul.records.ui import NodeInfo, ServiceSummary
 from txconsul.state.catalog_reads import Catalog
+from txconsul.state.memory_release import clearing
 from txconsul.state.service_summaries import Summaries, listed
 from txconsul.state.tables import Tables, mesh_name
 from txconsul.state.watches import Key
@@ -119,15 +120,18 @@ class Listing:
         """Whether the list is cached, so that changes matter."""
         return self._rows is not None or self._beginning is not None
 
-    def touched(self, keys: Iterable[Key]) -> None:
-        """Handle touched watch keys."""
+    def touched(self, keys: Iterable[Key]) -> list[Iterator[None]]:
+        """Handle touched watch keys. @return: the steps that free the rows, if the list was dropped."""
         if not self.kept:
-            return
+            return []
         kinds = self._kinds
         self._stale.update([name for kind, name in keys if kind in kinds])  # type: ignore[misc]
-        if len(self._stale) > STALE_MAX:
-            self._by_name, self._stale, self._rows, self._places = {}, set(), None, []
-            self._beginning = None
+        if len(self._stale) <= STALE_MAX:
+            return []
+        freeing = clearing([self._by_name])
+        self._by_name, self._stale, self._rows, self._places = {}, set(), None, []
+        self._beginning = None
+        return [freeing]
 
     def making(self) -> Iterator[None]:
         """Steps that build L{rows} and all records. Later changes are excepted."""
@@ -199,17 +203,15 @@ class Listings:
     def __bool__(self) -> bool:
         return self.services.kept or self.nodes.kept
 
-    def touched(self, keys: Collection[Key]) -> None:
-        """Handle the watch keys touched by a batch of commands."""
-        self.services.touched(keys)
-        self.nodes.touched(keys)
+    def touched(self, keys: Collection[Key]) -> list[Iterator[None]]:
+        """Handle the watch keys touched by a batch of commands. @return: cleanup work, each in steps."""
+        return self.services.touched(keys) + self.nodes.touched(keys)
 
     def instances(self) -> Generator[None, None, list[CheckServiceNode]]:
         """All instances of all services, sorted by node and id."""
         tables, catalog = self._tables, self._catalog
         yield from catalog.gathering([*tables.services.rows])
-        nodes = sorted(tables.nodes.rows)
-        return catalog.instances([key for node in nodes for key in tables.services_by_node.keys(node)])
+        return catalog.instances(tables.services_in_order.keys())
 
     def node(self, name: str) -> Generator[None, None, NodeInfo | None]:
         """A node with its services and checks, built in steps."""

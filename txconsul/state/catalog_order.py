@@ -10,6 +10,8 @@ registering a check takes a fifth longer.
 
 from __future__ import annotations
 
+from typing import Any
+
 from txconsul.records.health import HealthCheck
 from txconsul.records.service import NodeService
 from txconsul.state.sorted_rows import OrderedRows, Range
@@ -45,6 +47,10 @@ class Services(FollowerOfMany[Pair, NodeService]):
     def of_node(self, node: str) -> Range[NodeService]:
         """The services of a node, by its name in lower case."""
         return self._by_node.between((node, ""), (node + "\0", ""))
+
+    def keys(self) -> list[Any]:
+        """The keys of all services, sorted."""
+        return self._by_node.between((), None).names()
 
     def of_name(self, name: str) -> Range[tuple[Pair, NodeService]]:
         """The instances of a service, by its name in lower case, with their keys."""

@@ -68,8 +68,7 @@ class Instances:
         for key in keys:
             work += 1
             if key not in by_node.get(key[0], nothing) and key in services:
-                self[key]
-                work += LOOKS
+                work += LOOKS + len(self[key].checks or ())
             if work > LOOKS * STEP_ROWS:
                 work = 0
                 yield

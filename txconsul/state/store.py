@@ -132,9 +132,9 @@ class Store:
                     touched.update(table.touches(key, before, after))
             journal.clear()
             if touched:
-                self.listings.touched(touched)
+                self._leftovers += self.listings.touched(touched)
                 for name, part in self._peers.items():
-                    part.listings.touched(within(name, touched))
+                    self._leftovers += part.listings.touched(within(name, touched))
                 self.derived.wake(touched)
                 waking = self.watches.waking(touched)
                 if waking is not None:
