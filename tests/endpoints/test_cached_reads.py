@@ -148,7 +148,7 @@ class ViewsTests(SynchronousTestCase):
                 )
             for endpoint, request in methods:
                 assert isinstance(endpoint, Read)
-                index, value, view, _ = self.views.read_at_once(endpoint, request, ALLOW_ALL)
+                index, value, view, _ = self.views.read(endpoint, request, ALLOW_ALL)
                 fresh = evaluated(endpoint, self.served.store, request)
                 self.assertEqual((index, value), fresh, f"step {step}: {endpoint.name}")
                 self.assertIsNotNone(view)
@@ -173,7 +173,7 @@ class BoundsTests(SynchronousTestCase):
     def read(self, views: Views, name: str) -> View:
         """A view."""
         assert isinstance(self.endpoint, Read)
-        view = views.read_at_once(self.endpoint, health(name), ALLOW_ALL)[2]
+        view = views.read(self.endpoint, health(name), ALLOW_ALL)[2]
         assert view is not None
         return view
 

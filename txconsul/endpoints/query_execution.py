@@ -93,7 +93,7 @@ def _fail_over(
     request: PreparedQueryExecuteRequest,
     query: PreparedQuery,
     authorizer: Authorizer,
-) -> Any:
+) -> Answer | Deferred[Answer]:
     """The local result or, if that is empty, a Deferred of that of the failover targets."""
     if answer.value.nodes:
         return answer

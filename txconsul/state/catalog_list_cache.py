@@ -140,6 +140,7 @@ class Listing:
         if self._beginning is not None:
             for _ in self._beginning:
                 yield
+            yield  # its last step has sorted all rows
         for row in [row for row in self.rows() if not row.is_made]:
             yield from row.making()
             yield
