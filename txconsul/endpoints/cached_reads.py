@@ -17,7 +17,7 @@ import msgspec
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.driver import TimeSlicer, finish
+from txconsul.driver import TimeSlicer
 from txconsul.endpoints.cached_responses import Rendering
 from txconsul.records.query import DEFAULT, QueryOptions
 from txconsul.state.watches import Wait
@@ -107,10 +107,6 @@ class Views:
     def __len__(self) -> int:
         return len(self._views)
 
-    def read_at_once(self, endpoint: Read, request: Any, authorizer: Authorizer) -> Found:
-        """L{read} for a caller that cannot wait."""
-        return self.read(endpoint, request, authorizer, finish)  # type: ignore[return-value]
-
     def read(
         self,
         endpoint: Read,
@@ -145,7 +141,7 @@ class Views:
         permissions = None if authorizer.reads_all else ref(authorizer.decision)
         question = (endpoint.name, _without_options(request), permissions)
         view = self._views.get(question)
-        if view is None or (view.making is not None and work is finish):
+        if view is None:
             view = self._make(question, endpoint, store, request, authorizer.for_answer(), work or self._slices.result)
             index = view.index
         if view.making is not None:
@@ -162,8 +158,6 @@ class Views:
         """
         Make a view. A change drops it also while it is being made, so that a later request does not get an older value.
         """
-        if question in self._views:
-            self._drop(question)
         view = self._views[question] = View((), self._grown)
         view.making = []
         keys = list(endpoint.watch_keys(self._store, request))
