@@ -11,6 +11,7 @@ Linux's abstract namespace, and serves only the same user.
 
 from __future__ import annotations
 
+import atexit
 import errno
 import marshal
 import os
@@ -266,6 +267,7 @@ def _become(
         from txconsul.cli.main import run as run_command
 
         status = run_command()
+        atexit._run_exitfuncs()  # os._exit skips them, and they write the last lines of the log
         sys.stdout.flush()
         sys.stderr.flush()
     except BaseException:
