@@ -42,7 +42,7 @@ def written(level: str, as_json: bool) -> str:
     """The log output of a few events."""
     out = io.StringIO()
     sink = observer(out, level=level, json=as_json)
-    log = Logger("txconsul.http.request_dispatch.API", observer=sink)
+    log = Logger("txconsul.http.server.HTTPFactory", observer=sink)
     log.debug("finely {x}", x=1)
     log.info("said {x}", x=2)
     log.warn("caf\udcff")

@@ -388,7 +388,7 @@ class LoneServerTests(SynchronousTestCase):
         try:
             self.clock.seconds = lambda: self.clock.now + next(ticks) * 0.003  # type: ignore[method-assign]
             self.host.start()
-            for _ in range(2000):
+            for _ in range(5000):
                 self.clock.step()
         finally:
             globalLogPublisher.removeObserver(observe)

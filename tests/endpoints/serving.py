@@ -135,7 +135,11 @@ class NoFacts:
         """No metrics."""
         return {}
 
-    version = host = metrics = document
+    version = metrics = document
+
+    def host(self):
+        """The same, later."""
+        return succeed(self.document())
 
     def members(self, wan: bool = False) -> list[dict[str, Any]]:
         """No members."""

@@ -38,7 +38,7 @@ class SyslogTests(SynchronousTestCase):
         """A logger whose events go there."""
         syslog = Syslog(facility, json=json, sockets=("/nowhere/at/all", self.path), seconds=lambda: self.now)
         self.addCleanup(syslog.close)
-        return Logger("txconsul.http.request_dispatch", observer=at_level(syslog, "info"))
+        return Logger("txconsul.http.server", observer=at_level(syslog, "info"))
 
     def test_lines(self) -> None:
         """Priority, time, program and message. Lower log levels are left out."""
