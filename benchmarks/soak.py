@@ -3,9 +3,9 @@ Whether the memory of a server and of a client agent stays flat while things are
 
     python -m benchmarks.soak [--times 10000] [--only tokens,sessions]
 
-Each kind of churn runs in a new secured datacenter of one server and one client agent. Everything has a new name, is
-read at both agents, and is deleted again, so the state does not grow. The table has the resident memory in MB at the
-start and after each fifth of the run.
+A secured datacenter of one server and one client agent gets all kinds of churn at once. Everything has a new name, is
+read at both agents, and is deleted again, so the state does not grow. The memory grows until the caches are full. The
+table has the resident memory in MB at the start and after each tenth of the run.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from twisted.names import dns
 from benchmarks.secured import DNS_PORT, READ_CATALOG, Connection, Datacenter, secured_datacenter
 
 THREADS = 8
-ROUNDS = 5
+ROUNDS = 10
 
 
 class Agents(NamedTuple):
@@ -117,23 +117,26 @@ KINDS: dict[str, Callable[[Agents, str], None]] = {
 }
 
 
-def measure(churn: Callable[[Agents, str], None], times: int) -> dict[str, list[float]]:
-    """Return the memory of each agent at the start and after each round."""
+def measure(kinds: list[str], times: int) -> None:
+    """Print the memory of each agent at the start and after each round."""
     with secured_datacenter(servers=1, clients=1) as datacenter, ThreadPoolExecutor(THREADS) as threads:
 
         def run(numbers: range) -> None:
             agents = Agents(datacenter, *map(datacenter.connect, datacenter.agents))
             with closing(agents.server), closing(agents.client):
                 for number in numbers:
-                    churn(agents, f"name-{number:07}")
+                    for kind in kinds:
+                        KINDS[kind](agents, f"{kind}-{number:07}")
 
-        memory = {agent.name: [agent.resident_mb()] for agent in datacenter.agents}
+        def report(done: int) -> None:
+            print(f"| {done:,} |", *[f"{agent.resident_mb():.0f} |" for agent in datacenter.agents], flush=True)
+
+        print("| times | server | client agent |\n|---|---|---|")
+        report(0)
         for number in range(ROUNDS):
             numbers = range(times * number // ROUNDS, times * (number + 1) // ROUNDS)
             list(threads.map(run, [numbers[thread::THREADS] for thread in range(THREADS)]))
-            for agent in datacenter.agents:
-                memory[agent.name].append(agent.resident_mb())
-        return memory
+            report(numbers.stop)
 
 
 def main() -> None:
@@ -142,11 +145,7 @@ def main() -> None:
     parser.add_argument("--times", type=int, default=10_000, help="how often each kind runs")
     parser.add_argument("--only", default=",".join(KINDS), help="some of: %(default)s")
     arguments = parser.parse_args()
-    print("| churn | server | client agent |\n|---|---|---|")
-    for kind in arguments.only.split(","):
-        memory = measure(KINDS[kind], arguments.times)
-        cells = [", ".join(f"{size:.0f}" for size in sizes) for sizes in memory.values()]
-        print(f"| {kind} | {' | '.join(cells)} |", flush=True)
+    measure(arguments.only.split(","), arguments.times)
 
 
 if __name__ == "__main__":
