@@ -3,7 +3,7 @@ Whether the memory of a server and of a client agent stays flat while things are
 
     python -m benchmarks.soak [--times 10000] [--only tokens,sessions]
 
-A secured datacenter of one server and one client agent gets all kinds of churn at once. Everything has a new name, is
+A secured datacenter of one server and one client agent gets many kinds of churn at once. Everything has a new name, is
 read at both agents, and is deleted again, so the state does not grow. The memory grows until the caches are full. The
 table has the resident memory in MB at the start and after each tenth of the run.
 """
@@ -143,7 +143,8 @@ def main() -> None:
     """Print the table."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--times", type=int, default=10_000, help="how often each kind runs")
-    parser.add_argument("--only", default=",".join(KINDS), help="some of: %(default)s")
+    default = ",".join(kind for kind in KINDS if kind != "cached")
+    parser.add_argument("--only", default=default, help="some of %(default)s; or cached, which fills a larger cache")
     arguments = parser.parse_args()
     measure(arguments.only.split(","), arguments.times)
 
