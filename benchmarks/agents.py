@@ -74,7 +74,7 @@ class Agent:
         self.profile = profile
         self.port, self.dns_port = 8500, 8600
         self.directory = tempfile.mkdtemp(prefix="txconsul-bench-")
-        ours = ["-m", "txconsul.cli.main"] if not profile else ["-c", PROFILED.format(path=profile), "-"]
+        ours = ["-m", "txconsul"] if not profile else ["-c", PROFILED.format(path=profile), "-"]
         self._command = [
             *([program] if program else [sys.executable, *ours]), "agent", f"-bind={host}", f"-client={host}",
             f"-node=node-{host.replace('.', '-')}", "-log-level=warn",

@@ -51,7 +51,7 @@ class Member:
         flags += f" -client={self.host} -dns-port=-1 -config-file={self.data}/agent.json"
         joins = [f"-retry-join={one.host}" for one in peers]
         with self.log.open("wb") as log:
-            command = [sys.executable, "-m", "txconsul.cli.main", "agent", *flags.split(), *joins]
+            command = [sys.executable, "-m", "txconsul", "agent", *flags.split(), *joins]
             self._process = subprocess.Popen(command, stdout=log, stderr=log)
         threading.Thread(target=self._watch, daemon=True).start()
 

@@ -21,7 +21,7 @@ from typing import Any, TypeVar
 
 from benchmarks.agents import DEADLINE_SECONDS, ROOT, address
 
-TXCONSUL = (sys.executable, "-m", "txconsul.cli.main")
+TXCONSUL = (sys.executable, "-m", "txconsul")
 HTTPS_PORT, GRPC_TLS_PORT, DNS_PORT = 8501, 8503, 8600
 READ_CATALOG = 'node_prefix "" { policy = "read" }\nservice_prefix "" { policy = "read" }\n'
 

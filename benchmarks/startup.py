@@ -104,7 +104,7 @@ def start(path: Path, root: Path) -> tuple[float, int, list[str]]:
     file.write_text(json.dumps(configuration))
     began = time.monotonic()
     process = subprocess.Popen(
-        [sys.executable, "-m", "txconsul.cli.main", "agent", "-config-file", str(file)],
+        [sys.executable, "-m", "txconsul", "agent", "-config-file", str(file)],
         cwd=root,
         stdout=subprocess.PIPE,
         text=True,

@@ -1,10 +1,22 @@
-"""Runs the program C{txconsul} as C{python -m txconsul}, where it is not in the path."""
+"""The program C{txconsul}: what setup.cfg's entry point calls, and C{python -m txconsul} runs."""
 
 from __future__ import annotations
 
+import os
 import sys
 
-from txconsul.cli.main import run
+from txconsul.cli import main
+
+
+def run() -> int:
+    """Run the command that the process's arguments name, and return its exit status."""
+    seconds = os.environ.get("TXCONSUL_KEEP_LOADED", "")
+    if seconds not in ("", "0") and sys.argv[1:2] == ["agent"]:
+        from txconsul.cli import preloaded
+
+        return preloaded.run(sys.argv[1:], seconds)
+    return main.run()
+
 
 if __name__ == "__main__":
     sys.exit(run())

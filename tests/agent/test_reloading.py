@@ -16,6 +16,7 @@ from txconsul.agent.configuration.agent_sections import SOA
 from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.configuration.schema import SETTINGS
 from txconsul.agent.configuration.setting_declaration import Section
+from txconsul.agent.listeners.dns import reloadable_dns
 from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.local.state import LocalState
 from txconsul.agent.monitoring.telemetry import Telemetry
@@ -55,7 +56,7 @@ class ReloadingTests(ConfigurationTestCase):
             ConfigurationError,
             self.take_up,
             'recursors = ["1.2.3.4:99999"]',
-            reloading.dns(None),  # type: ignore[arg-type]
+            reloadable_dns(None),  # type: ignore[arg-type]
         )
         self.assertIn("1.2.3.4:99999", str(error))
 

@@ -105,7 +105,7 @@ class ConsulClientTests(BesideConsul):
     def test_commands(self) -> None:
         """C{exec} of either program runs a command on both."""
         program = os.environ["TXCONSUL_TEST_CONSUL"]
-        ours = (sys.executable, "-m", "txconsul.cli.main")
+        ours = (sys.executable, "-m", "txconsul")
         for words, address in (((program,), f"unix://{self.socket_path}"), (ours, f"http://{self.their_host}:8500")):
             found = self.run_program(*words, "exec", f"-http-addr={address}", "echo hello; exit 4")
             self.assertEqual(found.wait(), 2, found.output)
@@ -153,7 +153,7 @@ class ConsulServerTests(BesideConsul):
 
     def test_commands(self) -> None:
         """A command is run in the other datacenter, held by a session of a server there."""
-        words = (sys.executable, "-m", "txconsul.cli.main", "exec", f"-http-addr=unix://{self.socket_path}")
+        words = (sys.executable, "-m", "txconsul", "exec", f"-http-addr=unix://{self.socket_path}")
         found = self.run_program(*words, "-datacenter=dc2", "echo hello")
         self.assertEqual(found.wait(), 0, found.output)
         self.assertEqual(

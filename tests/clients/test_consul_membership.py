@@ -14,7 +14,7 @@ from unittest import SkipTest
 
 from tests.real.process import DEADLINE_SECONDS, Process, ProcessTestCase, environment
 
-OURS = (sys.executable, "-m", "txconsul.cli.main")
+OURS = (sys.executable, "-m", "txconsul")
 
 
 class MembershipTests(ProcessTestCase):

@@ -144,7 +144,7 @@ class PageTestCase(ProcessTestCase):
         python = shlex.quote(sys.executable)
         command = self.here(command)
         command = re.sub(r"(^|[;&|] )curl ", r"\1curl -sS -w '\\n' ", command)
-        command = re.sub(r"(^|[;&|] )txconsul ", rf"\1{python} -m txconsul.cli.main ", command)
+        command = re.sub(r"(^|[;&|] )txconsul ", rf"\1{python} -m txconsul ", command)
         command = re.sub(r"(^|[;&|] )python ", rf"\1{python} ", command)
         done = subprocess.run(
             ["sh", "-c", command],

@@ -100,7 +100,7 @@ class GoTests(SynchronousTestCase):
         programs = self.folder / "bin"
         programs.mkdir(parents=True)
         consul = programs / "consul"
-        consul.write_text(f'#!/bin/sh\nPYTHONPATH="{ROOT}" exec "{sys.executable}" -m txconsul.cli.main "$@"\n')
+        consul.write_text(f'#!/bin/sh\nPYTHONPATH="{ROOT}" exec "{sys.executable}" -m txconsul "$@"\n')
         consul.chmod(0o755)
         (self.folder / "go.mod").write_text(GO_MOD)
         (self.folder / "example_test.go").write_text(GO_TEST)

@@ -12,8 +12,9 @@ from tests.http.test_request_dispatch import Asking, settings
 from txconsul.http import routes_ui_files
 from txconsul.http.request_dispatch import API
 from txconsul.http.response import Response
+from txconsul.http.responses import UI_DISABLED
 from txconsul.http.route_table import ROUTES
-from txconsul.http.routes_ui_files import UI_DISABLED, disabled_routes, web_routes
+from txconsul.http.routes_ui_files import disabled_routes, web_routes
 
 WEB = Path(routes_ui_files.__file__).parent / "web"
 

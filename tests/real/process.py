@@ -36,7 +36,7 @@ ESTABLISHED = "Leadership is established"
 LISTENING = "Listening for HTTP on"
 
 ROOT = Path(__file__).resolve().parent.parent.parent
-COMMAND = (sys.executable, "-m", "txconsul.cli.main")
+COMMAND = (sys.executable, "-m", "txconsul")
 AGENT = (*COMMAND, "agent")
 TWIST = (sys.executable, "-c", "import sys; from twisted.application.twist._twist import Twist; Twist.main()")
 

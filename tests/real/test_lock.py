@@ -25,7 +25,7 @@ class LockTests(ProcessTestCase):
 
     def lock(self, *words: str) -> Process:
         """The command, with the prefix C{jobs}."""
-        arguments = (sys.executable, "-m", "txconsul.cli.main", "lock", "-verbose", *words)
+        arguments = (sys.executable, "-m", "txconsul", "lock", "-verbose", *words)
         address = f"unix://{self.socket_path}"
         return self.run_program(*arguments, env={"CONSUL_HTTP_ADDR": address, "SHELL": "/bin/sh"})
 

@@ -16,7 +16,7 @@ class RecoveryTests(ProcessTestCase):
         process = self.started()
         self.put("a", "1")
         self.stopped(process)
-        recover = (sys.executable, "-m", "txconsul.cli.main", "operator", "raft", "recover", f"-data-dir={self.data}")
+        recover = (sys.executable, "-m", "txconsul", "operator", "raft", "recover", f"-data-dir={self.data}")
         command = self.run_program(*recover, "-alone", "-address=127.0.0.9:8300")
         self.assertEqual(command.wait(), 0, command.output)
         peers = self.data / "raft" / "peers.json"

@@ -70,7 +70,7 @@ class CommandTests(ProcessTestCase):
     def watch(self, *words: str) -> Process:
         """The command, with the agent's address in its environment."""
         address = f"unix://{self.socket_path}"
-        arguments = (sys.executable, "-m", "txconsul.cli.main", "watch", *words)
+        arguments = (sys.executable, "-m", "txconsul", "watch", *words)
         return self.run_program(*arguments, env={"CONSUL_HTTP_ADDR": address, "SHELL": "/bin/sh"})
 
     def test_signals(self) -> None:
@@ -130,7 +130,7 @@ class MonitorTests(ProcessTestCase):
 
     def monitor(self) -> Process:
         """Start the command, which connects a moment later."""
-        arguments = (sys.executable, "-m", "txconsul.cli.main", "monitor", "-log-level=debug")
+        arguments = (sys.executable, "-m", "txconsul", "monitor", "-log-level=debug")
         return self.run_program(*arguments, env={"CONSUL_HTTP_ADDR": f"unix://{self.socket_path}"})
 
     def test_signal(self) -> None:

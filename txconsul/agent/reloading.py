@@ -19,8 +19,6 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.configuration.errors import ConfigurationError
-from txconsul.agent.listeners.dns import dns_settings
 from txconsul.agent.monitoring.telemetry import Telemetry, rules_for
 from txconsul.consensus import SnapshotPolicy
 from txconsul.driver import finish
@@ -33,7 +31,6 @@ if TYPE_CHECKING:
     from txconsul.agent.local.state import LocalState
     from txconsul.agent.proxies.xds_stream import UpdateRate
     from txconsul.consensus import Consensus
-    from txconsul.dns.server import DNSServer
     from txconsul.http.server import HTTPFactory
     from txconsul.net.tls import RenewableOptions
 
@@ -164,19 +161,6 @@ def at_once(change: Callable[[Configuration], object]) -> Part:
 def log_level(change: Callable[[str], object]) -> Part:
     """C{log_level}. @param change: called with the name of the level."""
     return at_once(lambda configuration: change(configuration.log.level))
-
-
-def dns(server: DNSServer) -> Part:
-    """C{dns_config} and C{recursors}. The domains do not change."""
-
-    def prepare(configuration: Configuration) -> Change:
-        try:
-            settings = dns_settings(configuration)
-        except ValueError as error:
-            raise ConfigurationError(str(error)) from error
-        return lambda: server.change(settings)
-
-    return prepare
 
 
 def certificates(shown: RenewableOptions, read: Callable[[Configuration], CertificateOptions]) -> Part:

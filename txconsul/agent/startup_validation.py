@@ -27,7 +27,7 @@ from txconsul.agent.local.config_file_definitions import configured as configure
 from txconsul.agent.local.persistence import DefinitionFiles
 from txconsul.agent.local.running_checks import vet_check
 from txconsul.agent.monitoring.log_file import log_path
-from txconsul.agent.snapshots.storage import storages_of
+from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.unsupported_settings import check
 from txconsul.agent.watches.watch_definitions import configured_watches
 from txconsul.dns.message import make_name

@@ -1,5 +1,5 @@
 """
-The program C{txconsul}: what setup.cfg's entry point calls.
+Runs the command of this process.
 
 Only commands that need Twisted import it.
 """
@@ -21,11 +21,6 @@ _PIPE_CLOSED = 128 + 13
 
 def run() -> int:
     """Run the command that the process's arguments name, and return its exit status."""
-    kept = os.environ.get("TXCONSUL_KEEP_LOADED", "")
-    if kept not in ("", "0") and sys.argv[1:2] == ["agent"]:
-        from txconsul.cli import preloaded
-
-        return preloaded.run(sys.argv[1:], kept)
     from txconsul.cli.command_call import standard_streams
     from txconsul.cli.dispatch import dispatch
 
@@ -52,7 +47,3 @@ def _connect(settings: Settings) -> Client:
     from txconsul.cli.transport import connect
 
     return connect(settings)
-
-
-if __name__ == "__main__":
-    sys.exit(run())

@@ -27,6 +27,10 @@ if TYPE_CHECKING:
 JSON = b"Content-Type: application/json\r\n"
 PLAIN = b"Content-Type: text/plain; charset=utf-8\r\n"
 
+#: The response that says how to get the UI.
+UI_DISABLED = (
+    b"Consul Agent: UI disabled. To enable, set ui_config.enabled=true in the agent configuration and restart."
+)
 #: Shorter bodies are not compressed: with their headers they fit into one packet anyway.
 GZIP_BYTES_MIN = 1400
 #: The longest body that is cached for the next request of its kind. With all cached heads, they take 16 MiB at most.

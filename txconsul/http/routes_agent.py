@@ -17,7 +17,7 @@ from txconsul.http.request import Request
 from txconsul.http.request_dispatch import API
 from txconsul.http.request_target import Target
 from txconsul.http.response import Response
-from txconsul.http.responses import JSON
+from txconsul.http.responses import JSON, UI_DISABLED
 from txconsul.http.route_definition import (
     IGNORED,
     PARTITION,
@@ -31,7 +31,6 @@ from txconsul.http.route_definition import (
     reads,
     render_value,
 )
-from txconsul.http.routes_ui_files import UI_DISABLED
 from txconsul.metrics.metrics import Exposed
 from txconsul.records.catalog_requests import DCSpecificRequest, MembersRequest, MonitorRequest, ProfileRequest
 from txconsul.records.query import QueryOptions

@@ -24,6 +24,7 @@ from txconsul.http.request import Request
 from txconsul.http.request_dispatch import API, NotAPath
 from txconsul.http.request_target import Redirected
 from txconsul.http.response import Response
+from txconsul.http.responses import UI_DISABLED
 from txconsul.http.route_definition import IGNORED, Action, Call, Route, text
 
 #: The files of this program.
@@ -34,11 +35,6 @@ _INDEX = "index.html"
 _POLICY = (
     b"Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self';"
     b" img-src 'self' data:; base-uri 'self'; form-action 'self'; frame-ancestors 'none'\r\n"
-)
-
-#: Says how to get the UI.
-UI_DISABLED = (
-    b"Consul Agent: UI disabled. To enable, set ui_config.enabled=true in the agent configuration and restart."
 )
 
 _log = Logger("txconsul.http")

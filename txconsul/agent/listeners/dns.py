@@ -6,7 +6,9 @@ import ipaddress
 import socket
 
 from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.environment import Environment
+from txconsul.agent.reloading import Change, Part
 from txconsul.dns.catalog_lookups import IDoor
 from txconsul.dns.server import DNSServer
 from txconsul.dns.settings import DNSSettings
@@ -92,3 +94,16 @@ def dns_server(
         metrics=metrics,
         node=configuration.node_name,
     )
+
+
+def reloadable_dns(server: DNSServer) -> Part:
+    """Reloads C{dns_config} and C{recursors}. The domains do not change."""
+
+    def prepare(configuration: Configuration) -> Change:
+        try:
+            settings = dns_settings(configuration)
+        except ValueError as error:
+            raise ConfigurationError(str(error)) from error
+        return lambda: server.change(settings)
+
+    return prepare

@@ -21,7 +21,7 @@ from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.configuration.agent_sections import HTTP
 from txconsul.agent.environment import Environment
 from txconsul.agent.listeners.audit_log import Auditing
-from txconsul.agent.listeners.dns import dns_server
+from txconsul.agent.listeners.dns import dns_server, reloadable_dns
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.listeners.https import HTTPSOptions, serves_envoys
 from txconsul.agent.listeners.ports import Ports
@@ -227,7 +227,7 @@ class Listeners:
         if self._http is not None:
             parts.append(reloading.connections(self._http))
         if self.dns is not None:
-            parts.append(reloading.dns(self.dns))
+            parts.append(reloadable_dns(self.dns))
         if self._envoys is not None:
             parts.append(reloading.xds_updates(self._envoys.rate))
         return parts

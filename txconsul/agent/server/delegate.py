@@ -31,8 +31,8 @@ from txconsul.agent.server.server import Server
 from txconsul.agent.server.server_leave import ServerLeave
 from txconsul.agent.server.settings import server_settings
 from txconsul.agent.server.stores import Stores
+from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.snapshots.schedule import Archiving, Names, ScheduledSnapshots
-from txconsul.agent.snapshots.storage import storages_of
 from txconsul.agent.tokens import AgentTokens
 from txconsul.endpoints.acl_context import ACLContext
 from txconsul.endpoints.agent_context import Facts

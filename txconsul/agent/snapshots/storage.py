@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from typing import Protocol
 
-from txconsul.agent.configuration.snapshot_agent import SnapshotAgent
 from txconsul.errors import TxconsulError
 from txconsul.storage.file_system import Files, write_all
 
@@ -42,22 +41,6 @@ class Storage(Protocol):
 
     def purge(self, is_obsolete: Callable[[str], bool]) -> None:
         """Delete the remaining versions of deleted files. @param is_obsolete: selects these by their names."""
-
-
-def storages_of(settings: SnapshotAgent) -> list[Storage]:
-    """
-    The configured storages. Nothing is sent or written yet.
-
-    @raise StorageFailed: one cannot be used on this machine.
-    """
-    if not settings.interval:
-        return []
-    storages: list[Storage] = [Directory(path) for path in settings.directories]
-    if settings.buckets:
-        from txconsul.agent.snapshots.bucket import Bucket
-
-        storages += [Bucket(bucket, settings.scratch_path) for bucket in settings.buckets]
-    return storages
 
 
 class Directory:
