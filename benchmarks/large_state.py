@@ -6,8 +6,9 @@ from collections.abc import Iterator
 from typing import Any
 from uuid import UUID
 
-from txconsul.records import acl
-from txconsul.records.catalog import RegisterRequest
+from txconsul.records.acl import objects as acl
+from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.command import Command
 from txconsul.records.config_entry.intentions import (
     IntentionHTTPPermission,
@@ -18,9 +19,8 @@ from txconsul.records.config_entry.intentions import (
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.health import HealthCheck
-from txconsul.records.kv import DirEntry, KVSRequest
-from txconsul.records.service import NodeService
-from txconsul.records.session import Session, SessionRequest
+from txconsul.records.kv.keys import DirEntry, KVSRequest
+from txconsul.records.kv.sessions import Session, SessionRequest
 
 Commands = Iterator[tuple[Command, Any]]
 

@@ -23,7 +23,7 @@ from twisted.internet import reactor
 from twisted.internet.defer import Deferred, inlineCallbacks
 from twisted.internet.task import react
 
-from txconsul.records.raft import Entry
+from txconsul.records.raft.log import Entry
 from txconsul.storage.disk_thread import DiskThread, Inline
 from txconsul.storage.log_segment_format import encode_batch, encode_frames
 from txconsul.storage.segments import SegmentLog

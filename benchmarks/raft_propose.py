@@ -17,7 +17,7 @@ from zope.interface import implementer
 from txconsul.consensus import Consensus
 from txconsul.consensus.snapshots import SnapshotPolicy
 from txconsul.interfaces import IStateMachine
-from txconsul.records.raft import Configuration, Server
+from txconsul.records.raft.log import Configuration, Server
 from txconsul.simulation.network import Network, Transport
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
 from txconsul.testing.clock import SimulatedClock

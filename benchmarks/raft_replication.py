@@ -25,9 +25,9 @@ from txconsul.consensus import Consensus
 from txconsul.consensus.snapshots import SnapshotPolicy
 from txconsul.net.direct import DirectNetwork
 from txconsul.raft.timing import Timing
-from txconsul.records.raft import Configuration, Server
+from txconsul.records.raft.log import Configuration, Server
 from txconsul.rpc.dialer import Dialer, Peer
-from txconsul.rpc.raft_transport import RaftTransport
+from txconsul.rpc.raft.transport import RaftTransport
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
 from txconsul.storage.disk_thread import DiskThread
 from txconsul.storage.memory import MemoryDisk, MemorySnapshotStore, MemoryStableStore

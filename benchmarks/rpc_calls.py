@@ -21,12 +21,12 @@ from cryptography.x509 import load_pem_x509_certificate
 from twisted.internet import task
 from twisted.internet.defer import Deferred, ensureDeferred
 
-from txconsul.cli.tls_certificates import Authority, new_authority
+from txconsul.cli.commands.tls.certificates import Authority, new_authority
 from txconsul.codec.gomsgpack import pack
 from txconsul.net.direct import DirectNetwork
-from txconsul.net.tls import server_options
-from txconsul.net.tls_certificates import certificates, pair
-from txconsul.net.tls_client import ClientTLS
+from txconsul.net.tls.certificates import certificates, pair
+from txconsul.net.tls.client import ClientTLS
+from txconsul.net.tls.contexts import server_options
 from txconsul.rpc.call_server import CallServer
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.pool import ConnectionPool

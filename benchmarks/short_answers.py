@@ -43,7 +43,7 @@ REQUESTS = 2000
 
 def serve(anew: bool) -> None:
     """Measure each work that is named on standard input, and print its cost."""
-    from tests.http.test_request_dispatch import Asking
+    from tests.api.test_request_dispatch import Asking
     from txconsul.http.request import Request
 
     asking = Asking()

@@ -23,8 +23,8 @@ from typing import Any
 
 from txconsul.codec import gomsgpack
 from txconsul.records.command import Command
-from txconsul.records.kv import DirEntry, KVSRequest
-from txconsul.records.raft import Configuration, Entry, Server
+from txconsul.records.kv.keys import DirEntry, KVSRequest
+from txconsul.records.raft.log import Configuration, Entry, Server
 from txconsul.state.machine import StateMachine
 from txconsul.storage.directory import DataDirectory, store_node_id
 from txconsul.storage.disk_thread import Inline

@@ -16,9 +16,9 @@ from time import process_time
 
 from txconsul.codec.gomsgpack import encode
 from txconsul.records.command import Command
-from txconsul.records.kv import DirEntry, KVSRequest
+from txconsul.records.kv.keys import DirEntry, KVSRequest
+from txconsul.state.db.watches import kv_key, kv_prefix
 from txconsul.state.machine import StateMachine
-from txconsul.state.watches import kv_key, kv_prefix
 
 KEYS = 1_000_000
 #: Times that a small figure is taken; the best counts, as others disturb the machine.

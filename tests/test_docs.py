@@ -20,7 +20,7 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 from tests.waiting import eventually
 from txconsul.agent.configuration import agent_flags, load
 from txconsul.agent.configuration.decode import decode
-from txconsul.language import hcl
+from txconsul.language.hcl import values as hcl
 from txconsul.testing import MemoryCluster, TestServer
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -32,7 +32,7 @@ _LINK = re.compile(r"\]\(([^)\s]+)\)")
 _HEADING = re.compile(r"^#+ (.*)$", re.MULTILINE)
 #: A page of ours, but not of a web site: "developer.hashicorp.com/docs/...".
 _PAGE = re.compile(r"(?<![\w./-])docs/[\w/-]+\.md")
-#: A file of the source tree, as pages name it: "tests/state/model.py", or "state/kv.py" for one of txconsul.
+#: A file of the source tree, as pages name it: "tests/state/model.py", or "state/kv/keys.py" for one of txconsul.
 _MODULE = re.compile(r"`((?:txconsul|tests|benchmarks|script)/[\w/.-]*\w|[\w/]+/\w+\.py)`")
 
 #: What an example imports from the package.

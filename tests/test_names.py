@@ -20,10 +20,10 @@ from twisted.trial.unittest import SynchronousTestCase
 import txconsul
 from txconsul.records.base import Record
 from txconsul.records.command import Command
-from txconsul.records.raft import EntryType, Suffrage
-from txconsul.rpc import raft_decoding
-from txconsul.rpc.methods import METHODS
+from txconsul.records.raft.log import EntryType, Suffrage
+from txconsul.rpc.raft import decoding as raft_decoding
 from txconsul.rpc.server_port_protocols import FirstByte
+from txconsul.rpc_api.methods import METHODS
 from txconsul.serf import messages as serf
 from txconsul.swim import messages as swim
 

@@ -21,9 +21,9 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from tests.waiting import DEADLINE_SECONDS
-from txconsul.agent.monitoring.agent_self import AgentFacts, AgentInfo
-from txconsul.agent.monitoring.log_file import CannotLog, LogFile
-from txconsul.agent.monitoring.logs import LEVELS, at_level, json_line, text_line
+from txconsul.agent.introspection.agent_self import AgentFacts, AgentInfo
+from txconsul.agent.logs.file import CannotLog, LogFile
+from txconsul.agent.logs.formatting import LEVELS, at_level, json_line, text_line
 from txconsul.agent.monitoring.telemetry import Telemetry
 from txconsul.errors import DiskFull
 from txconsul.metrics.metrics import Metrics

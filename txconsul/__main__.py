@@ -12,7 +12,7 @@ def run() -> int:
     """Run the command that the process's arguments name, and return its exit status."""
     seconds = os.environ.get("TXCONSUL_KEEP_LOADED", "")
     if seconds not in ("", "0") and sys.argv[1:2] == ["agent"]:
-        from txconsul.cli import preloaded
+        from txconsul.testing import preloaded
 
         return preloaded.run(sys.argv[1:], seconds)
     return main.run()

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import IO
 
 from txconsul.errors import TxconsulError
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 
 #: Sets the limit of open files, then executes the program. Python could do this between fork and exec (preexec_fn). But
 #: forking a process of a gigabyte then takes a quarter of a second, while subprocess otherwise shares the memory until

@@ -118,7 +118,7 @@ class ILogStore(Interface):
         """
         Append entries after the newest one. They are durable when L{sync} has fired.
 
-        @param entries: a list of L{txconsul.records.raft.Entry}, kept by reference. The first entry of an empty log may
+        @param entries: a list of L{txconsul.records.raft.log.Entry}, kept by reference. The first entry of an empty log may
             have any index.
         @raise GapInLog: the first index is not the newest plus one. Nothing was appended.
         @raise DiskFull: there is no space. Nothing was appended; the caller may retry later.
@@ -217,7 +217,7 @@ class ISnapshotSink(Interface):
         """
         Make the snapshot durable. It becomes the newest, and surplus old ones are deleted.
 
-        @return: a Deferred firing with its L{txconsul.records.snapshot.SnapshotMeta}; the sync runs in a thread.
+        @return: a Deferred firing with its L{txconsul.records.operator.snapshot.SnapshotMeta}; the sync runs in a thread.
         """
 
     def abort():
@@ -235,7 +235,7 @@ class ISnapshotStore(Interface):
         """
 
     def list():
-        """@return: a list of L{txconsul.records.snapshot.SnapshotMeta}, newest first, without incomplete ones."""
+        """@return: a list of L{txconsul.records.operator.snapshot.SnapshotMeta}, newest first, without incomplete ones."""
 
     def open(id):
         """

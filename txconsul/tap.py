@@ -20,12 +20,12 @@ from twisted.python.usage import UsageError
 
 from txconsul.agent.configuration import Configuration
 from txconsul.agent.configuration.flags import AGENT_FLAGS, AgentFlags, agent_flags
-from txconsul.agent.monitoring.log_thread import Out
-from txconsul.agent.monitoring.logs import BackgroundLines, at_level, json_line, text_line
+from txconsul.agent.logs.formatting import BackgroundLines, at_level, json_line, text_line
+from txconsul.agent.logs.thread import Out
 from txconsul.agent.startup import assemble, default_data_dir, explained, log_file, syslog
 from txconsul.agent.startup_validation import configured
 from txconsul.errors import TxconsulError
-from txconsul.language.goflags import FlagError, HelpWanted, defaults_text
+from txconsul.language.go.flags import FlagError, HelpWanted, defaults_text
 from txconsul.process import handle_signals, monotonic, stop_failed
 
 #: The option of C{twist} that makes the observer for its log file.

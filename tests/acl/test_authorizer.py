@@ -15,8 +15,8 @@ from txconsul.acl.authorizer_cache import AuthorizerCache
 from txconsul.acl.resource_types import Policy
 from txconsul.acl.rules import read_rules, read_stored
 from txconsul.errors import BadRequest, InvalidRequest
-from txconsul.records.acl import ACLPolicy
-from txconsul.records.acl_builtin_policies import BUILTIN_POLICIES, MANAGEMENT, READ_ONLY
+from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES, MANAGEMENT, READ_ONLY
+from txconsul.records.acl.objects import ACLPolicy
 
 _STRENGTH = ("read", "list", "write", "deny")
 

@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.acl.authorizer import authorizer
 from txconsul.acl.token_policies import policies_of, synthetic
-from txconsul.records.acl import (
+from txconsul.records.acl.objects import (
     ACLLink,
     ACLNodeIdentity,
     ACLPolicy,

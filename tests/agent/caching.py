@@ -11,9 +11,9 @@ from tests.endpoints.serving import Served
 from txconsul.agent.requests.agent_cache import AgentCache
 from txconsul.agent.requests.cache_settings import CACHED
 from txconsul.caching.entry import FetchLimits
-from txconsul.records.catalog import RegisterRequest
+from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.query import Context, QueryOptions
-from txconsul.records.service import NodeService
 
 
 class Counting:

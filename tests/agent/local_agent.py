@@ -16,14 +16,14 @@ from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.agent.local.persistence import DefinitionFiles
 from txconsul.agent.local.registrations import Registrations
 from txconsul.agent.local.running_checks import Limits, RunningChecks
-from txconsul.agent.local.state import LocalState
+from txconsul.agent.local_state import LocalState
 from txconsul.children import CannotStart
-from txconsul.endpoints.agent_context import AgentContext
+from txconsul.door.agent_context import AgentContext
 from txconsul.net.dialing import OutgoingTLS
-from txconsul.records.catalog import RegisterRequest
-from txconsul.records.catalog_requests import NodeSpecificRequest
+from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.catalog.requests import NodeSpecificRequest
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import PASSING, SERF_HEALTH, HealthCheck
-from txconsul.records.service import NodeService
 from txconsul.storage.file_writer import FileWriter
 
 NODE = RegisterRequest(datacenter="dc1", node="a", address="127.0.0.1", id="00000000-0000-0000-0000-00000000000a")

@@ -10,16 +10,16 @@ from twisted.internet.task import deferLater
 from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.agent.test_proxies_cluster import ANONYMOUS, PATH, PORTS, SECRET, Calling
+from tests.agent.cluster.test_proxies import ANONYMOUS, PATH, PORTS, SECRET, Calling
 from tests.xds.envoy import Envoy
-from txconsul.agent.proxies import xds_stream
-from txconsul.agent.proxies.proxy_state import ProxyState
-from txconsul.agent.proxies.xds_stream import RESUME_SECONDS
+from txconsul.agent.mesh import xds_stream
+from txconsul.agent.mesh.proxy_state import ProxyState
+from txconsul.agent.mesh.xds_stream import RESUME_SECONDS
 from txconsul.driver import TimeSlicer
-from txconsul.endpoints import config_entry
+from txconsul.endpoints.mesh import config_entries as config_entry
 from txconsul.errors import CallLost, Unavailable
-from txconsul.rpc.grpc_client import Call, CallFailed
-from txconsul.rpc.grpc_server import Status
+from txconsul.grpc.client import Call, CallFailed
+from txconsul.grpc.server import Status
 from txconsul.testing import MemoryCluster
 from txconsul.xds import endpoints
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE

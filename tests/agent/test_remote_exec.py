@@ -18,10 +18,10 @@ from tests.endpoints.serving import Served
 from txconsul.agent.checks.programs import starter
 from txconsul.agent.remote_exec import COMMANDS_MAX, FLUSH_SECONDS, HELD_BYTES_MAX, PIECE_BYTES_MAX, Pieces, RemoteExec
 from txconsul.children import CannotStart
-from txconsul.records.catalog import RegisterRequest
+from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.event import UserEvent
-from txconsul.records.kv import DirEntry, KeyRequest, KVSRequest
-from txconsul.records.session import Session, SessionRequest
+from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
+from txconsul.records.kv.sessions import Session, SessionRequest
 
 SECOND = 1_000_000_000
 

@@ -23,17 +23,17 @@ from tests import tries
 from tests.agent.server.test_server import OneServer
 from txconsul.codec import json
 from txconsul.errors import TxconsulError
-from txconsul.records.autopilot import SystemMetadataRequest
 from txconsul.records.base import Record
-from txconsul.records.catalog import DeregisterRequest, RegisterRequest
-from txconsul.records.kv import DirEntry, KVSRequest
+from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
+from txconsul.records.kv.keys import DirEntry, KVSRequest
+from txconsul.records.kv.sessions import SessionRequest
+from txconsul.records.operator.autopilot import SystemMetadataRequest
+from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.records.query import Context
-from txconsul.records.session import SessionRequest
-from txconsul.records.snapshot_requests import SnapshotRequest
 from txconsul.records.txn import TxnKVOp, TxnOp, TxnRequest
-from txconsul.state.ordered_table import OrderedTable
+from txconsul.state.db.ordered_table import OrderedTable
+from txconsul.state.db.table import Index
 from txconsul.state.store import Store
-from txconsul.state.table import Index
 
 #: How many requests a story has, and how many stories there are (more for a long run).
 REQUESTS = 120

@@ -5,12 +5,12 @@ from __future__ import annotations
 from io import BytesIO
 
 from tests.agent.local_agent import LocalAgent
+from tests.api.test_request_dispatch import Asking, settings
 from tests.cli.invoking import Outcome, invoke
-from tests.http.test_request_dispatch import Asking, settings
+from txconsul.api.request_dispatch import API
+from txconsul.api.route_table import ROUTES
 from txconsul.cli.api_client import Answer, Client, Request
 from txconsul.cli.settings import Settings
-from txconsul.http.request_dispatch import API
-from txconsul.http.route_table import ROUTES
 
 
 class ServedAgent:

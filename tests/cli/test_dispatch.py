@@ -14,8 +14,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 import txconsul
 from tests.cli.invoking import FakeAgent, invoke
-from txconsul.cli import commands
-from txconsul.cli.commands import COMMANDS, Command
+from txconsul.cli import command_table as commands
+from txconsul.cli.command_table import COMMANDS, Command
 from txconsul.cli.dispatch import dispatch
 
 #: Where the package is, so that a new process finds it.

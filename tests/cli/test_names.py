@@ -7,7 +7,7 @@ import json
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.served import ServedAgent
-from txconsul.records.kv import DirEntry, KVSRequest
+from txconsul.records.kv.keys import DirEntry, KVSRequest
 
 #: Each key is next to another one with which it must not be confused.
 KEYS = ["a/b", "a//b", "a b", "a+b", "a%20b", "a%2Fb", "a%2F%2Fb", "100%", "a?b", "a#b", "a;b", "é", "a/", "a//", "a"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.cli.settings import HTTP_FLAGS, BadSettings, Settings, read_settings
-from txconsul.language.goflags import parse
+from txconsul.language.go.flags import parse
 
 
 class SettingsTests(SynchronousTestCase):

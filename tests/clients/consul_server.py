@@ -31,7 +31,7 @@ from txconsul.consensus.snapshots import SnapshotPolicy
 from txconsul.net.direct import DirectNetwork
 from txconsul.raft.timing import Timing
 from txconsul.records.command import Command
-from txconsul.records.kv import DirEntry, KVSRequest
+from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.state.commands import encode_command
 from txconsul.state.machine import StateMachine
 

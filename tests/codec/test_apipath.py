@@ -9,9 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from txconsul.api.request_target import parse_target
 from txconsul.codec import apipath
 from txconsul.codec.apipath import api_path, key_path
-from txconsul.http.request_target import parse_target
 
 
 class PathTests(SynchronousTestCase):

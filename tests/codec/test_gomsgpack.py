@@ -11,8 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.codec.gomsgpack import BadMessage, Name, decode, encode, pack, stream, unpack, unpack_first
 from txconsul.records.base import Record
-from txconsul.records.catalog import RegisterRequest
-from txconsul.records.service import NodeService, ServicePort
+from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.catalog.services import NodeService, ServicePort
 
 
 class Loose(Record, frozen=True):

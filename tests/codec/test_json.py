@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.codec import gomsgpack, json
-from txconsul.language.gotime import pack_time
+from txconsul.language.go.time import pack_time
 from txconsul.language.nesting import DEPTH_MAX
 from txconsul.records.base import OMIT_JSON, Record, Text, Time, Uint
-from txconsul.records.coordinate import Position
+from txconsul.records.catalog.coordinates import Position
 
 
 class Inner(Record, frozen=True):

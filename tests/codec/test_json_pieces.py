@@ -12,10 +12,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.codec import json, json_pieces
 from txconsul.codec.json_pieces import PIECE_BYTES, Members, pieces
-from txconsul.records.catalog import CheckServiceNode, Node
+from txconsul.records.catalog.nodes import CheckServiceNode, Node
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
-from txconsul.records.kv import DirEntry
-from txconsul.records.service import NodeService
+from txconsul.records.kv.keys import DirEntry
 from txconsul.records.txn import TxnReadResponse, TxnResult
 
 ENTRIES = st.builds(

@@ -9,10 +9,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.codec.json import BadJSON, decode, decode_stored, encode, parse
 from txconsul.language.duration import SECOND
 from txconsul.records.base import DURATION_INPUT, HIDE_JSON, OMIT_JSON, DurationText, Record
-from txconsul.records.catalog import Node
+from txconsul.records.catalog.nodes import Node
+from txconsul.records.catalog.services import AccessLogsConfig, ConnectProxyConfig, NodeService
 from txconsul.records.health import HealthCheck, HealthCheckDefinition
-from txconsul.records.kv import DirEntry
-from txconsul.records.service import AccessLogsConfig, ConnectProxyConfig, NodeService
+from txconsul.records.kv.keys import DirEntry
 
 
 class Inner(Record, frozen=True):

@@ -12,10 +12,10 @@ from txconsul.codec.gomsgpack import BadMessage, decode, encode, pack
 from txconsul.codec.msgpack_pieces import STEP_BYTES, StepReader, encode_record, pieces
 from txconsul.driver import finish
 from txconsul.records.base import Record
-from txconsul.records.catalog import NodeServices
+from txconsul.records.catalog.nodes import NodeServices
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.field_declarations import Kind, Shape
-from txconsul.records.kv import DirEntry
-from txconsul.records.service import NodeService
+from txconsul.records.kv.keys import DirEntry
 from txconsul.records.txn import TxnError, TxnReadResponse, TxnResult
 from txconsul.records.ui import InstanceDump
 

@@ -10,7 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peer_stream import KINDS, SERVICE, decode, encode
-from txconsul.records.catalog import CheckServiceNode, Node
+from txconsul.records.catalog.nodes import CheckServiceNode, Node
+from txconsul.records.catalog.services import ConnectProxyConfig, Locality, NodeService, ServiceAddress, Weights
 from txconsul.records.health import HealthCheck, HealthCheckDefinition
 from txconsul.records.peer_stream import (
     ExchangeSecretRequest,
@@ -25,7 +26,6 @@ from txconsul.records.peer_stream import (
     Terminated,
 )
 from txconsul.records.peering import RemoteInfo
-from txconsul.records.service import ConnectProxyConfig, Locality, NodeService, ServiceAddress, Weights
 
 
 class MessageTests(SynchronousTestCase):

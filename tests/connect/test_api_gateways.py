@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.codec.config_entry import entry_from
 from txconsul.connect.api_gateways import binding_changes
 from txconsul.errors import InvalidRequest
-from txconsul.language.gotime import pack_time
+from txconsul.language.go.time import pack_time
 
 WEB = {"Name": "web", "Port": 80, "Protocol": "http", "Hostname": "*.example"}
 RAW = {"Name": "raw", "Port": 81, "Protocol": "tcp"}

@@ -16,7 +16,7 @@ from txconsul.connect.compiled_chain import compile_chain
 from txconsul.errors import InvalidRequest
 from txconsul.language.duration import SECOND
 from txconsul.records.config_entry.base import ConfigEntry
-from txconsul.records.discovery_chain import CompiledDiscoveryChain, DiscoveryTarget
+from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryTarget
 
 HERE = Setting(datacenter="dc1", trust_domain="t.consul")
 HTTP = {"Kind": "proxy-defaults", "Config": {"protocol": "http"}}

@@ -24,8 +24,8 @@ from txconsul.connect.certificate_parsing import (
     root_record,
 )
 from txconsul.connect.spiffe import AgentID, AuthorityID, ServiceID
-from txconsul.language.gotime import pack_time
-from txconsul.records.certificate_requests import CASignRequest, SignedResponse
+from txconsul.language.go.time import pack_time
+from txconsul.records.mesh.certificate_requests import CASignRequest, SignedResponse
 
 
 def leaf(csr: str, signer: Any, issuer: x509.Certificate, lifetime: float = 600) -> x509.Certificate:

@@ -18,7 +18,7 @@ from txconsul.errors import Conflict, Corrupt
 from txconsul.interfaces import IStateMachine
 from txconsul.raft.messages import Role
 from txconsul.raft.timing import Timing
-from txconsul.records.raft import Configuration, Entry, Server
+from txconsul.records.raft.log import Configuration, Entry, Server
 from txconsul.simulation.network import Network, Transport
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore

@@ -8,7 +8,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.consensus.applier import Applier
-from txconsul.records.raft import Entry, EntryType
+from txconsul.records.raft.log import Entry, EntryType
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore
 
 ENTRIES = 40

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.consensus.host import Host
 from txconsul.raft.messages import AppendEntries, AppendEntriesReply
-from txconsul.records.raft import Entry
+from txconsul.records.raft.log import Entry
 from txconsul.simulation.network import Network
 from txconsul.testing.clock import SimulatedClock
 

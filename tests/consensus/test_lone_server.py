@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.consensus.host import Host
 from txconsul.errors import Conflict, Corrupt, DiskFailed, DiskFull, LeadershipLost, NoLeader, Unavailable
 from txconsul.raft.messages import Role
-from txconsul.records.snapshot import SnapshotMeta
+from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.simulation.network import Network
 from txconsul.storage.memory import MemoryStableStore
 from txconsul.testing.clock import SimulatedClock

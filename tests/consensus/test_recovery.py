@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.consensus.host import Host
 from txconsul.errors import DiskFailed
-from txconsul.records.raft import Configuration, Server
+from txconsul.records.raft.log import Configuration, Server
 from txconsul.simulation.network import Network
 from txconsul.testing.clock import SimulatedClock
 

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.consensus.host import Host
 from txconsul.errors import LeadershipLost
-from txconsul.records.snapshot import SnapshotMeta
+from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.simulation.network import Network
 from txconsul.storage.memory import MemoryDisk
 from txconsul.testing.clock import SimulatedClock

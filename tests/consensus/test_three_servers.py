@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.consensus.host import Host
 from txconsul.errors import LeadershipLost, NoLeader, Unavailable
 from txconsul.raft.messages import InstallSnapshot
-from txconsul.records.snapshot import SnapshotMeta
+from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.simulation.network import Network
 from txconsul.testing.clock import SimulatedClock
 

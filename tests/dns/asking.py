@@ -32,9 +32,9 @@ from txconsul.dns.message import (
 )
 from txconsul.dns.server import DNSServer
 from txconsul.dns.settings import DNSSettings
-from txconsul.records.catalog import DeregisterRequest, RegisterRequest
+from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
-from txconsul.records.service import NodeService
 
 TYPES = {"A": A, "AAAA": AAAA, "ANY": ANY, "AXFR": AXFR, "CNAME": CNAME, "MX": MX, "NS": NS, "PTR": PTR, "SOA": SOA}
 TYPES |= {"SRV": SRV, "TXT": TXT}

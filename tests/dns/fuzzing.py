@@ -23,9 +23,9 @@ from tests.dns.asking import NOW, TYPES, FakeNetwork
 from txconsul.dns.message import EDNS, Malformed, Message, Question, decode, encode, make_name
 from txconsul.dns.server import DNSServer
 from txconsul.dns.settings import DNSSettings
-from txconsul.records.catalog import RegisterRequest
+from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
-from txconsul.records.service import NodeService
 
 NAMES = (
     "web.service.consul",

@@ -9,11 +9,9 @@ from tests.state.driving import Driven
 from txconsul.dns.message import CLIENT_SUBNET, NOERROR, NOTIMP, NXDOMAIN, REFUSED, SERVFAIL, SRV
 from txconsul.dns.resource_records import at_port, parse_address, service_address, service_port, weight_of
 from txconsul.dns.settings import DNSSettings
-from txconsul.endpoints.request_routing import AgentStatus
-from txconsul.records.autopilot import SystemMetadataEntry, SystemMetadataRequest
-from txconsul.records.catalog import CheckServiceNode
-from txconsul.records.health import HealthCheck
-from txconsul.records.service import (
+from txconsul.door.request_routing import AgentStatus
+from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.services import (
     ConnectProxyConfig,
     NodeService,
     ServiceAddress,
@@ -21,6 +19,8 @@ from txconsul.records.service import (
     ServicePort,
     Weights,
 )
+from txconsul.records.health import HealthCheck
+from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
 
 SOA = "consul. 0 SOA ns.consul."
 

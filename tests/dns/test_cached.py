@@ -14,7 +14,7 @@ from txconsul.dns.message import NXDOMAIN, decode
 from txconsul.dns.server import DNSServer
 from txconsul.dns.settings import DNSSettings
 from txconsul.errors import NoLeader
-from txconsul.records.prepared_query import PreparedQuery, PreparedQueryRequest, ServiceQuery
+from txconsul.records.catalog.prepared_queries import PreparedQuery, PreparedQueryRequest, ServiceQuery
 
 
 class CachedAsking(Asking):

@@ -12,7 +12,7 @@ from tests.dns.asking import question, show
 from txconsul.dns.catalog_lookups import MISSING_METHOD_SECONDS, MissingMethods
 from txconsul.dns.message import NOERROR, NXDOMAIN, Message, decode
 from txconsul.errors import UnknownMethod
-from txconsul.rpc.endpoint import RPCEndpoint
+from txconsul.rpc_api.endpoint import RPCEndpoint
 from txconsul.testing import MemoryCluster
 
 ROOT, DNS_TOKEN = "11111111-1111-4111-8111-111111111111", "22222222-2222-4222-8222-222222222222"

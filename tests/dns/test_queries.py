@@ -14,8 +14,13 @@ from tests.dns.asking import Asking, question, show
 from txconsul.codec.json import decode as decode_json
 from txconsul.dns.cache import AnswerCache
 from txconsul.dns.message import CLIENT_SUBNET, EDNS, NOERROR, NXDOMAIN, SERVFAIL
-from txconsul.records.coordinate import Coordinate, Position
-from txconsul.records.prepared_query import PreparedQuery, PreparedQueryRequest, QueryTemplateOptions, ServiceQuery
+from txconsul.records.catalog.coordinates import Coordinate, Position
+from txconsul.records.catalog.prepared_queries import (
+    PreparedQuery,
+    PreparedQueryRequest,
+    QueryTemplateOptions,
+    ServiceQuery,
+)
 
 TEMPLATE = PreparedQueryRequest(
     datacenter="dc1",

@@ -22,8 +22,8 @@ from txconsul.dns.message import decode
 from txconsul.dns.server import DNSServer
 from txconsul.dns.settings import DNSSettings
 from txconsul.net.direct import DirectNetwork
-from txconsul.records.catalog import RegisterRequest
-from txconsul.records.service import NodeService
+from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.catalog.services import NodeService
 
 
 class MemoryTests(SynchronousTestCase):

@@ -9,10 +9,10 @@ from twisted.internet.defer import Deferred, succeed
 
 from tests.endpoints.serving import Served
 from txconsul.agent.pools.recent_user_events import UserEvents
-from txconsul.endpoints.agent_context import AgentContext
+from txconsul.door.agent_context import AgentContext
 from txconsul.gossip.pool import GossipPool
 from txconsul.net.memory import Conditions, Wire
-from txconsul.records.service import NodeService
+from txconsul.records.catalog.services import NodeService
 from txconsul.serf.outputs import UserEventReceived
 from txconsul.serf.settings import Settings
 from txconsul.swim.keyring import Keyring

@@ -10,20 +10,22 @@ from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
-from txconsul.endpoints import rtt_sort
-from txconsul.endpoints.blocking_query import BlockingQuery
-from txconsul.endpoints.cached_reads import Views
-from txconsul.endpoints.method_registry import Read
+from txconsul.door import rtt_sort
+from txconsul.door.blocking_query import BlockingQuery
+from txconsul.door.cached_reads import Views
+from txconsul.door.method_registry import Read
 from txconsul.endpoints.methods import METHODS
 from txconsul.records.txn import TxnResponse
-from txconsul.state import registrations, txn, watches
-from txconsul.state.catalog_reads import Catalog
-from txconsul.state.coordinates import Coordinates
-from txconsul.state.kv import KV
+from txconsul.state import txn
+from txconsul.state.catalog import registrations
+from txconsul.state.catalog.coordinates import Coordinates
+from txconsul.state.catalog.reads import Catalog
+from txconsul.state.catalog.registrations import Registrations
+from txconsul.state.db import watches
+from txconsul.state.kv.keys import KV
+from txconsul.state.kv.sessions import Sessions
 from txconsul.state.prepared_queries import PreparedQueries
-from txconsul.state.registrations import Registrations
-from txconsul.state.sessions import Sessions
-from txconsul.state.tables import Tables
+from txconsul.state.schema.tables import Tables
 
 Planting = Callable[[], AbstractContextManager[object]]
 

@@ -9,21 +9,21 @@ from typing import Any
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.task import Clock
 
+from txconsul.door.authorizer import ALLOW_ALL, Authorizer
+from txconsul.door.dispatcher import Door
+from txconsul.door.leader_context import LeaderContext
+from txconsul.door.method_registry import Read
+from txconsul.door.request_routing import AgentStatus
+from txconsul.door.server_context import ServerContext
 from txconsul.driver import finish
-from txconsul.endpoints.authorizer import ALLOW_ALL, Authorizer
-from txconsul.endpoints.door import Door
-from txconsul.endpoints.leader_context import LeaderContext
-from txconsul.endpoints.method_registry import Read
 from txconsul.endpoints.methods import METHODS
-from txconsul.endpoints.request_routing import AgentStatus
-from txconsul.endpoints.server_context import ServerContext
 from txconsul.errors import RequestRefused
-from txconsul.records.operator_raft import AutopilotHealthReply, AutopilotState
+from txconsul.records.kv.sessions import Session
+from txconsul.records.operator.raft import AutopilotHealthReply, AutopilotState
 from txconsul.records.query import Context
-from txconsul.records.raft import Configuration, Server
-from txconsul.records.session import Session
-from txconsul.state.kv_event_history import History, HistoryLimits
-from txconsul.state.kv_event_publisher import Feed
+from txconsul.records.raft.log import Configuration, Server
+from txconsul.state.kv_events.history import History, HistoryLimits
+from txconsul.state.kv_events.publisher import Feed
 from txconsul.state.machine import StateMachine
 from txconsul.state.store import Store
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore

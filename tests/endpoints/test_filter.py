@@ -7,23 +7,23 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.api.test_request_dispatch import Asking
 from tests.endpoints.serving import Served
-from tests.http.test_request_dispatch import Asking
 from txconsul.errors import TxconsulError
 from txconsul.language.bexpr_grammar import BadExpression
-from txconsul.language.goregexp import TooCostly
+from txconsul.language.regexp.matching import TooCostly
 from txconsul.records.base import Record
-from txconsul.records.catalog import RegisterRequest
-from txconsul.records.catalog_requests import (
+from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.catalog.requests import (
     ChecksInStateRequest,
     DCSpecificRequest,
     NodeSpecificRequest,
     ServiceSpecificRequest,
 )
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.filter import select_seen
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import QueryOptions
-from txconsul.records.service import NodeService
 
 
 def populate(served: Served) -> None:

@@ -6,8 +6,8 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from txconsul.door.long_reads import gather, ordered
 from txconsul.driver import finish
-from txconsul.endpoints.long_reads import gather, ordered
 
 
 class StepTests(SynchronousTestCase):

@@ -35,16 +35,16 @@ from tests.state.sequences import (
     session_row,
     settled,
 )
-from txconsul.endpoints.method_registry import Answer
-from txconsul.records.catalog_requests import (
+from txconsul.door.method_registry import Answer
+from txconsul.records.catalog.requests import (
     ChecksInStateRequest,
     DCSpecificRequest,
     NodeSpecificRequest,
     ServiceSpecificRequest,
 )
-from txconsul.records.kv import KeyRequest
+from txconsul.records.kv.keys import KeyRequest
+from txconsul.records.kv.sessions import SessionSpecificRequest
 from txconsul.records.query import QueryOptions, QuerySource
-from txconsul.records.session import SessionSpecificRequest
 
 #: By hand, ten thousand are worth their minutes after a change.
 EXAMPLES = tries(6)

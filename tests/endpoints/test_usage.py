@@ -8,12 +8,12 @@ from twisted.internet.defer import Deferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
-from txconsul.endpoints.method_registry import Answer
-from txconsul.endpoints.request_routing import Destination
+from txconsul.door.method_registry import Answer
+from txconsul.door.request_routing import Destination
 from txconsul.errors import Unreachable
-from txconsul.records.catalog import RegisterRequest
+from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.catalog.usage import OperatorUsageRequest, ServiceUsage
 from txconsul.records.query import Context, QueryOptions
-from txconsul.records.service_usage import OperatorUsageRequest, ServiceUsage
 
 
 class FarAway:

@@ -11,23 +11,29 @@ from msgspec.structs import replace
 from tests.endpoints.write_model import State
 from txconsul.connect.peering_token import encode_token
 from txconsul.endpoints.methods import METHODS
-from txconsul.records.acl import ACLAuthMethod, ACLBindingRule, ACLPolicy, ACLRole, ACLToken
-from txconsul.records.acl_requests import ACLLoginParams
+from txconsul.records.acl.objects import ACLAuthMethod, ACLBindingRule, ACLPolicy, ACLRole, ACLToken
+from txconsul.records.acl.requests import ACLLoginParams
 from txconsul.records.agent import CheckDefinition
-from txconsul.records.autopilot import AutopilotConfig, SystemMetadataEntry
-from txconsul.records.catalog import Node
+from txconsul.records.catalog.nodes import Node
+from txconsul.records.catalog.prepared_queries import PreparedQuery, ServiceQuery
+from txconsul.records.catalog.services import (
+    CheckType,
+    ConnectProxyConfig,
+    NodeService,
+    ServiceConnect,
+    ServiceDefinition,
+)
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
-from txconsul.records.federation import FederationState
 from txconsul.records.health import HealthCheck, HealthCheckDefinition
-from txconsul.records.intention import Intention
-from txconsul.records.kv import DirEntry, KVSRequest
+from txconsul.records.kv.keys import DirEntry, KVSRequest
+from txconsul.records.kv.sessions import Session
+from txconsul.records.mesh.federation import FederationState
+from txconsul.records.mesh.intentions import Intention
+from txconsul.records.operator.autopilot import AutopilotConfig, SystemMetadataEntry
 from txconsul.records.peering import PeeringToken
-from txconsul.records.prepared_query import PreparedQuery, ServiceQuery
-from txconsul.records.service import CheckType, ConnectProxyConfig, NodeService, ServiceConnect, ServiceDefinition
-from txconsul.records.session import Session
 from txconsul.records.txn import TxnCheckOp, TxnKVOp, TxnNodeOp, TxnOp, TxnServiceOp, TxnSessionOp
 from txconsul.serf.coordinate import ORIGIN
 

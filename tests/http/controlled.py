@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from tests.http.test_request_dispatch import Asking
-from txconsul.endpoints.token_resolver import StateTokenResolver
-from txconsul.http.request_dispatch import API
-from txconsul.http.route_table import ROUTES_WITH_ACL
-from txconsul.language.gotime import pack_time
-from txconsul.leader.acl_initialization import ACLInitialization
+from tests.api.test_request_dispatch import Asking
+from txconsul.api.request_dispatch import API
+from txconsul.api.route_table import ROUTES_WITH_ACL
+from txconsul.door.token_resolver import StateTokenResolver
+from txconsul.language.go.time import pack_time
+from txconsul.leader.acl.initialization import ACLInitialization
 
 #: The secret of a token that may do everything.
 ROOT = "4a8f2c11-7d3e-4b6a-9c55-0e1f2a3b4c5d"

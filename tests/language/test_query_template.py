@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
-from txconsul.language.gostrconv import NumError, format_float, parse_bool, parse_float, parse_int
+from txconsul.language.go.strconv import NumError, format_float, parse_bool, parse_float, parse_int
 from txconsul.language.query_template import BadEvaluation, Scope, Template
 from txconsul.language.query_template_syntax import DEPTH_MAX, BadTemplate
 

@@ -10,12 +10,12 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.errors import Unavailable
 from txconsul.language.duration import SECOND
-from txconsul.language.gotime import pack_time, unpack_time
+from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.leader.autopilot import LOOK_SECONDS, Autopilot
 from txconsul.leader.raft_membership import ACT_SECONDS, RaftMembership
 from txconsul.raft.autopilot import Change, ChangeKind, Known, NodeStatus, Stats
-from txconsul.records.autopilot import DEFAULT_AUTOPILOT
-from txconsul.records.raft import Configuration, Server, Suffrage
+from txconsul.records.operator.autopilot import DEFAULT_AUTOPILOT
+from txconsul.records.raft.log import Configuration, Server, Suffrage
 from txconsul.serf.members import Member
 from txconsul.state.store import Store
 

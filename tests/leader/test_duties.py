@@ -8,12 +8,12 @@ from tests.endpoints.serving import Served
 from txconsul.codec.config_entry import entry_from
 from txconsul.errors import DiskFull
 from txconsul.leader.cluster_initialization import FEATURES, FirstWrites, config_entries, features
-from txconsul.leader.session_ttl import RETRY_SECONDS as SESSION_RETRY_SECONDS
-from txconsul.leader.session_ttl import SessionTTL
-from txconsul.leader.tombstones import KEPT_SECONDS, STEP_SECONDS, Tombstones
-from txconsul.records.catalog import RegisterRequest
-from txconsul.records.kv import DirEntry, KVSRequest
-from txconsul.records.session import Session, SessionRequest, SessionSpecificRequest
+from txconsul.leader.kv.session_ttl import RETRY_SECONDS as SESSION_RETRY_SECONDS
+from txconsul.leader.kv.session_ttl import SessionTTL
+from txconsul.leader.kv.tombstones import KEPT_SECONDS, STEP_SECONDS, Tombstones
+from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.kv.keys import DirEntry, KVSRequest
+from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecificRequest
 
 
 class SessionTTLTests(SynchronousTestCase):

@@ -13,13 +13,13 @@ from tests.endpoints.serving import Served
 from txconsul.acl.authorizer import Authorizer as Decision
 from txconsul.acl.rules import read_rules
 from txconsul.codec.config_entry import entry_from
-from txconsul.endpoints.authorizer import TokenAuthorizer
+from txconsul.door.authorizer import TokenAuthorizer
 from txconsul.errors import NoPathToDatacenter
-from txconsul.leader.config_entry_replication import ConfigEntries
-from txconsul.leader.federation_state_replication import FederationStates
+from txconsul.leader.mesh.config_entry_replication import ConfigEntries
+from txconsul.leader.mesh.federation_state_replication import FederationStates
 from txconsul.leader.replication import PAUSE_SECONDS, RETRY_SECONDS_MAX, ReplicatedType, Replicator
 from txconsul.records.config_entry.requests import ConfigEntryRequest
-from txconsul.records.federation import FederationState, FederationStateRequest
+from txconsul.records.mesh.federation import FederationState, FederationStateRequest
 from txconsul.records.query import ITSELF, Context
 from txconsul.testing import MemoryCluster
 

@@ -14,22 +14,22 @@ from tests import tries
 from tests.endpoints.serving import Served
 from txconsul.codec.config_entry import entry_from
 from txconsul.connect.discovery_chain import Chain
-from txconsul.endpoints.acl_context import ACLContext
-from txconsul.endpoints.authorizer import ALLOW_ALL
+from txconsul.door.acl_context import ACLContext
+from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.errors import InvalidRequest
-from txconsul.language.gotime import pack_time
-from txconsul.leader import acl_replication
-from txconsul.leader.acl_replication import ACLReplication
-from txconsul.leader.config_entry_replication import ConfigEntries
+from txconsul.language.go.time import pack_time
+from txconsul.leader.acl import replication as acl_replication
+from txconsul.leader.acl.replication import ACLReplication
+from txconsul.leader.mesh.config_entry_replication import ConfigEntries
 from txconsul.leader.replication import PAUSE_SECONDS, Replicator
-from txconsul.records import acl
-from txconsul.records.acl_builtin_policies import BUILTIN_POLICIES, MANAGEMENT
-from txconsul.records.acl_requests import ACLTokenListRequest
+from txconsul.records.acl import objects as acl
+from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES, MANAGEMENT
+from txconsul.records.acl.requests import ACLTokenListRequest
 from txconsul.records.command import Command
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.query import ITSELF, Context
-from txconsul.state.acl_hashes import policy_hash, role_hash, token_hash
+from txconsul.state.acl.hashes import policy_hash, role_hash, token_hash
 from txconsul.state.commands import encode_command
 
 SERVICES = ("web", "api", "db")
@@ -76,7 +76,7 @@ class Permissive:
     """A token resolver for which every token is a management token."""
 
     def authorizer(self, token: str) -> Any:
-        """See L{txconsul.endpoints.authorizer.TokenResolver}."""
+        """See L{txconsul.door.authorizer.TokenResolver}."""
         return ALLOW_ALL
 
 

@@ -14,11 +14,11 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from txconsul.errors import InvalidRequest
-from txconsul.net.http1_client import Response
+from txconsul.net.http.http1 import Response
 from txconsul.providers.auth_methods import AuthMethods
 from txconsul.providers.fetcher import ErrorResponse, Fetcher
 from txconsul.providers.jwt_claims import map_claims, map_list_claims
-from txconsul.records.acl import ACLAuthMethod
+from txconsul.records.acl.objects import ACLAuthMethod
 from txconsul.records.filter import filter_for
 
 try:

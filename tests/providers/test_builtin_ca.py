@@ -23,7 +23,7 @@ from txconsul.errors import InvalidRequest
 from txconsul.interfaces import ICAProvider
 from txconsul.providers.builtin_ca import BuiltinCA
 from txconsul.records.command import Command
-from txconsul.records.connect_ca import CAConfiguration, CAConsulProviderState, CARequest
+from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CARequest
 from txconsul.storage.disk_thread import Inline
 
 

@@ -13,7 +13,7 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.local.config_entry_merging import ServiceEntries
-from txconsul.net.tls_client import ClientTLS
+from txconsul.net.tls.client import ClientTLS
 from txconsul.proxy.agent_client import AgentAddress, AgentClient
 from txconsul.proxy.proxy import RETRY_SECONDS, Proxy
 from txconsul.proxy.registration import Registration

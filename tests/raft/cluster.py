@@ -29,7 +29,7 @@ from txconsul.raft.messages import (
     Truncate,
 )
 from txconsul.raft.timing import Timing
-from txconsul.records.raft import Configuration, Entry, EntryType, Server, Suffrage
+from txconsul.records.raft.log import Configuration, Entry, EntryType, Server, Suffrage
 
 #: Consul's fast setting.
 TIMING = Timing.multiplied(1)

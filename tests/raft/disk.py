@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from txconsul.records.raft import Entry
+from txconsul.records.raft.log import Entry
 
 
 class ListLog:

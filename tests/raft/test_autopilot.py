@@ -27,7 +27,7 @@ from txconsul.raft.autopilot import (
     promotions,
     removals,
 )
-from txconsul.records.raft import Configuration, Server, Suffrage
+from txconsul.records.raft.log import Configuration, Server, Suffrage
 
 SETTINGS = Settings()
 #: The end of the leader's log.

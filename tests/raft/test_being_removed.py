@@ -10,7 +10,7 @@ from txconsul.codec import gomsgpack
 from txconsul.raft.core import RaftCore
 from txconsul.raft.messages import PreVoteReply, RequestPreVote, Send
 from txconsul.raft.timing import Timing
-from txconsul.records.raft import Configuration, Entry, EntryType, Server
+from txconsul.records.raft.log import Configuration, Entry, EntryType, Server
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore
 
 

@@ -15,7 +15,7 @@ from txconsul.raft.configuration import (
     with_voter,
     without,
 )
-from txconsul.records.raft import Configuration, Entry, Server, Suffrage
+from txconsul.records.raft.log import Configuration, Entry, Server, Suffrage
 
 ABC = configuration("a", "b", "c")
 

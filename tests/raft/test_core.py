@@ -26,7 +26,7 @@ from txconsul.raft.messages import (
     Truncate,
 )
 from txconsul.raft.replication import Mode
-from txconsul.records.raft import Entry
+from txconsul.records.raft.log import Entry
 
 
 def lone() -> Cluster:

@@ -25,7 +25,7 @@ from txconsul.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
-from txconsul.records.raft import Entry, EntryType
+from txconsul.records.raft.log import Entry, EntryType
 
 
 class MembershipTests(SynchronousTestCase):

@@ -34,7 +34,7 @@ from txconsul.raft.messages import (
     Truncate,
     VoteReply,
 )
-from txconsul.records.raft import Entry
+from txconsul.records.raft.log import Entry
 
 STORIES = tries(15)
 

@@ -30,7 +30,7 @@ from txconsul.raft.messages import (
     VoteReply,
 )
 from txconsul.raft.timing import Timing
-from txconsul.records.raft import Entry, EntryType
+from txconsul.records.raft.log import Entry, EntryType
 
 
 class TermsTests(SynchronousTestCase):

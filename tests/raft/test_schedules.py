@@ -16,7 +16,7 @@ from tests import tries
 from tests.raft.cluster import Cluster, Machine
 from txconsul.errors import RequestRefused, Unavailable
 from txconsul.raft.messages import Role
-from txconsul.records.raft import Entry
+from txconsul.records.raft.log import Entry
 
 SCHEDULES = tries(3)
 STEPS = 2000

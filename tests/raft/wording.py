@@ -30,7 +30,7 @@ from txconsul.raft.messages import (
     TransferFailed,
     VoteReply,
 )
-from txconsul.records.raft import Configuration, Entry, EntryType, Suffrage
+from txconsul.records.raft.log import Configuration, Entry, EntryType, Suffrage
 
 _MARKS = {Suffrage.VOTER: "", Suffrage.NONVOTER: "?", Suffrage.STAGING: "~"}
 

@@ -28,8 +28,8 @@ from twisted.python.failure import Failure
 from tests.real.cluster import HTTP_PORT, Cluster, ClusterAgent
 from tests.real.faults import Faults
 from txconsul.net.direct import DirectNetwork
-from txconsul.net.http1_client import Response
-from txconsul.net.http_client import request
+from txconsul.net.http.client import request
+from txconsul.net.http.http1 import Response
 from txconsul.process import monotonic
 from txconsul.simulation.agents_clients import Lost, Refused, Workload
 from txconsul.simulation.agents_workloads import WORKLOADS

@@ -84,7 +84,7 @@ def _serve(requests: socket.socket) -> None:
     """Fork a program for each request, until the socket is closed."""
     import txconsul.agent.startup
     import txconsul.agent.startup_validation
-    import txconsul.cli.agent  # noqa: F401
+    import txconsul.cli.commands.agent  # noqa: F401
 
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     signal.signal(signal.SIGINT, signal.SIG_DFL)

@@ -7,7 +7,7 @@ import signal
 from pathlib import Path
 
 from tests.real.process import Process, ProcessTestCase
-from txconsul.cli.preloaded import VARIABLE
+from txconsul.testing.preloaded import VARIABLE
 
 
 def parent(pid: int) -> int:

@@ -8,7 +8,7 @@ from typing import Any
 from hypothesis import strategies as st
 
 from txconsul.language.duration import MILLISECOND
-from txconsul.language.gotime import pack_time
+from txconsul.language.go.time import pack_time
 from txconsul.records.base import Record
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.kinds import KINDS

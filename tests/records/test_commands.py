@@ -14,7 +14,7 @@ from tests.records.strategies import records
 from tests.vectors import data, load
 from txconsul.codec.gomsgpack import decode, encode, pack, unpack
 from txconsul.errors import Corrupt
-from txconsul.records.acl import (
+from txconsul.records.acl.objects import (
     ACLAuthMethod,
     ACLAuthMethodBatchDeleteRequest,
     ACLAuthMethodBatchSetRequest,
@@ -32,16 +32,16 @@ from txconsul.records.acl import (
     ACLTokenBatchSetRequest,
     ACLTokenBootstrapRequest,
 )
-from txconsul.records.autopilot import AutopilotConfig, AutopilotSetConfigRequest, SystemMetadataRequest
 from txconsul.records.base import Record
-from txconsul.records.catalog import DeregisterRequest, RegisterRequest
+from txconsul.records.catalog.coordinates import Coordinate
+from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
+from txconsul.records.catalog.prepared_queries import PreparedQuery, PreparedQueryRequest
 from txconsul.records.command import IGNORABLE, Command
-from txconsul.records.connect_ca import CAConfiguration, CAConsulProviderState, CALeafRequest, CARequest, CARoot
-from txconsul.records.coordinate import Coordinate
-from txconsul.records.federation import FederationStateRequest
-from txconsul.records.kv import DirEntry, KVSRequest, TombstoneRequest
-from txconsul.records.prepared_query import PreparedQuery, PreparedQueryRequest
-from txconsul.records.session import Session, SessionRequest
+from txconsul.records.kv.keys import DirEntry, KVSRequest, TombstoneRequest
+from txconsul.records.kv.sessions import Session, SessionRequest
+from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CALeafRequest, CARequest, CARoot
+from txconsul.records.mesh.federation import FederationStateRequest
+from txconsul.records.operator.autopilot import AutopilotConfig, AutopilotSetConfigRequest, SystemMetadataRequest
 from txconsul.records.txn import TxnRequest, TxnResponse
 
 COMMAND_RECORDS: dict[int, type[Record]] = {

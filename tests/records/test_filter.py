@@ -11,15 +11,15 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
 from txconsul.language.bexpr_grammar import BadExpression
-from txconsul.language.goregexp import TooCostly
+from txconsul.language.regexp.matching import TooCostly
 from txconsul.records import filter
 from txconsul.records.agent import AgentProxy, AgentService, AgentUpstream
 from txconsul.records.base import Record, Text, Time, Uint
-from txconsul.records.catalog import CheckServiceNode, Node, ServiceNode
+from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.filter import filter_for
 from txconsul.records.filter_fields import HIDDEN, selectable_fields
 from txconsul.records.health import HealthCheck
-from txconsul.records.service import NodeService
 
 
 class Address(Record, frozen=True):

@@ -11,10 +11,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.language.bexpr_grammar import BadExpression, Operator
 from txconsul.records.agent import AgentService
 from txconsul.records.base import Record
-from txconsul.records.catalog import CheckServiceNode, Node, ServiceNode
+from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.filter import filter_for
 from txconsul.records.health import HealthCheck
-from txconsul.records.service import NodeService
 
 #: The notation of each operator, with a value that is valid for every type.
 WRITTEN = {

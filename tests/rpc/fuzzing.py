@@ -25,15 +25,15 @@ from twisted.logger import LogLevel, globalLogPublisher
 
 from txconsul.codec.gomsgpack import pack
 from txconsul.raft.messages import AppendEntries, InstallSnapshot, Message, RequestPreVote, RequestVote, TimeoutNow
-from txconsul.records.raft import Configuration, Entry
-from txconsul.records.raft import Server as RaftServer
+from txconsul.records.raft.log import Configuration, Entry
+from txconsul.records.raft.log import Server as RaftServer
 from txconsul.rpc.call import request
-from txconsul.rpc.methods import SERVED
-from txconsul.rpc.raft_decoding import (
+from txconsul.rpc.raft.decoding import (
     Header,
 )
-from txconsul.rpc.raft_encoding import RequestEncoder
-from txconsul.rpc.subscribe_events import MESSAGES
+from txconsul.rpc.raft.encoding import RequestEncoder
+from txconsul.rpc_api.methods import SERVED
+from txconsul.rpc_api.subscribe_events import MESSAGES
 from txconsul.testing import MemoryCluster
 
 #: Invalid values for fields.

@@ -9,9 +9,9 @@ from h2.events import DataReceived, PingReceived, ResponseReceived, StreamEnded,
 from twisted.internet.task import Clock
 from twisted.internet.testing import StringTransport
 
-from txconsul.rpc.grpc_server import GRPCServer, Serve
+from txconsul.grpc.server import GRPCServer, Serve
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
-from txconsul.rpc.throttled_log import ThrottledLog
 
 
 def framed(message: bytes) -> bytes:

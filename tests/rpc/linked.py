@@ -8,11 +8,11 @@ from typing import Any, NamedTuple
 from twisted.internet.defer import Deferred, fail, maybeDeferred
 
 from tests.endpoints.serving import Served
-from txconsul.endpoints.request_routing import AgentStatus
+from txconsul.door.request_routing import AgentStatus
 from txconsul.errors import CallLost, RemoteError, TxconsulError, Unreachable
-from txconsul.rpc.endpoint import RPCEndpoint
-from txconsul.rpc.forwarder import Forwarder
 from txconsul.rpc.router import Router
+from txconsul.rpc_api.endpoint import RPCEndpoint
+from txconsul.rpc_api.forwarder import Forwarder
 
 
 class Known(NamedTuple):

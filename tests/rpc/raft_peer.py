@@ -12,10 +12,10 @@ from tests.consensus.host import WordMachine
 from txconsul.consensus import Consensus
 from txconsul.consensus.snapshots import SnapshotPolicy
 from txconsul.raft.timing import Timing
-from txconsul.records.raft import Configuration, Server
+from txconsul.records.raft.log import Configuration, Server
 from txconsul.rpc.dialer import Dialer
 from txconsul.rpc.dialer import Peer as RPCPeer
-from txconsul.rpc.raft_transport import RaftTransport
+from txconsul.rpc.raft.transport import RaftTransport
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
 

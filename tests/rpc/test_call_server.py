@@ -11,13 +11,13 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.logger import LogLevel, globalLogPublisher
 
 from tests import tries
-from tests.rpc.test_yamux_session import data, frame, frames
 from tests.rpc.wire import Raw, WireCase
+from tests.yamux.test_session import data, frame, frames
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.errors import TakesTooLong
 from txconsul.rpc.call import EMPTY, Reply, ReplyReader, reply, request
-from txconsul.rpc.yamux_connection import WRITE_TIMEOUT
-from txconsul.rpc.yamux_stream import INITIAL_WINDOW
+from txconsul.yamux.connection import WRITE_TIMEOUT
+from txconsul.yamux.stream import INITIAL_WINDOW
 
 SYN, ACK, FIN, RST = 1, 2, 4, 8
 OPEN = frame(1, SYN, 1)

@@ -11,8 +11,8 @@ from txconsul.codec.gomsgpack import unpack
 from txconsul.errors import CallLost, CallTimedOut, RemoteError, Unreachable
 from txconsul.rpc.dialer import Peer
 from txconsul.rpc.pool import IDLE_SECONDS, IDLE_STREAMS_MAX
-from txconsul.rpc.yamux_session import BACKLOG
-from txconsul.rpc.yamux_stream import INITIAL_WINDOW
+from txconsul.yamux.session import BACKLOG
+from txconsul.yamux.stream import INITIAL_WINDOW
 
 
 class PoolTests(WireCase):

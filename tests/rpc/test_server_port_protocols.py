@@ -13,8 +13,8 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface import implementer
 
+from txconsul.net.throttled_log import INTERVAL, SUBJECTS_MAX, ThrottledLog
 from txconsul.rpc.server_port_protocols import Connection, FirstByte, ServerPort
-from txconsul.rpc.throttled_log import INTERVAL, SUBJECTS_MAX, ThrottledLog
 
 
 @implementer(IHalfCloseableProtocol)

@@ -8,20 +8,20 @@ from OpenSSL import crypto
 from twisted.internet.defer import Deferred
 from twisted.internet.ssl import CertificateOptions
 
-from tests.net.test_tls import CA, SERVER, STRANGER
-from tests.rpc.test_snapshot import PIECE, Door
+from tests.net.tls.test_contexts import CA, SERVER, STRANGER
+from tests.rpc.snapshot.test_transfer import PIECE, Door
 from tests.rpc.wire import PEER, Raw, WireCase
 from txconsul.errors import CallLost, Unreachable
-from txconsul.net.tls_certificates import Identity
-from txconsul.net.tls_client import ClientTLS
-from txconsul.records.snapshot_requests import SnapshotRequest
+from txconsul.net.tls.certificates import Identity
+from txconsul.net.tls.client import ClientTLS
+from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.rpc import call
 from txconsul.rpc.dialer import DIAL_TIMEOUT, Dialer
 from txconsul.rpc.pool import ConnectionPool
 from txconsul.rpc.server_port_protocols import FirstByte
-from txconsul.rpc.snapshot_client import SnapshotClient
-from txconsul.rpc.snapshot_server import SnapshotServer
-from txconsul.rpc.yamux_stream import INITIAL_WINDOW
+from txconsul.rpc.snapshot.client import SnapshotClient
+from txconsul.rpc.snapshot.server import SnapshotServer
+from txconsul.yamux.stream import INITIAL_WINDOW
 
 
 class Protected:

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import vectors
 from txconsul.codec.gomsgpack import decode, encode
-from txconsul.records.coordinate import CoordinateUpdateRequest, Position
+from txconsul.records.catalog.coordinates import CoordinateUpdateRequest, Position
 from txconsul.serf.coordinate import DIMENSIONS, FARTHEST, ORIGIN, closest_segment, compatible, distance
 
 SECONDS = st.floats(-10, 10)

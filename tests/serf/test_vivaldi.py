@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import vectors
 from tests.serf.test_coordinate import POSITIONS, position
-from txconsul.records.coordinate import Position
+from txconsul.records.catalog.coordinates import Position
 from txconsul.serf.coordinate import ERROR_MAX, HEIGHT_MIN, ORIGIN, distance
 from txconsul.serf.vivaldi import BadMeasurement, Vivaldi
 

@@ -20,8 +20,8 @@ from txconsul.simulation import agents
 from txconsul.simulation.agents import AgentsWorld
 from txconsul.simulation.agents_workloads import Registers
 from txconsul.simulation.seeds import simulate
-from txconsul.state import kv_event_publisher
-from txconsul.state.kv_events import events_of
+from txconsul.state.kv_events import publisher as kv_event_publisher
+from txconsul.state.kv_events.changes import events_of
 from txconsul.storage.memory import MemoryLogStore
 
 #: The number of clusters for each commit, and the CPU seconds after which no more are started.

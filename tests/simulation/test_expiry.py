@@ -10,8 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search, tries
 from tests.simulation.test_raft import seed_base
-from txconsul.leader import key_expiry
-from txconsul.leader.key_expiry import KeyExpiry
+from txconsul.leader.kv import expiry as key_expiry
+from txconsul.leader.kv.expiry import KeyExpiry
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.simulation import agents
 from txconsul.simulation.agents_workloads import Registers

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search, tries
 from tests.simulation.test_raft import seed_base
-from txconsul.leader import member_registration
+from txconsul.leader.catalog import member_registration
 from txconsul.simulation.seeds import simulate
 
 #: The number of clusters for each commit, and the CPU seconds after which no more are started.

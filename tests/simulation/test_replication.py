@@ -10,8 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search, tries
 from tests.simulation.test_raft import seed_base
-from txconsul.leader import key_replication
-from txconsul.leader.key_replication import differences
+from txconsul.leader.kv import replication as key_replication
+from txconsul.leader.kv.replication import differences
 from txconsul.simulation import agents
 from txconsul.simulation.agents_workloads import Registers
 from txconsul.simulation.seeds import simulate

@@ -7,8 +7,9 @@ from typing import Any
 from hypothesis import strategies as st
 
 from tests.state.driving import Driven
-from txconsul.language.gotime import pack_time
-from txconsul.records.acl import (
+from txconsul.language.go.time import pack_time
+from txconsul.records.acl.builtin_policies import ANONYMOUS, MANAGEMENT
+from txconsul.records.acl.objects import (
     ACLAuthMethod,
     ACLAuthMethodBatchDeleteRequest,
     ACLAuthMethodBatchSetRequest,
@@ -31,7 +32,6 @@ from txconsul.records.acl import (
     ACLTokenBatchSetRequest,
     ACLTokenBootstrapRequest,
 )
-from txconsul.records.acl_builtin_policies import ANONYMOUS, MANAGEMENT
 from txconsul.records.base import Record
 from txconsul.records.command import Command
 

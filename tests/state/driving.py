@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Any
 
-from txconsul.records.autopilot import SystemMetadataEntry, SystemMetadataRequest
 from txconsul.records.base import Record
-from txconsul.records.catalog import DeregisterRequest, RegisterRequest
+from txconsul.records.catalog.coordinates import CoordinateBatch
+from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.command import Command
-from txconsul.records.coordinate import CoordinateBatch
 from txconsul.records.health import HealthCheck
-from txconsul.records.kv import DirEntry, KVSRequest, TombstoneRequest
-from txconsul.records.service import NodeService
-from txconsul.records.session import Session, SessionRequest
+from txconsul.records.kv.keys import DirEntry, KVSRequest, TombstoneRequest
+from txconsul.records.kv.sessions import Session, SessionRequest
+from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
 from txconsul.records.txn import TxnKVOp, TxnOp, TxnRequest, TxnResponse
 from txconsul.state.commands import encode_command
 from txconsul.state.machine import StateMachine

@@ -12,12 +12,12 @@ from hypothesis import strategies as st
 
 from tests.state.driving import Driven, key_op
 from tests.state.model import IDS, Model
-from txconsul.records.catalog import Node
+from txconsul.records.catalog.coordinates import Coordinate, CoordinateBatch, Position
+from txconsul.records.catalog.nodes import Node
+from txconsul.records.catalog.prepared_queries import PreparedQuery, PreparedQueryRequest, ServiceQuery
+from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
 from txconsul.records.command import Command
-from txconsul.records.coordinate import Coordinate, CoordinateBatch, Position
 from txconsul.records.health import HealthCheck
-from txconsul.records.prepared_query import PreparedQuery, PreparedQueryRequest, ServiceQuery
-from txconsul.records.service import ConnectProxyConfig, NodeService
 from txconsul.records.txn import TxnCheckOp, TxnNodeOp, TxnOp, TxnResponse, TxnResult, TxnServiceOp
 
 ALL_NODES = ["n1", "n2", "n3"]

@@ -8,9 +8,9 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.state.driving import Driven
-from txconsul.records.service import ConnectProxyConfig, NodeService
-from txconsul.state.sorted_rows import OrderedRows
-from txconsul.state.table import Index
+from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
+from txconsul.state.db.sorted_rows import OrderedRows
+from txconsul.state.db.table import Index
 
 MANY = 500
 

@@ -11,14 +11,14 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
 from tests.state.driving import Driven, key_op, rows
-from txconsul.records.catalog import Node
+from txconsul.records.catalog.nodes import Node
+from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceConnect
 from txconsul.records.health import HealthCheck
-from txconsul.records.service import ConnectProxyConfig, NodeService, ServiceConnect
 from txconsul.records.txn import TxnCheckOp, TxnNodeOp, TxnOp, TxnServiceOp
+from txconsul.state.db.ordered_table import OrderedTable
+from txconsul.state.db.table import Index
 from txconsul.state.machine import StateMachine
-from txconsul.state.ordered_table import OrderedTable
-from txconsul.state.table import Index
-from txconsul.state.tables import PEER
+from txconsul.state.schema.tables import PEER
 
 EXAMPLES = tries(15)
 

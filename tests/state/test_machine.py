@@ -16,18 +16,18 @@ from tests.vectors import data, load
 from txconsul.codec.gomsgpack import encode, pack
 from txconsul.errors import Corrupt, InvalidRequest, UnknownCommand
 from txconsul.interfaces import IStateMachine
-from txconsul.records.autopilot import (
+from txconsul.records.catalog.coordinates import Coordinate, CoordinateBatch, Position
+from txconsul.records.command import IGNORABLE, SINCE, Command
+from txconsul.records.kv.keys import DirEntry, KVSRequest
+from txconsul.records.operator.autopilot import (
     AutopilotConfig,
     AutopilotSetConfigRequest,
     SystemMetadataEntry,
     SystemMetadataRequest,
 )
-from txconsul.records.command import IGNORABLE, SINCE, Command
-from txconsul.records.coordinate import Coordinate, CoordinateBatch, Position
-from txconsul.records.kv import DirEntry, KVSRequest
 from txconsul.state.commands import COMMANDS, decode_command, encode_command
+from txconsul.state.db.watches import coordinate, kv_key
 from txconsul.state.machine import StateMachine
-from txconsul.state.watches import coordinate, kv_key
 
 SET = KVSRequest(op="set", dir_ent=DirEntry(key=b"a", value=b"1"))
 

@@ -24,7 +24,7 @@ from tests.state.sequences import (
     perform,
     settled,
 )
-from txconsul.state import watches
+from txconsul.state.db import watches
 from txconsul.state.machine import StateMachine
 from txconsul.state.prepared_queries import query_key
 

@@ -8,7 +8,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.state.driving import Driven
 from txconsul.errors import InvalidRequest
-from txconsul.language.gotime import pack_time
+from txconsul.language.go.time import pack_time
+from txconsul.records.catalog.services import NodeService, ServiceConnect
 from txconsul.records.command import Command
 from txconsul.records.peering import (
     DELETING,
@@ -28,8 +29,7 @@ from txconsul.records.peering import (
     PromotePendingSecret,
     SecretsWriteRequest,
 )
-from txconsul.records.service import NodeService, ServiceConnect
-from txconsul.state.watches import imported, service, table
+from txconsul.state.db.watches import imported, service, table
 
 ONE, TWO = "11111111-aaaa-4aaa-8aaa-000000000001", "11111111-aaaa-4aaa-8aaa-000000000002"
 THEN = pack_time(1_700_000_000_000_000_000)

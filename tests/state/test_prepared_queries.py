@@ -12,8 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.records.strategies import records
 from tests.state.driving import Driven
 from txconsul.errors import InvalidRequest
-from txconsul.records.command import Command
-from txconsul.records.prepared_query import (
+from txconsul.records.catalog.prepared_queries import (
     PreparedQuery,
     PreparedQueryRequest,
     QueryFailoverOptions,
@@ -21,10 +20,11 @@ from txconsul.records.prepared_query import (
     QueryTemplateOptions,
     ServiceQuery,
 )
+from txconsul.records.command import Command
 from txconsul.records.txn import TxnRequest
+from txconsul.state.db.watches import prepared_query, table
 from txconsul.state.prepared_queries import query_key
 from txconsul.state.query_template import QueryTemplate
-from txconsul.state.watches import prepared_query, table
 
 SESSION = "99999999-aaaa-4aaa-8aaa-000000000001"
 TEMPLATE = QueryTemplateOptions(type="name_prefix_match")

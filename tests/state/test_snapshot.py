@@ -18,17 +18,19 @@ from tests.state.driving import Driven, rows
 from tests.vectors import data, load
 from txconsul.codec.gomsgpack import encode, pack, stream
 from txconsul.errors import Corrupt
-from txconsul.records.acl import ACLLink
-from txconsul.records.autopilot import AutopilotConfig, AutopilotSetConfigRequest
-from txconsul.records.catalog import CheckServiceNode, Node
+from txconsul.records.acl.objects import ACLLink
+from txconsul.records.catalog.coordinates import Coordinate, Position
+from txconsul.records.catalog.nodes import CheckServiceNode, Node
+from txconsul.records.catalog.prepared_queries import PreparedQuery, PreparedQueryRequest, ServiceQuery
+from txconsul.records.catalog.services import NodeService, ServiceConnect, ServicePort
 from txconsul.records.command import Command
 from txconsul.records.config_entry.mesh import MeshConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
-from txconsul.records.connect_ca import CAConfiguration, CAConsulProviderState, CARequest, CARoot
-from txconsul.records.coordinate import Coordinate, Position
-from txconsul.records.federation import FederationState, FederationStateRequest
-from txconsul.records.kv import DirEntry
+from txconsul.records.kv.keys import DirEntry
+from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CARequest, CARoot
+from txconsul.records.mesh.federation import FederationState, FederationStateRequest
+from txconsul.records.operator.autopilot import AutopilotConfig, AutopilotSetConfigRequest
 from txconsul.records.peering import (
     GenerateTokenSecret,
     Peering,
@@ -37,11 +39,9 @@ from txconsul.records.peering import (
     PeeringWriteRequest,
     SecretsWriteRequest,
 )
-from txconsul.records.prepared_query import PreparedQuery, PreparedQueryRequest, ServiceQuery
-from txconsul.records.service import NodeService, ServiceConnect, ServicePort
+from txconsul.state.db.watches import kv_key, service
 from txconsul.state.machine import StateMachine
 from txconsul.state.snapshot import KEPT, ORDER, PIECE_BYTES
-from txconsul.state.watches import kv_key, service
 
 ID = "11111111-aaaa-4aaa-8aaa-000000000001"
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.state.driving import Driven, key_op, rows
-from txconsul.records.catalog import Node
+from txconsul.records.catalog.nodes import Node
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
-from txconsul.records.kv import DirEntry
-from txconsul.records.service import NodeService
-from txconsul.records.session import Session
+from txconsul.records.kv.keys import DirEntry
+from txconsul.records.kv.sessions import Session
 from txconsul.records.txn import (
     TxnCheckOp,
     TxnError,
@@ -20,8 +20,8 @@ from txconsul.records.txn import (
     TxnServiceOp,
     TxnSessionOp,
 )
+from txconsul.state.db.watches import kv_key
 from txconsul.state.txn import UnknownVerb
-from txconsul.state.watches import kv_key
 
 ID = "11111111-aaaa-4aaa-8aaa-000000000001"
 

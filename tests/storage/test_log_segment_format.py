@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.storage.disk import FakeDisk
 from txconsul.errors import Corrupt
-from txconsul.records.raft import Entry
+from txconsul.records.raft.log import Entry
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.log_segment_format import (
     BATCHES_FROM,

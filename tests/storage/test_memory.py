@@ -10,7 +10,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.errors import DiskFailed, DiskFull
-from txconsul.records.raft import Configuration, Entry
+from txconsul.records.raft.log import Configuration, Entry
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
 
 

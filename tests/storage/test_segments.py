@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.storage.disk import FakeDisk, Stepped
 from tests.storage.refusal import refusal
 from txconsul.errors import Corrupt, DiskFailed, DiskFull
-from txconsul.records.raft import Entry
+from txconsul.records.raft.log import Entry
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.log_index import ENTRY_OVERHEAD_BYTES
 from txconsul.storage.log_segment_format import BATCHES_FROM

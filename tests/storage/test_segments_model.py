@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.storage.disk import Crashed, FakeDisk, Stepped
 from txconsul.errors import DiskFull
-from txconsul.records.raft import Entry
+from txconsul.records.raft.log import Entry
 from txconsul.storage.segments import SegmentLog
 
 OPERATIONS = tuple(

@@ -16,7 +16,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import vectors
 from txconsul.errors import Corrupt
-from txconsul.records.snapshot import SnapshotMeta
+from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.storage.snapshot_archive import ArchiveReader, open_archive, write_archive
 from txconsul.storage.snapshots import encode_meta
 from txconsul.testing.contracts.stores import SERVERS

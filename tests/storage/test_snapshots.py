@@ -13,8 +13,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.storage.disk import Crashed, Direct, FakeDisk
 from tests.storage.refusal import refusal
 from txconsul.errors import Corrupt, DiskFailed, DiskFull
-from txconsul.records.raft import Entry
-from txconsul.records.snapshot import SnapshotMeta
+from txconsul.records.operator.snapshot import SnapshotMeta
+from txconsul.records.raft.log import Entry
 from txconsul.storage.crc64 import CRC64, XZCRC64, crc64
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore

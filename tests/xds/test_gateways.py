@@ -9,8 +9,15 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.test_discovery_chain import HTTP, compiled
 from tests.xds.test_resources import DB, configuration, generated, instance, known, reach
-from txconsul.records.catalog import CheckServiceNode
-from txconsul.records.certificate_requests import IssuedCert
+from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.services import (
+    ConnectProxyConfig,
+    NodeService,
+    PeeringServiceMeta,
+    ServiceAddress,
+    ServiceConnect,
+    Upstream,
+)
 from txconsul.records.config_entry.balancing import HashPolicy, LoadBalancer
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
 from txconsul.records.config_entry.ingress_gateway import (
@@ -21,18 +28,11 @@ from txconsul.records.config_entry.ingress_gateway import (
     IngressService,
 )
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
-from txconsul.records.gateway_service import GatewayService
-from txconsul.records.intention import Intention
+from txconsul.records.mesh.certificate_requests import IssuedCert
+from txconsul.records.mesh.gateway_service import GatewayService
+from txconsul.records.mesh.intentions import Intention
+from txconsul.records.mesh.virtual_ip import ServiceName
 from txconsul.records.peering import PeerTrust
-from txconsul.records.service import (
-    ConnectProxyConfig,
-    NodeService,
-    PeeringServiceMeta,
-    ServiceAddress,
-    ServiceConnect,
-    Upstream,
-)
-from txconsul.records.virtual_ip import ServiceName
 from txconsul.xds.config_snapshot import ConfigSnapshot, IngressPort, LinkedService, PeeredService
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
 from txconsul.xds.listeners import believed

@@ -16,7 +16,7 @@ from txconsul.records.config_entry.intentions import (
     IntentionJWTRequirement,
     IntentionPermission,
 )
-from txconsul.records.intention import ANY, Intention
+from txconsul.records.mesh.intentions import ANY, Intention
 from txconsul.xds.envoy_protobuf import encoded
 from txconsul.xds.rbac import rules
 

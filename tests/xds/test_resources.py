@@ -14,22 +14,8 @@ from tests.xds.reading import envoy_reads
 from tests.xds.rules import broken_rules
 from txconsul.driver import finish
 from txconsul.errors import InvalidRequest
-from txconsul.records.catalog import CheckServiceNode, Node
-from txconsul.records.certificate_requests import IndexedCARoots, IssuedCert
-from txconsul.records.config_entry.mesh import (
-    MeshConfigEntry,
-    MeshDirectionalHTTPConfig,
-    MeshDirectionalTLSConfig,
-    MeshHTTPConfig,
-    MeshTLSConfig,
-    RequestNormalizationMeshConfig,
-)
-from txconsul.records.connect_ca import CARoot
-from txconsul.records.discovery_chain import CompiledDiscoveryChain
-from txconsul.records.health import HealthCheck
-from txconsul.records.intention import Intention
-from txconsul.records.peering import PeerTrust
-from txconsul.records.service import (
+from txconsul.records.catalog.nodes import CheckServiceNode, Node
+from txconsul.records.catalog.services import (
     ConnectProxyConfig,
     EnvoyExtension,
     ExposeConfig,
@@ -41,6 +27,20 @@ from txconsul.records.service import (
     Upstream,
     Weights,
 )
+from txconsul.records.config_entry.mesh import (
+    MeshConfigEntry,
+    MeshDirectionalHTTPConfig,
+    MeshDirectionalTLSConfig,
+    MeshHTTPConfig,
+    MeshTLSConfig,
+    RequestNormalizationMeshConfig,
+)
+from txconsul.records.health import HealthCheck
+from txconsul.records.mesh.ca import CARoot
+from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert
+from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain
+from txconsul.records.mesh.intentions import Intention
+from txconsul.records.peering import PeerTrust
 from txconsul.xds.config_snapshot import ConfigSnapshot, PeeredService, UpstreamTarget
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
 from txconsul.xds.resources import Configuration, configuring

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.connect.test_discovery_chain import HERE, HTTP, compiled
 from tests.xds.test_resources import generated, instance, known, reach
 from txconsul.errors import InvalidRequest
-from txconsul.records.service import ExposeConfig, ExposePath, Weights
+from txconsul.records.catalog.services import ExposeConfig, ExposePath, Weights
 from txconsul.records.weak_decode import BadValue
 from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER, ROUTE
 

@@ -15,8 +15,8 @@ from txconsul.acl.policy_merge import merged
 from txconsul.acl.resource_types import CLUSTER_WIDE, DENY, LIST, NAMED, READ, WRITE, Policy, Rule
 from txconsul.acl.rules import read_stored
 from txconsul.errors import BadRequest, InvalidRequest
-from txconsul.language.goquote import quote
-from txconsul.records.acl import ACLPolicy
+from txconsul.language.go.quote import quote
+from txconsul.records.acl.objects import ACLPolicy
 
 #: Write access to all keys with a prefix.
 WRITE_PREFIX = "write-prefix"

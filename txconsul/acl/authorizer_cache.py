@@ -13,7 +13,7 @@ from weakref import WeakValueDictionary
 from txconsul.acl.authorizer import Authorizer, authorizer
 from txconsul.acl.resource_types import Policy
 from txconsul.acl.rules import read_stored
-from txconsul.records.acl import ACLPolicy
+from txconsul.records.acl.objects import ACLPolicy
 
 #: Maximum size of the cached rules, in characters: a hundred thousand short rules, which take about 30 MB.
 CHARACTERS_MAX = 4 * 1024 * 1024

@@ -13,9 +13,9 @@ from collections.abc import Iterable, Iterator
 from difflib import get_close_matches
 
 from txconsul.acl.resource_types import CLUSTER_WIDE, KINDS
-from txconsul.language.goquote import quote
-from txconsul.language.hclscanner import HCLError
-from txconsul.language.hcltree import Body, Elements, Item, read
+from txconsul.language.go.quote import quote
+from txconsul.language.hcl.scanner import HCLError
+from txconsul.language.hcl.tree import Body, Elements, Item, read
 
 #: Rules and fields of Consul Enterprise, and rules of former versions.
 _ELSEWHERE = frozenset({"namespace", "namespace_prefix", "partition", "partition_prefix", "sentinel", "sameness"})

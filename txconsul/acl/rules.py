@@ -15,9 +15,9 @@ from typing import Any
 from txconsul.acl.resource_types import CLUSTER_WIDE, DENY, KINDS, LIST, NAMED, READ, WRITE, Policy, Rule
 from txconsul.acl.rule_parser import find
 from txconsul.errors import InvalidRequest
-from txconsul.language.goquote import quote
-from txconsul.language.hclscanner import HCLError
-from txconsul.language.hcltree import TEXT_CHARACTERS_MAX, Body, Elements, Item, error_at, read, text_of
+from txconsul.language.go.quote import quote
+from txconsul.language.hcl.scanner import HCLError
+from txconsul.language.hcl.tree import TEXT_CHARACTERS_MAX, Body, Elements, Item, error_at, read, text_of
 
 #: Rules of a former version. They must be well formed, but have no effect.
 _GONE = ("identity", "identity_prefix")

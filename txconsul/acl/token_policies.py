@@ -10,14 +10,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from txconsul.records.acl import (
+from txconsul.records.acl.builtin_policies import NODE_TEMPLATE, SERVICE_TEMPLATE, TEMPLATES
+from txconsul.records.acl.objects import (
     ACLPolicy,
     ACLRole,
     ACLTemplatedPolicy,
     ACLTemplatedPolicyVariables,
     ACLToken,
 )
-from txconsul.records.acl_builtin_policies import NODE_TEMPLATE, SERVICE_TEMPLATE, TEMPLATES
 
 #: Consul names a policy from a template by its rules, followed by this: the FNV hash of no data.
 _HASH_OF_NOTHING = bytes.fromhex("6c62272e07bb014262b821756295c58d")

@@ -23,12 +23,15 @@ from txconsul.agent.catalog_sync import CatalogSync, registration_of
 from txconsul.agent.certificates.auto_encrypt import AutoEncrypt
 from txconsul.agent.certificates.expiry import CertificateExpiry
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.certificates.leaf_certificates import LeafCertificates, SigningContext
 from txconsul.agent.client_delegate import ClientDelegate
 from txconsul.agent.configuration.addresses import is_any
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.environment import Environment
 from txconsul.agent.graceful_leave import GracefulLeave
+from txconsul.agent.introspection.agent_self import AgentFacts, agent_stats, portrait
+from txconsul.agent.introspection.host_info import CPUTimes, DiskUsage, host_gauges
+from txconsul.agent.introspection.operator_doctor import Examiner
+from txconsul.agent.introspection.profiles import Profiles
 from txconsul.agent.joining.retry_join_setup import configured_joins, server_addresses
 from txconsul.agent.listeners.audit_log import Auditing
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
@@ -40,20 +43,17 @@ from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.agent.local.persistence import DefinitionFiles
 from txconsul.agent.local.registrations import Registrations
 from txconsul.agent.local.running_checks import RunningChecks
-from txconsul.agent.local.state import LocalState
-from txconsul.agent.monitoring.agent_self import AgentFacts, agent_stats, portrait
+from txconsul.agent.local_state import LocalState
+from txconsul.agent.logs.file import LogFile
+from txconsul.agent.mesh.leaf_certificates import LeafCertificates, SigningContext
+from txconsul.agent.mesh.proxy_state import ProxySources
 from txconsul.agent.monitoring.debug_config import debug_config
 from txconsul.agent.monitoring.gauges import runtime_gauges
-from txconsul.agent.monitoring.host_info import CPUTimes, DiskUsage, host_gauges
-from txconsul.agent.monitoring.log_file import LogFile
 from txconsul.agent.monitoring.metric_sinks import sinks_for
-from txconsul.agent.monitoring.operator_doctor import Examiner
-from txconsul.agent.monitoring.profiles import Profiles
 from txconsul.agent.monitoring.telemetry import Telemetry, metrics_for
 from txconsul.agent.pools.metrics import PoolMetrics
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.recent_user_events import UserEvents
-from txconsul.agent.proxies.proxy_state import ProxySources
 from txconsul.agent.remote_exec import RemoteExec
 from txconsul.agent.requests.cache_settings import agent_cache, fetch_limits, measure
 from txconsul.agent.requests.default_token import with_token
@@ -68,9 +68,9 @@ from txconsul.agent.watches.actions import handler_of
 from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch, configured_watches
 from txconsul.agent.watches.watcher import Watcher, Watchers
+from txconsul.api.request_dispatch import API
+from txconsul.door.agent_context import AgentContext
 from txconsul.driver import TimeSlicer
-from txconsul.endpoints.agent_context import AgentContext
-from txconsul.http.request_dispatch import API
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND
 from txconsul.process import PidFile

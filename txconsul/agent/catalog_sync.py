@@ -17,14 +17,14 @@ from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.delegate import Delegate
 from txconsul.agent.local.antientropy import AntiEntropy
 from txconsul.agent.local.config_entry_merging import ServiceEntries
-from txconsul.agent.local.state import LocalState
+from txconsul.agent.local_state import LocalState
 from txconsul.agent.pools.coordinate_sender import CoordinateSender
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.default_token import with_token
 from txconsul.agent.tokens import AgentTokens
 from txconsul.interfaces import INetwork
-from txconsul.leader.member_registration import own_registration
-from txconsul.records.catalog import RegisterRequest
+from txconsul.leader.catalog.member_registration import own_registration
+from txconsul.records.catalog.nodes import RegisterRequest
 
 
 def registration_of(configuration: Configuration, node_id: str) -> RegisterRequest:
@@ -110,7 +110,7 @@ class CatalogSync(MultiService):
 
     def settled(self) -> Deferred[None] | None:
         """
-        See L{AgentContext.synced<txconsul.endpoints.agent_context.AgentContext>}. Waits also for the configuration
+        See L{AgentContext.synced<txconsul.door.agent_context.AgentContext>}. Waits also for the configuration
         entries that change a new proxy.
         """
         fetched = self._entries.fetched()

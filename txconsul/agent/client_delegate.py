@@ -20,21 +20,21 @@ from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.requests.routing import Routing
-from txconsul.endpoints.agent_context import Facts
-from txconsul.endpoints.door import Door
-from txconsul.endpoints.leader_context import LeaderContext
+from txconsul.door.agent_context import Facts
+from txconsul.door.dispatcher import Door
+from txconsul.door.leader_context import LeaderContext
+from txconsul.door.request_routing import AgentStatus
+from txconsul.door.retries import RequestForwarder
+from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.methods import METHODS
-from txconsul.endpoints.request_routing import AgentStatus
-from txconsul.endpoints.retries import RequestForwarder
-from txconsul.endpoints.server_context import ServerContext
 from txconsul.errors import NoKnownServers
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND
 from txconsul.metrics.metrics import Gauge, Metrics
-from txconsul.records.catalog import RegisterRequest
+from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.query import Context
-from txconsul.records.raft import Configuration as Group
+from txconsul.records.raft.log import Configuration as Group
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.serf.outputs import Event, MemberEvent
 from txconsul.serf.server_members import server_of

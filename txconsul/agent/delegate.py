@@ -13,11 +13,11 @@ from twisted.internet.defer import Deferred
 
 from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.reloading import Part as ReloadedPart
-from txconsul.endpoints.door import Door
-from txconsul.endpoints.server_context import ServerContext
+from txconsul.door.dispatcher import Door
+from txconsul.door.server_context import ServerContext
 from txconsul.gossip.pool import GossipPool
 from txconsul.metrics.metrics import Gauge
-from txconsul.records.catalog import RegisterRequest
+from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.serf.outputs import Event
 
 

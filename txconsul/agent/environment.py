@@ -17,7 +17,7 @@ from typing import Any
 from uuid import UUID
 
 from txconsul.agent.garbage_collector import GarbageCollector, calm_collector
-from txconsul.agent.joining.dns_over_tcp import Nameserver, system_nameserver
+from txconsul.agent.pools.dns_over_tcp import Nameserver, system_nameserver
 from txconsul.process import notify, raise_file_limit
 
 _NANOSECONDS = 1_000_000_000

@@ -28,11 +28,11 @@ from txconsul.storage.disk_thread import Inline, Worker
 if TYPE_CHECKING:
     from twisted.internet.ssl import CertificateOptions
 
-    from txconsul.agent.local.state import LocalState
-    from txconsul.agent.proxies.xds_stream import UpdateRate
+    from txconsul.agent.local_state import LocalState
+    from txconsul.agent.mesh.xds_stream import UpdateRate
     from txconsul.consensus import Consensus
     from txconsul.http.server import HTTPFactory
-    from txconsul.net.tls import RenewableOptions
+    from txconsul.net.tls.contexts import RenewableOptions
 
 #: Makes a prepared change. Only the first change may raise L{TxconsulError}. A long one returns a generator of its
 #: steps.

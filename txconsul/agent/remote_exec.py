@@ -31,7 +31,7 @@ from txconsul.errors import TxconsulError, Unavailable
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.records.event import UserEvent
-from txconsul.records.kv import DirEntry, KeyRequest, KVSRequest
+from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
 from txconsul.records.query import Context, QueryOptions
 from txconsul.records.remote_exec import ACK, EXIT, JOB, OUTPUT, CommandEvent, CommandSpec
 

@@ -17,7 +17,7 @@ from twisted.python.failure import Failure
 from txconsul.agent.agent import Agent
 from txconsul.agent.configuration import Configuration
 from txconsul.agent.environment import this_process
-from txconsul.agent.monitoring.log_file import LogFile
+from txconsul.agent.logs.file import LogFile
 from txconsul.agent.monitoring.long_turns import LongTurns
 from txconsul.agent.server.last_seen import check_last_seen
 from txconsul.agent.server.stores import Stores, on_disk, volatile
@@ -53,7 +53,7 @@ def syslog(configuration: Configuration) -> ILogObserver | None:
     log = configuration.log
     if not log.syslog:
         return None
-    from txconsul.agent.monitoring.syslog import SOCKETS, Syslog, known_facility
+    from txconsul.agent.logs.syslog import SOCKETS, Syslog, known_facility
 
     found = Syslog(known_facility(log.syslog_facility), json=log.json)
     if not found.is_open:

@@ -26,7 +26,7 @@ from txconsul.agent.local.check_settings import check_environment, check_limits
 from txconsul.agent.local.config_file_definitions import configured as configured_definitions
 from txconsul.agent.local.persistence import DefinitionFiles
 from txconsul.agent.local.running_checks import vet_check
-from txconsul.agent.monitoring.log_file import log_path
+from txconsul.agent.logs.file import log_path
 from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.unsupported_settings import check
 from txconsul.agent.watches.watch_definitions import configured_watches

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 from txconsul.cli.go_error_messages import to_bytes
 from txconsul.errors import TxconsulError
-from txconsul.language.goflags import Flag, FlagError, HelpWanted, Parsed, defaults_text, parse
+from txconsul.language.go.flags import Flag, FlagError, HelpWanted, Parsed, defaults_text, parse
 
 if TYPE_CHECKING:
     from txconsul.cli.api_client import Client
@@ -217,7 +217,7 @@ class CommandFunction:
         Run the command.
 
         @param arguments: behind the command's name.
-        @return: the exit status, or L{txconsul.cli.commands.SHOW_HELP}.
+        @return: the exit status, or L{txconsul.cli.command_table.SHOW_HELP}.
         """
         try:
             parsed = parse(self.flags, arguments)

@@ -14,9 +14,9 @@ from threading import Thread
 from typing import TYPE_CHECKING
 
 from txconsul.cli.command_call import Connect
-from txconsul.cli.commands import COMMANDS
+from txconsul.cli.command_table import COMMANDS
 from txconsul.cli.dispatch import command_function
-from txconsul.language.goflags import Flag, Parsed
+from txconsul.language.go.flags import Flag, Parsed
 
 if TYPE_CHECKING:
     from txconsul.cli.api_client import Client

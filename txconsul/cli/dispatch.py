@@ -13,7 +13,7 @@ from importlib import import_module
 from typing import BinaryIO
 
 from txconsul.cli.command_call import CommandFunction, Connect, write_line
-from txconsul.cli.commands import COMMANDS, SHOW_HELP, Command
+from txconsul.cli.command_table import COMMANDS, SHOW_HELP, Command
 from txconsul.cli.go_error_messages import go_quoted, to_bytes
 
 #: The exit status without a command, or with an unknown one; shells use the same.

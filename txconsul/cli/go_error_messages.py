@@ -45,6 +45,6 @@ def file_error(error: OSError, name: str, operation: str = "open") -> str:
 
 def go_quoted(text: str) -> str:
     """A text in quotes, like Go's C{%q}."""
-    from txconsul.language.goquote import quote
+    from txconsul.language.go.quote import quote
 
     return quote(text)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from txconsul.language.goflags import Flag, unquoted
+from txconsul.language.go.flags import Flag, unquoted
 
 _COLUMNS = 72
 _INDENT = 5

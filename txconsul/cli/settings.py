@@ -14,8 +14,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from txconsul.cli.go_error_messages import file_error, go_quoted
-from txconsul.language.goflags import OPTIONAL_BOOL, OPTIONAL_STRING, Flag, Parsed
-from txconsul.language.gostrconv import parse_bool
+from txconsul.language.go.flags import OPTIONAL_BOOL, OPTIONAL_STRING, Flag, Parsed
+from txconsul.language.go.strconv import parse_bool
 from txconsul.language.text_file_decoding import BadText, decode_text
 
 _DEFAULT_ADDRESS = "127.0.0.1:8500"

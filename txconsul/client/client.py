@@ -16,9 +16,9 @@ from txconsul.client.locks import Lock
 from txconsul.client.services import Services
 from txconsul.client.sessions import Sessions
 from txconsul.interfaces import INetwork
-from txconsul.language.goflags import Parsed
-from txconsul.net.http1_client import Response
-from txconsul.net.tls_certificates import TLSUnusable
+from txconsul.language.go.flags import Parsed
+from txconsul.net.http.http1 import Response
+from txconsul.net.tls.certificates import TLSUnusable
 
 #: Seconds for a request, unless it waits as a blocking query.
 TIMEOUT = 30.0

@@ -17,9 +17,9 @@ from txconsul.client.event_loop import current_network, now
 from txconsul.errors import PeerMisbehaved
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
-from txconsul.net.http1_client import Response
-from txconsul.net.http_client import HTTPClient, same_host
-from txconsul.net.tls_certificates import identity
+from txconsul.net.http.client import HTTPClient, same_host
+from txconsul.net.http.http1 import Response
+from txconsul.net.tls.certificates import identity
 
 #: Requests at a time. Servers refuse too many connections of one address.
 REQUESTS_MAX = 16
@@ -49,7 +49,7 @@ class Connection:
     ) -> None:
         """
         @param idle_max: connections that are kept without a request.
-        @param environment: may name proxies; see L{txconsul.net.http_proxy_settings}.
+        @param environment: may name proxies; see L{txconsul.net.http.proxy_settings}.
         @param network: by default that of the event loop which runs at a request.
         @raise TLSUnusable: a file for TLS cannot be used.
         """

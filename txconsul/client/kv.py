@@ -16,7 +16,7 @@ from txconsul.client.errors import ClientError, InvalidValue
 from txconsul.client.typed_values import field_names, of_text, of_texts
 from txconsul.client.watch import Watch
 from txconsul.codec.apipath import key_path
-from txconsul.net.http1_client import Response
+from txconsul.net.http.http1 import Response
 from txconsul.watches.plan import Plan
 
 T = TypeVar("T")

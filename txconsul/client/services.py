@@ -15,7 +15,7 @@ from txconsul.client.errors import ClientError, Refused
 from txconsul.client.registration import DRAIN, Registration
 from txconsul.client.watch import Watch
 from txconsul.codec.apipath import api_path
-from txconsul.net.http1_client import Response
+from txconsul.net.http.http1 import Response
 from txconsul.watches.plan import Plan
 
 

@@ -13,7 +13,7 @@ from typing import Any, Generic, TypeVar
 from txconsul.client.async_results import Result, starts
 from txconsul.client.connection import Connection, index_of
 from txconsul.client.errors import ClientError, InvalidValue, is_temporary
-from txconsul.net.http1_client import Response
+from txconsul.net.http.http1 import Response
 from txconsul.watches.change_detection import BadAnswer, Change, Progress
 from txconsul.watches.plan import Plan
 

@@ -23,7 +23,7 @@ import msgspec
 
 from txconsul.errors import BadRequest
 from txconsul.language.duration import BadDuration, check_nanoseconds, format_duration, parse_duration
-from txconsul.language.gotime import BadTime, format_time, parse_time
+from txconsul.language.go.time import BadTime, format_time, parse_time
 from txconsul.language.jsontext import json_kind
 from txconsul.language.nesting import DEPTH_MAX, TOO_DEEP, is_deep
 from txconsul.language.text_file_decoding import decode_text

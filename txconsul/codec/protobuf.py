@@ -26,7 +26,7 @@ from google.protobuf.message_factory import GetMessageClass
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.language.duration import SECOND
-from txconsul.language.gotime import pack_time, unpack_time
+from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Field, Kind, fields_of
 

@@ -17,7 +17,7 @@ import msgspec
 
 from txconsul.errors import InvalidRequest
 from txconsul.language.duration import HOUR, format_duration, parse_duration
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 
 #: The providers: the servers themselves, HashiCorp's Vault, or AWS Private CA.
 PROVIDERS = ("consul", "vault", "aws-pca")

@@ -17,8 +17,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_pem_private_key
 
 from txconsul.errors import InvalidRequest
-from txconsul.language.gotime import pack_time
-from txconsul.records.connect_ca import CARoot
+from txconsul.language.go.time import pack_time
+from txconsul.records.mesh.ca import CARoot
 
 PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey
 PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey

@@ -13,17 +13,17 @@ from msgspec.structs import replace
 from txconsul.connect.chain_config_entries import DEFAULTS, PROXY_DEFAULTS, RESOLVER, Entries
 from txconsul.errors import InvalidRequest
 from txconsul.language.duration import SECOND
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
+from txconsul.records.catalog.services import MeshGatewayConfig, TransparentProxyConfig
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry, ServiceResolverSubset
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
-from txconsul.records.discovery_chain import (
+from txconsul.records.mesh.discovery_chain import (
     DiscoveryFailover,
     DiscoveryGraphNode,
     DiscoveryResolver,
     DiscoveryTarget,
 )
-from txconsul.records.service import MeshGatewayConfig, TransparentProxyConfig
 
 _CONNECT_TIMEOUT = 5 * SECOND
 

@@ -16,7 +16,7 @@ from txconsul.connect.chain_targets import Setting
 from txconsul.connect.discovery_chain import Chain
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
 from txconsul.records.config_entry.splitter import ServiceSplit, share
-from txconsul.records.discovery_chain import CompiledDiscoveryChain, DiscoveryGraphNode, DiscoverySplit
+from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryGraphNode, DiscoverySplit
 
 
 def compile_chain(service: str, read: Read, setting: Setting) -> CompiledDiscoveryChain:

@@ -14,7 +14,7 @@ from typing import Any
 from txconsul.connect.chain_config_entries import ROUTER, SPLITTER, Read, entries_of_chain
 from txconsul.connect.chain_targets import ANYWHERE, ChainTargets, Setting
 from txconsul.errors import InvalidRequest
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 from txconsul.records.config_entry.router import (
     ServiceRoute,
     ServiceRouteDestination,
@@ -23,7 +23,7 @@ from txconsul.records.config_entry.router import (
     ServiceRouterConfigEntry,
 )
 from txconsul.records.config_entry.splitter import ServiceSplitterConfigEntry
-from txconsul.records.discovery_chain import DiscoveryGraphNode, DiscoveryRoute, DiscoverySplit, DiscoveryTarget
+from txconsul.records.mesh.discovery_chain import DiscoveryGraphNode, DiscoveryRoute, DiscoverySplit, DiscoveryTarget
 
 HTTP_LIKE = frozenset({"http", "http2", "grpc"})
 

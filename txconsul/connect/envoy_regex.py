@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from functools import lru_cache
 
-from txconsul.language.goregexp_syntax import Anchor, BadRegexp, Chars, Group, Members, Node, Repeat, parse
+from txconsul.language.regexp.syntax import Anchor, BadRegexp, Chars, Group, Members, Node, Repeat, parse
 
 #: The longest expression, in characters.
 LENGTH_MAX = 4096

@@ -16,7 +16,7 @@ from typing import Any
 
 from txconsul.connect.envoy_regex import regex_problem
 from txconsul.errors import InvalidRequest
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 from txconsul.language.host_port import PORT_MAX
 from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry
 from txconsul.records.config_entry.balancing import HashPolicy

@@ -21,7 +21,7 @@ from txconsul.connect.certificate_parsing import (
 )
 from txconsul.connect.leaf_signing_requests import check_key
 from txconsul.connect.spiffe import AuthorityID, parse_spiffe_id
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 
 
 def read_intermediate_request(

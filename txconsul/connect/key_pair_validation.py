@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat,
 from cryptography.x509.oid import NameOID
 
 from txconsul.connect.certificate_parsing import UNREADABLE, BadCertificate, extension
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 from txconsul.records.config_entry.domain_names import is_domain_name
 
 #: Envoy refuses smaller RSA keys without an explanation.

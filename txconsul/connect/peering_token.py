@@ -12,7 +12,7 @@ import re
 from txconsul.codec import json
 from txconsul.connect.certificate_parsing import BadCertificate, read_certificate
 from txconsul.errors import BadRequest, InvalidRequest
-from txconsul.language.gobase64 import decode_base64
+from txconsul.language.go.base64 import decode_base64
 from txconsul.language.host_port import PORT_MAX
 from txconsul.records.peering import PeeringToken
 

@@ -14,11 +14,11 @@ from msgspec.structs import replace
 from txconsul.codec.json import to_json
 from txconsul.connect.chain_config_entries import DEFAULTS, PROXY_DEFAULTS, Read
 from txconsul.records.base import Record
+from txconsul.records.catalog.services import MeshGatewayConfig
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry, UpstreamConfig, UpstreamConfiguration
-from txconsul.records.service import MeshGatewayConfig
-from txconsul.records.service_config import OpaqueUpstreamConfig, ServiceConfigRequest, ServiceConfigResponse
-from txconsul.records.virtual_ip import PeeredServiceName, ServiceName
+from txconsul.records.mesh.service_config import OpaqueUpstreamConfig, ServiceConfigRequest, ServiceConfigResponse
+from txconsul.records.mesh.virtual_ip import PeeredServiceName, ServiceName
 
 #: The upstream that represents all others.
 ANY_UPSTREAM = PeeredServiceName(service_name=ServiceName(name="*"))

@@ -21,7 +21,7 @@ from twisted.python.failure import Failure
 from txconsul.consensus.snapshots import Swap
 from txconsul.errors import LeadershipLost, UnknownCommand
 from txconsul.interfaces import ILogStore, IStateMachine
-from txconsul.records.raft import EntryType
+from txconsul.records.raft.log import EntryType
 
 #: A slice ends after this many seconds, so that heartbeats are not delayed.
 _SLICE_SECONDS = 0.005

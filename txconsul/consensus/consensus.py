@@ -58,8 +58,8 @@ from txconsul.raft.core import RaftCore
 from txconsul.raft.messages import Role
 from txconsul.raft.timing import Timing
 from txconsul.records.command import SINCE
-from txconsul.records.raft import NO_TIME, Configuration, EntryType, Suffrage
-from txconsul.records.snapshot import SnapshotMeta
+from txconsul.records.operator.snapshot import SnapshotMeta
+from txconsul.records.raft.log import NO_TIME, Configuration, EntryType, Suffrage
 from txconsul.storage.disk_thread import Inline, Worker
 
 

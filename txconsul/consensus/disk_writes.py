@@ -27,7 +27,7 @@ from txconsul.raft.messages import (
     Send,
     Truncate,
 )
-from txconsul.records.raft import Entry
+from txconsul.records.raft.log import Entry
 from txconsul.storage.disk_thread import Worker
 
 #: How long to wait, in seconds, before term or vote are written again after the disk was full.

@@ -22,7 +22,7 @@ from txconsul.errors import Corrupt, DiskFailed, DiskFull, LeadershipLost, Unava
 from txconsul.interfaces import ILogStore, IRaftTransport, ISnapshotReceiver, ISnapshotSink
 from txconsul.raft.core import RaftCore
 from txconsul.raft.messages import InstallSnapshot, ReceiveSnapshot, Role, SendSnapshot
-from txconsul.records.snapshot import SnapshotMeta
+from txconsul.records.operator.snapshot import SnapshotMeta
 
 
 class SnapshotTransfer:

@@ -21,8 +21,8 @@ from txconsul.driver import TimeSlicer
 from txconsul.errors import DiskFull
 from txconsul.interfaces import ISnapshotReceiver, ISnapshotSink, ISnapshotStore, IStateMachine
 from txconsul.raft.messages import InstallSnapshot
-from txconsul.records.raft import Configuration
-from txconsul.records.snapshot import SnapshotMeta
+from txconsul.records.operator.snapshot import SnapshotMeta
+from txconsul.records.raft.log import Configuration
 
 #: Replaces the present state with one that is ready.
 Swap = Callable[[], object]

@@ -15,8 +15,8 @@ from txconsul.errors import Corrupt
 from txconsul.interfaces import ILogStore, IStableStore
 from txconsul.raft.configuration import Membership, check
 from txconsul.raft.log import RaftLog
-from txconsul.records.raft import Configuration, Entry, EntryType
-from txconsul.records.snapshot import SnapshotMeta
+from txconsul.records.operator.snapshot import SnapshotMeta
+from txconsul.records.raft.log import Configuration, Entry, EntryType
 
 
 class Recovery(Protocol):

@@ -13,8 +13,8 @@ from txconsul.interfaces import ILogStore
 from txconsul.raft.core import RaftCore
 from txconsul.raft.messages import Role
 from txconsul.records.base import Time
-from txconsul.records.raft import NO_TIME, Configuration, Suffrage
-from txconsul.records.snapshot import SnapshotMeta
+from txconsul.records.operator.snapshot import SnapshotMeta
+from txconsul.records.raft.log import NO_TIME, Configuration, Suffrage
 
 #: How many entries at the beginning of the log may be read for the time of the oldest one, and how many bytes.
 _OLDEST_ENTRIES = 4

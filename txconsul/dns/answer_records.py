@@ -48,7 +48,7 @@ from txconsul.dns.resource_records import (
 from txconsul.dns.settings import DNSSettings, ServiceTTLs
 from txconsul.errors import InvalidRequest, NoPathToDatacenter, NotFound, TxconsulError
 from txconsul.language.duration import SECOND, BadDuration, parse_duration
-from txconsul.records.catalog import CheckServiceNode, Node
+from txconsul.records.catalog.nodes import CheckServiceNode, Node
 
 #: CNAME records of this domain that are followed in a chain.
 ALIASES_MAX = 16

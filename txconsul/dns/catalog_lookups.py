@@ -16,14 +16,14 @@ from txconsul.dns.settings import DNSSettings
 from txconsul.errors import TxconsulError, UnknownMethod
 from txconsul.language.duration import SECOND
 from txconsul.language.ip_addresses import canonical_address
-from txconsul.records.catalog import CheckServiceNode, Node
-from txconsul.records.catalog_requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
-from txconsul.records.dns_lookups import CatalogName, NameSuffixRequest, ReverseLookupRequest
-from txconsul.records.health import CRITICAL
-from txconsul.records.prepared_query import (
+from txconsul.records.catalog.dns_lookups import CatalogName, NameSuffixRequest, ReverseLookupRequest
+from txconsul.records.catalog.nodes import CheckServiceNode, Node
+from txconsul.records.catalog.prepared_queries import (
     PreparedQueryExecuteRequest,
     PreparedQueryExecuteResponse,
 )
+from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
+from txconsul.records.health import CRITICAL
 from txconsul.records.query import DEFAULT, NOWHERE, Context, QueryOptions, QuerySource
 
 #: A read that is further behind the leader than this is counted as stale, as in Consul.
@@ -34,7 +34,7 @@ MISSING_METHOD_SECONDS = 300.0
 
 
 class IDoor(Protocol):
-    """The part of L{Door<txconsul.endpoints.door.Door>} that DNS uses."""
+    """The part of L{Door<txconsul.door.dispatcher.Door>} that DNS uses."""
 
     def call(self, method: str, request: Any, context: Context) -> Any:
         """See L{ICaller}."""

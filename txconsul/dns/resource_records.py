@@ -26,11 +26,11 @@ from txconsul.dns.message import (
     make_text,
 )
 from txconsul.dns.settings import DNSSettings
-from txconsul.endpoints.translate_addresses import reached_address, reached_port
+from txconsul.endpoints.catalog.translate_addresses import reached_address, reached_port
 from txconsul.language.host_port import PORT_MAX
-from txconsul.records.catalog import CheckServiceNode, Node
+from txconsul.records.catalog.nodes import CheckServiceNode, Node
+from txconsul.records.catalog.services import NodeService, Weights
 from txconsul.records.health import CRITICAL, MAINTENANCE, PASSING, WARNING
-from txconsul.records.service import NodeService, Weights
 
 Address = IPv4Address | IPv6Address
 

@@ -8,7 +8,7 @@ from importlib import import_module
 from pkgutil import iter_modules
 
 from txconsul import endpoints
-from txconsul.endpoints import method_registry
+from txconsul.door import method_registry
 
 for _module in iter_modules(endpoints.__path__, f"{endpoints.__name__}."):
     import_module(_module.name)

@@ -13,14 +13,14 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
 from txconsul.connect.peering_token import check_peer_name, read_token
-from txconsul.endpoints import acl_filters
-from txconsul.endpoints.authorizer import Authorizer
-from txconsul.endpoints.leader_context import LeaderContext
-from txconsul.endpoints.method_registry import Answer, NoCommit, Rows, Rule, read, server, write
-from txconsul.endpoints.server_context import ServerContext
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.leader_context import LeaderContext
+from txconsul.door.method_registry import Answer, NoCommit, Rows, Rule, read, server, write
+from txconsul.door.server_context import ServerContext
+from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.errors import InvalidRequest
-from txconsul.language.gotime import pack_time
-from txconsul.records.catalog_requests import DCSpecificRequest
+from txconsul.language.go.time import pack_time
+from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
 from txconsul.records.peer_stream import ExchangeSecretRequest
 from txconsul.records.peering import (
@@ -33,10 +33,10 @@ from txconsul.records.peering import (
     PeerTrust,
 )
 from txconsul.records.query import ITSELF
-from txconsul.state.exported_services import EXPORTED, exported
-from txconsul.state.metadata_validation import check_service_metadata
+from txconsul.state.catalog.metadata_validation import check_service_metadata
+from txconsul.state.db.watches import table
+from txconsul.state.mesh.exported_services import EXPORTED, exported
 from txconsul.state.store import Store
-from txconsul.state.watches import table
 
 
 class PeeringDisabled(InvalidRequest):

@@ -11,15 +11,16 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from txconsul.endpoints import acl_filters, long_reads
-from txconsul.endpoints.authorizer import Authorizer
-from txconsul.endpoints.kv import STORING_VERBS, WRITE_VERBS, check_verb
-from txconsul.endpoints.leader_context import LeaderContext
-from txconsul.endpoints.method_registry import NoCommit, read, write
-from txconsul.endpoints.registration import prepare_check, prepare_node, prepare_service, refuse_peer
-from txconsul.endpoints.write_permissions import WritePermissions, require_service_write
+from txconsul.door import long_reads
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.leader_context import LeaderContext
+from txconsul.door.method_registry import NoCommit, read, write
+from txconsul.endpoints.acl import filters as acl_filters
+from txconsul.endpoints.acl.write_permissions import WritePermissions, require_service_write
+from txconsul.endpoints.catalog.registration import prepare_check, prepare_node, prepare_service, refuse_peer
+from txconsul.endpoints.kv.keys import STORING_VERBS, WRITE_VERBS, check_verb
 from txconsul.errors import RequestRefused
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 from txconsul.records.command import Command
 from txconsul.records.txn import (
     TxnCheckOp,

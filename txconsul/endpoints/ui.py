@@ -14,17 +14,19 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from txconsul.endpoints import acl_filters, long_reads
-from txconsul.endpoints.authorizer import Authorizer, TokenAuthorizer
-from txconsul.endpoints.intention import seen_intentions
-from txconsul.endpoints.method_registry import Rows, Rule, read, server
-from txconsul.endpoints.server_context import ServerContext
+from txconsul.door import long_reads
+from txconsul.door.authorizer import Authorizer, TokenAuthorizer
+from txconsul.door.method_registry import Rows, Rule, read, server
+from txconsul.door.server_context import ServerContext
+from txconsul.endpoints.acl import filters as acl_filters
+from txconsul.endpoints.mesh.intentions import seen_intentions
 from txconsul.errors import InvalidRequest
-from txconsul.records.catalog import CheckServiceNode
-from txconsul.records.catalog_requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
+from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
 from txconsul.records.consul_rpc_bodies import ServiceDumpBody
-from txconsul.records.gateway_service import GatewayService
-from txconsul.records.intention import Intention
+from txconsul.records.mesh.gateway_service import GatewayService
+from txconsul.records.mesh.intentions import Intention
+from txconsul.records.mesh.virtual_ip import ServiceName
 from txconsul.records.ui import (
     CatalogSummary,
     GatewayConfig,
@@ -35,14 +37,13 @@ from txconsul.records.ui import (
     ServiceSummary,
     ServiceTopology,
 )
-from txconsul.records.virtual_ip import ServiceName
-from txconsul.state.catalog_list_cache import Row
-from txconsul.state.exported_services import EXPORTED, exported_to
-from txconsul.state.service_summaries import STEP_CHECKS, Gathered, Summaries, listed, summarize
+from txconsul.state.catalog.list_cache import Row
+from txconsul.state.catalog.service_summaries import STEP_CHECKS, Gathered, Summaries, listed, summarize
+from txconsul.state.db.watches import Key, table
+from txconsul.state.db.watches import node as node_key
+from txconsul.state.mesh.exported_services import EXPORTED, exported_to
+from txconsul.state.mesh.topology import service_neighbours, service_topology
 from txconsul.state.store import Store
-from txconsul.state.topology import service_neighbours, service_topology
-from txconsul.state.watches import Key, table
-from txconsul.state.watches import node as node_key
 
 _EVERYTHING = (table("nodes"), table("services"), table("checks"))
 _WITH_ENTRIES = (*_EVERYTHING, table("config-entries"))

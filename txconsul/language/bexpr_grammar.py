@@ -16,7 +16,7 @@ from enum import Enum
 from typing import NamedTuple, TypeVar
 
 from txconsul.errors import InvalidRequest
-from txconsul.language.goquote import quote, unquote
+from txconsul.language.go.quote import quote, unquote
 
 #: Maximum nesting of parentheses. Each level uses several Python stack frames. go-bexpr has no limit, but takes minutes
 #: before this depth.

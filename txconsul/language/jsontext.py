@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, NoReturn
 
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 from txconsul.language.nesting import TOO_DEEP, is_deep
 
 

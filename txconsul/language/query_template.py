@@ -20,7 +20,7 @@ from operator import attrgetter, eq, ge, gt, le, lt, ne
 from typing import Any, NamedTuple
 
 from txconsul.errors import InvalidRequest
-from txconsul.language.gostrconv import NumError, format_float, parse_bool, parse_float, parse_int
+from txconsul.language.go.strconv import NumError, format_float, parse_bool, parse_float, parse_int
 from txconsul.language.query_template_syntax import (
     Call,
     Choice,

@@ -16,8 +16,8 @@ from typing import NamedTuple
 from unicodedata import category
 
 from txconsul.errors import InvalidRequest
-from txconsul.language.goquote import quote
-from txconsul.language.gostrconv import NumError, atoi
+from txconsul.language.go.quote import quote
+from txconsul.language.go.strconv import NumError, atoi
 
 #: Maximum nesting of expressions. Each level uses about ten Python stack frames.
 DEPTH_MAX = 40

@@ -18,7 +18,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.language.duration import SECOND
-from txconsul.language.gotime import pack_time, unpack_time
+from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.raft.autopilot import (
     NEVER,
     Health,
@@ -29,8 +29,8 @@ from txconsul.raft.autopilot import (
     Stats,
     assess,
 )
-from txconsul.records.autopilot import AutopilotConfig
-from txconsul.records.operator_raft import AutopilotHealthReply, AutopilotServer, AutopilotServerHealth, AutopilotState
+from txconsul.records.operator.autopilot import AutopilotConfig
+from txconsul.records.operator.raft import AutopilotHealthReply, AutopilotServer, AutopilotServerHealth, AutopilotState
 from txconsul.serf.messages import Status
 
 if TYPE_CHECKING:

@@ -16,18 +16,18 @@ from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
 from txconsul.interfaces import ICaller
-from txconsul.records.autopilot import (
+from txconsul.records.base import Record
+from txconsul.records.command import Command
+from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.records.operator.autopilot import (
     AutopilotConfig,
     AutopilotSetConfigRequest,
     SystemMetadataEntry,
     SystemMetadataRequest,
 )
-from txconsul.records.base import Record
-from txconsul.records.command import Command
-from txconsul.records.config_entry.base import ConfigEntry
-from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.query import ITSELF
-from txconsul.state.intentions import FORMAT, FORMAT_OF_ENTRIES
+from txconsul.state.mesh.intentions import FORMAT, FORMAT_OF_ENTRIES
 from txconsul.state.store import Store
 
 #: The features of this release. C{virtual-ips}: services of the mesh get virtual addresses, and with

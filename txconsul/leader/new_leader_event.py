@@ -15,7 +15,7 @@ from twisted.logger import Logger
 from txconsul.errors import RequestRefused
 
 if TYPE_CHECKING:
-    from txconsul.endpoints.server_context import ServerContext
+    from txconsul.door.server_context import ServerContext
 
 #: The name of the event; its payload is the leader's node name.
 NEW_LEADER = "consul:new-leader"

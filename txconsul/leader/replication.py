@@ -22,16 +22,16 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.endpoints.long_reads import Steps, in_steps
+from txconsul.door.long_reads import Steps, in_steps
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
 from txconsul.metrics.metrics import Gauge
-from txconsul.records.acl_builtin_policies import ANONYMOUS_SECRET
+from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.command import Command
 from txconsul.records.query import Context, QueryOptions
 from txconsul.state.commands import encode_command
 
 if TYPE_CHECKING:
-    from txconsul.endpoints.server_context import ServerContext
+    from txconsul.door.server_context import ServerContext
 
 #: Seconds between two rounds, however often something changes.
 PAUSE_SECONDS = 1.0

@@ -14,7 +14,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.driver import Alarm
-from txconsul.state.watches import Key, Wait
+from txconsul.state.db.watches import Key, Wait
 
 if TYPE_CHECKING:
     from txconsul.state.store import Store

@@ -18,10 +18,10 @@ from zope.interface import implementer
 from txconsul.errors import PeerMisbehaved, Unavailable
 from txconsul.interfaces import INetwork
 from txconsul.net.dial_errors import as_cancelled, dial_error
-from txconsul.net.tls import UNLIMITED, TLSLimits
-from txconsul.net.tls_certificates import ANONYMOUS, Identity
-from txconsul.net.tls_client import ClientTLS
-from txconsul.net.tls_errors import tls_error, untrusted_reason
+from txconsul.net.tls.certificates import ANONYMOUS, Identity
+from txconsul.net.tls.client import ClientTLS
+from txconsul.net.tls.contexts import UNLIMITED, TLSLimits
+from txconsul.net.tls.errors import tls_error, untrusted_reason
 
 #: The host of an address that names none.
 LOOPBACK = "127.0.0.1"

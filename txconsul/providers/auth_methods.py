@@ -12,10 +12,10 @@ from typing import Protocol
 
 from twisted.internet.defer import Deferred
 
-from txconsul.endpoints.acl_context import Identity
+from txconsul.door.acl_context import Identity
 from txconsul.errors import InvalidRequest
 from txconsul.interfaces import INetwork
-from txconsul.records.acl import ACLAuthMethod
+from txconsul.records.acl.objects import ACLAuthMethod
 
 
 class _AuthMethod(Protocol):
@@ -25,10 +25,10 @@ class _AuthMethod(Protocol):
         """Check that the servers on which the method depends respond. @raise InvalidRequest: they do not."""
 
     def empty_identity(self) -> Identity:
-        """See L{txconsul.endpoints.acl_context.AuthMethods}."""
+        """See L{txconsul.door.acl_context.AuthMethods}."""
 
     async def identify(self, token: str, now: float) -> Identity:
-        """See L{txconsul.endpoints.acl_context.AuthMethods}."""
+        """See L{txconsul.door.acl_context.AuthMethods}."""
 
 
 #: The class of each type, C{module:class}, imported when it is first used.
@@ -40,7 +40,7 @@ _TYPES = {
 
 class AuthMethods:
     """
-    See L{txconsul.endpoints.acl_context.AuthMethods}.
+    See L{txconsul.door.acl_context.AuthMethods}.
 
     @param now: seconds since 1970.
     @param environment: may name proxies for outgoing requests.
@@ -70,18 +70,18 @@ class AuthMethods:
         return kept[1]
 
     def check(self, method: ACLAuthMethod) -> Deferred[None]:
-        """See L{txconsul.endpoints.acl_context.AuthMethods}."""
+        """See L{txconsul.door.acl_context.AuthMethods}."""
         return Deferred.fromCoroutine(self._check(method))
 
     async def _check(self, method: ACLAuthMethod) -> None:
         await self._make(method).check()
 
     def empty_identity(self, method: ACLAuthMethod) -> Identity:
-        """See L{txconsul.endpoints.acl_context.AuthMethods}."""
+        """See L{txconsul.door.acl_context.AuthMethods}."""
         return self._method(method).empty_identity()
 
     def identify(self, method: ACLAuthMethod, bearer_token: str) -> Deferred[Identity]:
-        """See L{txconsul.endpoints.acl_context.AuthMethods}."""
+        """See L{txconsul.door.acl_context.AuthMethods}."""
         return Deferred.fromCoroutine(self._identify(method, bearer_token))
 
     async def _identify(self, method: ACLAuthMethod, bearer_token: str) -> Identity:

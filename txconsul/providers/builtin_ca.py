@@ -30,7 +30,7 @@ from txconsul.connect.spiffe import AuthorityID, trust_domain
 from txconsul.errors import InvalidRequest
 from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND
-from txconsul.records.connect_ca import CAConfiguration, CAConsulProviderState, CARequest
+from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CARequest
 from txconsul.storage.disk_thread import Worker
 
 #: Size of random serial numbers: RFC 5280 allows 20 bytes, with the first bit clear.

@@ -17,9 +17,9 @@ from txconsul.codec import json
 from txconsul.errors import InvalidRequest, PeerMisbehaved
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
-from txconsul.net.http1_client import Response
-from txconsul.net.http_client import HTTPClient
-from txconsul.net.tls_certificates import ANONYMOUS, Identity, TLSUnusable, certificates
+from txconsul.net.http.client import HTTPClient
+from txconsul.net.http.http1 import Response
+from txconsul.net.tls.certificates import ANONYMOUS, Identity, TLSUnusable, certificates
 
 #: The largest document that is accepted.
 DOCUMENT_BYTES_MAX = 1 << 20
@@ -45,7 +45,7 @@ class Fetcher:
     Sends requests to servers with a certificate of one authority.
 
     @param authority: the authority's certificate, as PEM; empty for the system's authorities.
-    @param environment: may name proxies; see L{txconsul.net.http_proxy_settings}.
+    @param environment: may name proxies; see L{txconsul.net.http.proxy_settings}.
     @raise InvalidRequest: C{authority} is invalid.
     """
 

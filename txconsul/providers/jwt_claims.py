@@ -12,7 +12,7 @@ from typing import Any
 
 from txconsul.errors import InvalidRequest
 from txconsul.language.duration import SECOND
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 
 #: Seconds between a missing time claim and one that is present.
 LEEWAY = 150

@@ -21,13 +21,13 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
 from txconsul.codec import json
-from txconsul.endpoints.acl_context import Identity
+from txconsul.door.acl_context import Identity
 from txconsul.errors import InvalidRequest
 from txconsul.interfaces import INetwork
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 from txconsul.providers.fetcher import Fetcher
 from txconsul.providers.jwt_claims import check_audience, check_oidc_times, check_times, map_claims, map_list_claims
-from txconsul.records.acl import ACLAuthMethod
+from txconsul.records.acl.objects import ACLAuthMethod
 from txconsul.records.base import Record
 
 #: Valid values of C{JWTSupportedAlgs}.
@@ -170,7 +170,7 @@ class JWTMethod:
                 raise InvalidRequest(f"error checking {where}: {error}") from None
 
     def empty_identity(self) -> Identity:
-        """See L{txconsul.endpoints.acl_context.AuthMethods}."""
+        """See L{txconsul.door.acl_context.AuthMethods}."""
         return self._identity({}, {})
 
     def _identity(self, values: dict[str, str], lists: dict[str, tuple[str, ...]]) -> Identity:

@@ -15,12 +15,12 @@ from urllib.parse import quote as escaped
 import msgspec
 
 from txconsul.codec import json
-from txconsul.endpoints.acl_context import Identity
+from txconsul.door.acl_context import Identity
 from txconsul.errors import InvalidRequest
 from txconsul.interfaces import INetwork
-from txconsul.net.http1_client import Response
+from txconsul.net.http.http1 import Response
 from txconsul.providers.fetcher import ErrorResponse, Fetcher
-from txconsul.records.acl import ACLAuthMethod
+from txconsul.records.acl.objects import ACLAuthMethod
 from txconsul.records.base import Record
 
 #: Annotation of a service account with the name of its service, if that differs from the account's.
@@ -91,7 +91,7 @@ class KubernetesMethod:
         """The cluster is not contacted before the first login."""
 
     def empty_identity(self) -> Identity:
-        """See L{txconsul.endpoints.acl_context.AuthMethods}."""
+        """See L{txconsul.door.acl_context.AuthMethods}."""
         return _identity(ServiceAccount())
 
     async def identify(self, token: str, now: float) -> Identity:

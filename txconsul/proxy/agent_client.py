@@ -15,7 +15,7 @@ from twisted.logger import Logger
 
 from txconsul.errors import PeerMisbehaved, Unavailable
 from txconsul.interfaces import INetwork
-from txconsul.net.http_client import request
+from txconsul.net.http.client import request
 from txconsul.watches.change_detection import BadAnswer, Progress
 from txconsul.watches.plan import Plan, parse
 
@@ -31,7 +31,7 @@ class AgentAddress(NamedTuple):
     @ivar headers: for every request, such as the token.
     @ivar params: for every request, such as the datacenter.
     @ivar prefix: of every path.
-    @ivar secure: see L{txconsul.net.http_client.request}.
+    @ivar secure: see L{txconsul.net.http.client.request}.
     """
 
     description: str

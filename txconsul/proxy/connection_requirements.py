@@ -13,8 +13,8 @@ from typing import Any
 
 from txconsul.codec.apipath import api_path
 from txconsul.connect.spiffe import DEFAULT, ServiceID, SpiffeID
-from txconsul.net.tls import TLS_VERSIONS, TLSLimits
-from txconsul.records.service import ConnectProxyConfig, EnvoyExtension
+from txconsul.net.tls.contexts import TLS_VERSIONS, TLSLimits
+from txconsul.records.catalog.services import ConnectProxyConfig, EnvoyExtension
 from txconsul.watches.plan import Plan
 from txconsul.watches.result_fields import AS_IS
 from txconsul.xds.config_snapshot import HTTP_LIKE

@@ -14,8 +14,8 @@ from twisted.python.failure import Failure
 from txconsul.connect.certificate_parsing import hex_text, uris_of
 from txconsul.connect.spiffe import SpiffeID, parse_spiffe_id
 from txconsul.net.dialing import OutgoingTLS
-from txconsul.net.tls import RenewableOptions, server_options
-from txconsul.net.tls_certificates import TLSUnusable, certificates, pair
+from txconsul.net.tls.certificates import TLSUnusable, certificates, pair
+from txconsul.net.tls.contexts import RenewableOptions, server_options
 from txconsul.proxy.agent_client import AgentClient
 from txconsul.proxy.connection_requirements import Requirements
 from txconsul.watches.plan import Plan

@@ -15,7 +15,7 @@ from txconsul.codec.apipath import api_path
 from txconsul.connect.spiffe import ServiceID
 from txconsul.errors import PermissionDenied, Unavailable
 from txconsul.net.dialing import Target, TLSOptions, dial
-from txconsul.net.tls import wrap
+from txconsul.net.tls.contexts import wrap
 from txconsul.proxy.agent_client import AgentClient
 from txconsul.proxy.identity import MeshIdentity, stranger
 from txconsul.proxy.metrics import Traffic

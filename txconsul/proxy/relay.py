@@ -14,7 +14,7 @@ from zope.interface import implementer
 
 from txconsul.errors import TxconsulError
 from txconsul.metrics.instruments import Counter
-from txconsul.net.tls_errors import tls_error
+from txconsul.net.tls.errors import tls_error
 from txconsul.proxy.metrics import Traffic
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from txconsul.errors import InvalidRequest
 from txconsul.language.duration import SECOND
-from txconsul.language.gostrconv import parse_int
+from txconsul.language.go.strconv import parse_int
 from txconsul.language.host_port import PORT_MAX
 from txconsul.records.base import Record
 from txconsul.xds.proxy_config import proxy_settings, read_integer, settings, upstream_settings

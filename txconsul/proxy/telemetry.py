@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from txconsul.agent.configuration.agent_sections import Telemetry as TelemetrySettings
+from txconsul.agent.configuration.sections.agent import Telemetry as TelemetrySettings
 from txconsul.agent.monitoring.gauges import runtime_gauges
 from txconsul.agent.monitoring.metric_sinks import sinks_for
 from txconsul.agent.monitoring.telemetry import Telemetry, metrics_for

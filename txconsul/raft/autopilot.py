@@ -14,7 +14,7 @@ from collections.abc import Iterable, Mapping
 from enum import Enum
 from typing import NamedTuple
 
-from txconsul.records.raft import Configuration, Server, Suffrage
+from txconsul.records.raft.log import Configuration, Server, Suffrage
 
 #: C{Stats.last_contact} of a server that never had contact with a leader.
 NEVER = -1.0
@@ -47,7 +47,7 @@ class Role(Enum):
 
 class Settings(NamedTuple):
     """
-    The operator's settings, see L{txconsul.records.autopilot.AutopilotConfig}. Durations are in seconds.
+    The operator's settings, see L{txconsul.records.operator.autopilot.AutopilotConfig}. Durations are in seconds.
 
     @ivar cleanup_dead_servers: whether failed servers are removed.
     @ivar last_contact_threshold: a server without contact to its leader for longer than this is unhealthy.

@@ -16,7 +16,7 @@ from __future__ import annotations
 from txconsul.codec import gomsgpack
 from txconsul.errors import RequestRefused
 from txconsul.raft.log import RaftLog
-from txconsul.records.raft import Configuration, Entry, EntryType, Server, Suffrage
+from txconsul.records.raft.log import Configuration, Entry, EntryType, Server, Suffrage
 
 #: The log is searched for configurations in batches of this many entries and bytes.
 SCAN_ENTRIES = 1024

@@ -38,7 +38,7 @@ from txconsul.raft.messages import (
     VoteReply,
 )
 from txconsul.raft.replication import Leadership, Progress, Transfer
-from txconsul.records.raft import NO_TIME, Configuration, Entry, EntryType
+from txconsul.records.raft.log import NO_TIME, Configuration, Entry, EntryType
 
 #: Terms are unsigned 64-bit integers on the wire. A term among the last 2**32 comes from a broken peer; accepting it
 #: would leave no terms for further elections.

@@ -18,7 +18,7 @@ from txconsul.raft.messages import (
     Send,
 )
 from txconsul.raft.server_state import ServerState
-from txconsul.records.raft import Entry
+from txconsul.records.raft.log import Entry
 
 
 class Follower(ServerState):

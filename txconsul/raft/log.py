@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from txconsul.errors import Corrupt
-from txconsul.records.raft import Entry
+from txconsul.records.raft.log import Entry
 
 
 class LogReader(Protocol):

@@ -19,7 +19,7 @@ from enum import IntEnum
 
 import msgspec
 
-from txconsul.records.raft import Configuration, Entry
+from txconsul.records.raft.log import Configuration, Entry
 
 
 class Role(IntEnum):

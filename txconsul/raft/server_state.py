@@ -31,7 +31,7 @@ from txconsul.raft.messages import (
 from txconsul.raft.reads import Rounds
 from txconsul.raft.replication import Leadership
 from txconsul.raft.timing import Timing
-from txconsul.records.raft import NO_TIME, Configuration, Entry, EntryType
+from txconsul.records.raft.log import NO_TIME, Configuration, Entry, EntryType
 
 
 class Campaign:

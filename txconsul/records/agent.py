@@ -9,9 +9,7 @@ from __future__ import annotations
 from typing import Annotated
 
 from txconsul.records.base import HIDE_JSON, OMIT_JSON, Record
-from txconsul.records.health import HealthCheck
-from txconsul.records.query import ReadRequest, WriteRequest
-from txconsul.records.service import (
+from txconsul.records.catalog.services import (
     CheckType,
     ConnectProxyConfig,
     ExposeConfig,
@@ -24,6 +22,8 @@ from txconsul.records.service import (
     Upstream,
     Weights,
 )
+from txconsul.records.health import HealthCheck
+from txconsul.records.query import ReadRequest, WriteRequest
 
 
 class CheckDefinition(CheckType, frozen=True):

@@ -10,10 +10,10 @@ from __future__ import annotations
 import msgspec
 
 from txconsul.records.base import Record
-from txconsul.records.catalog import Node
-from txconsul.records.catalog_requests import DCSpecificRequest
+from txconsul.records.catalog.nodes import Node
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.query import DEFAULT, NOWHERE, QueryOptions, QuerySource, ReadRequest
-from txconsul.records.service import NodeService
 
 #: Values of C{health_filter_type}.
 INCLUDE_ALL, EXCLUDE_CRITICAL, ONLY_PASSING = range(3)

@@ -22,11 +22,11 @@ from operator import attrgetter
 from typing import Any, TypeVar
 
 from txconsul.language.bexpr_grammar import And, BadExpression, Expression, Match, Not, Operator, parse
-from txconsul.language.goquote import quote
-from txconsul.language.goregexp import Allowance, Pattern
-from txconsul.language.goregexp_program import PROGRAM_MAX
-from txconsul.language.goregexp_syntax import BadRegexp
-from txconsul.language.gostrconv import NumError
+from txconsul.language.go.quote import quote
+from txconsul.language.go.strconv import NumError
+from txconsul.language.regexp.matching import Allowance, Pattern
+from txconsul.language.regexp.program import PROGRAM_MAX
+from txconsul.language.regexp.syntax import BadRegexp
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Kind
 from txconsul.records.filter_fields import Selectable, selectable_fields

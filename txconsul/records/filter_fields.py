@@ -14,14 +14,14 @@ from functools import cache
 from typing import Any, NamedTuple
 
 from txconsul.language.bexpr_grammar import Operator
-from txconsul.language.gostrconv import parse_bool, parse_float, parse_int, parse_uint
+from txconsul.language.go.strconv import parse_bool, parse_float, parse_int, parse_uint
 from txconsul.records.agent import AgentService
 from txconsul.records.base import Record
-from txconsul.records.catalog import Node, ServiceNode
+from txconsul.records.catalog.nodes import Node, ServiceNode
+from txconsul.records.catalog.services import ConnectProxyConfig, EnvoyExtension, NodeService, ServiceConnect, Upstream
 from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
 from txconsul.records.health import HealthCheck
-from txconsul.records.intention import Intention
-from txconsul.records.service import ConnectProxyConfig, EnvoyExtension, NodeService, ServiceConnect, Upstream
+from txconsul.records.mesh.intentions import Intention
 
 #: Fields that filters cannot select, by record class (also for its subclasses): internal ones, and ones that may
 #: change.

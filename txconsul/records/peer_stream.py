@@ -12,7 +12,7 @@ from __future__ import annotations
 import msgspec
 
 from txconsul.records.base import Record
-from txconsul.records.catalog import CheckServiceNode
+from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.peering import RemoteInfo
 
 #: The operation for a resource: store its new state.

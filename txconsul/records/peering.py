@@ -13,8 +13,8 @@ from typing import Annotated
 import msgspec
 
 from txconsul.records.base import OMIT_JSON, TIME, Record, Uint
+from txconsul.records.catalog.services import Locality
 from txconsul.records.query import ReadRequest, WriteRequest
-from txconsul.records.service import Locality
 
 #: The states of a peering, by number.
 STATES = ("UNDEFINED", "PENDING", "ESTABLISHING", "ACTIVE", "FAILING", "DELETING", "TERMINATED")

@@ -9,12 +9,12 @@ from __future__ import annotations
 from typing import Annotated, Any
 
 from txconsul.records.base import OMIT_JSON, Record
-from txconsul.records.catalog import Node
+from txconsul.records.catalog.nodes import Node
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
-from txconsul.records.kv import DirEntry
+from txconsul.records.kv.keys import DirEntry
+from txconsul.records.kv.sessions import Session
 from txconsul.records.query import QueryMeta, ReadRequest, WriteRequest
-from txconsul.records.service import NodeService
-from txconsul.records.session import Session
 
 
 class TxnKVOp(Record, frozen=True):

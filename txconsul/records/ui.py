@@ -11,11 +11,11 @@ from typing import Annotated
 import msgspec
 
 from txconsul.records.base import OMIT_JSON, Record
-from txconsul.records.catalog import CheckServiceNode, Node
-from txconsul.records.gateway_service import GatewayService
+from txconsul.records.catalog.nodes import CheckServiceNode, Node
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
+from txconsul.records.mesh.gateway_service import GatewayService
 from txconsul.records.query import QueryMeta
-from txconsul.records.service import NodeService
 
 
 class NodeInfo(Record, frozen=True):

@@ -19,10 +19,10 @@ from typing import Any, TypeVar
 
 from txconsul.errors import BadRequest
 from txconsul.language.duration import MICROSECOND, BadDuration, check_nanoseconds, parse_duration
-from txconsul.language.goprintf import plain
-from txconsul.language.goquote import quote
-from txconsul.language.gostrconv import NumError, parse_bool, parse_float, parse_int, parse_uint
-from txconsul.language.gotime import pack_time
+from txconsul.language.go.printf import plain
+from txconsul.language.go.quote import quote
+from txconsul.language.go.strconv import NumError, parse_bool, parse_float, parse_int, parse_uint
+from txconsul.language.go.time import pack_time
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
 

@@ -1,7 +1,7 @@
 """
 Go's net/rpc over msgpack: a stream of requests and responses, each with a header and a body. No I/O.
 
-Bodies stay encoded here; L{txconsul.rpc.methods} decodes them.
+Bodies stay encoded here; L{txconsul.rpc_api.methods} decodes them.
 
 Source: docs/internals/wire/rpc.md, section 3; Go's net/rpc.
 """

@@ -25,14 +25,14 @@ from txconsul.codec.gomsgpack import BadMessage
 from txconsul.driver import FairQueue
 from txconsul.errors import NoLeader, RequestRefused, TakesTooLong, TxconsulError, UnknownMethod
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.fair_quota import FairQuota
+from txconsul.net.remote_address import host_of, written
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.rpc import call
 from txconsul.rpc.call import Body
-from txconsul.rpc.fair_quota import FairQuota
-from txconsul.rpc.remote_address import host_of, written
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
-from txconsul.rpc.throttled_log import ThrottledLog
-from txconsul.rpc.yamux_connection import Multiplex
-from txconsul.rpc.yamux_stream import INITIAL_WINDOW, Stream
+from txconsul.yamux.connection import Multiplex
+from txconsul.yamux.stream import INITIAL_WINDOW, Stream
 
 #: Maximum size of all unsent responses together, in bytes. A thousand clients that wait for one large list get their
 #: responses in the same turn, and this must work.

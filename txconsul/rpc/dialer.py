@@ -24,11 +24,11 @@ from zope.interface import implementer
 
 from txconsul.errors import PeerMisbehaved, Unreachable
 from txconsul.net.dial_errors import dial_error
-from txconsul.net.tls_errors import tls_error
-from txconsul.net.tls_half_close import HalfClosableTLSFactory
+from txconsul.net.throttled_log import ThrottledLog
+from txconsul.net.tls.errors import tls_error
+from txconsul.net.tls.half_close import HalfClosableTLSFactory
 from txconsul.rpc.protocol_switch import ProtocolSwitch
 from txconsul.rpc.server_port_protocols import FirstByte
-from txconsul.rpc.throttled_log import ThrottledLog
 
 #: Seconds within which a connection must be established (Consul's default dial timeout).
 DIAL_TIMEOUT = 10.0

@@ -30,9 +30,9 @@ from txconsul.rpc import call
 from txconsul.rpc.deadlines import Deadlines
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.server_port_protocols import FirstByte
-from txconsul.rpc.yamux_connection import Multiplex
-from txconsul.rpc.yamux_session import SessionOver
-from txconsul.rpc.yamux_stream import Stream
+from txconsul.yamux.connection import Multiplex
+from txconsul.yamux.session import SessionOver
+from txconsul.yamux.stream import Stream
 
 #: Timeout in seconds for calls that are not blocking queries (Consul's C{rpc_client_timeout}).
 CALL_TIMEOUT = 60.0
@@ -393,10 +393,10 @@ class _CallStream:
         self._link.used(self, False)
         return True
 
-    # ---- L{txconsul.rpc.yamux_connection.Receiver} ----
+    # ---- L{txconsul.yamux.connection.Receiver} ----
 
     def received(self, data: bytes) -> None:
-        """See L{Receiver<txconsul.rpc.yamux_connection.Receiver>}."""
+        """See L{Receiver<txconsul.yamux.connection.Receiver>}."""
         try:
             self._reader.feed(data)
             reply = self._reader.next()
@@ -423,15 +423,15 @@ class _CallStream:
             made.end(reply.body)
 
     def ended(self) -> None:
-        """See L{Receiver<txconsul.rpc.yamux_connection.Receiver>}."""
+        """See L{Receiver<txconsul.yamux.connection.Receiver>}."""
         self.end()
         self._lost(CallLost())
 
     def flushed(self) -> None:
-        """See L{Receiver<txconsul.rpc.yamux_connection.Receiver>}."""
+        """See L{Receiver<txconsul.yamux.connection.Receiver>}."""
 
     def broken(self, why: str) -> None:
-        """See L{Receiver<txconsul.rpc.yamux_connection.Receiver>}."""
+        """See L{Receiver<txconsul.yamux.connection.Receiver>}."""
         self._lost(CallLost("EOF" if why == "connection lost" else f"{why}: EOF"))
 
     def _misbehaves(self, text: str) -> None:

@@ -20,11 +20,11 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 
 from txconsul.metrics.metrics import Metrics
-from txconsul.net.tls_errors import tls_error
-from txconsul.net.tls_half_close import HalfClosableTLS, HalfClosableTLSFactory
+from txconsul.net.remote_address import host_of, written
+from txconsul.net.throttled_log import ThrottledLog
+from txconsul.net.tls.errors import tls_error
+from txconsul.net.tls.half_close import HalfClosableTLS, HalfClosableTLSFactory
 from txconsul.rpc.protocol_switch import ProtocolSwitch
-from txconsul.rpc.remote_address import host_of, written
-from txconsul.rpc.throttled_log import ThrottledLog
 
 #: Seconds within which a new connection must send its first byte (Consul's C{rpc_handshake_timeout}).
 HANDSHAKE_TIMEOUT = 5.0

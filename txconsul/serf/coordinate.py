@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from math import sqrt
 
-from txconsul.records.coordinate import Position
+from txconsul.records.catalog.coordinates import Position
 
 #: The number of dimensions that every Serf node uses.
 DIMENSIONS = 8

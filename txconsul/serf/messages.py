@@ -15,7 +15,7 @@ import msgspec
 from txconsul.codec import gomsgpack
 from txconsul.errors import PeerMisbehaved
 from txconsul.records.base import Record
-from txconsul.records.coordinate import Position
+from txconsul.records.catalog.coordinates import Position
 from txconsul.records.member import Member
 from txconsul.serf.lamport import LTIME_MAX
 from txconsul.swim.messages import NAME_CHARACTERS_MAX

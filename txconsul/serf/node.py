@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from ipaddress import ip_address
 from random import Random
 
-from txconsul.records.coordinate import Position
+from txconsul.records.catalog.coordinates import Position
 from txconsul.serf.graceful_leave import GracefulLeave
 from txconsul.serf.intents import Intents
 from txconsul.serf.members import STATUS_OF, Member, MemberStates

@@ -12,8 +12,8 @@ from math import ceil, log10
 import msgspec
 
 from txconsul.codec import gomsgpack
-from txconsul.language.goregexp import Allowance, Pattern, TooCostly
-from txconsul.language.goregexp_syntax import BadRegexp
+from txconsul.language.regexp.matching import Allowance, Pattern, TooCostly
+from txconsul.language.regexp.syntax import BadRegexp
 from txconsul.records.base import Record
 
 #: The default timeout: this many gossip intervals, times the logarithm of the pool's size.

@@ -21,7 +21,7 @@ from random import Random
 from msgspec.structs import replace
 
 from txconsul.errors import PeerMisbehaved
-from txconsul.records.coordinate import Position
+from txconsul.records.catalog.coordinates import Position
 from txconsul.serf.coordinate import ERROR_MAX, HEIGHT_MIN, ORIGIN, compatible, distance, raw_distance
 
 #: Longer round-trip times are not caused by the network.

@@ -14,7 +14,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.python.failure import Failure
 
 from txconsul.errors import DiskFailed, DiskFull
-from txconsul.net.http1_client import Response
+from txconsul.net.http.http1 import Response
 from txconsul.simulation.agents_clients import PATIENCE_SECONDS, Client, Lost, Refused
 from txconsul.simulation.agents_faults import AgentsFaults
 from txconsul.simulation.agents_kv_events import Following, events_are_complete, events_in

@@ -17,7 +17,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
-from txconsul.net.http1_client import Response
+from txconsul.net.http.http1 import Response
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.testing.linearizability import History, Model
 
@@ -54,7 +54,7 @@ class SentRequest(Protocol):
         """See above."""
 
     def request(self, method: str, target: str, body: Any = b"") -> Deferred[Response]:
-        """Send an HTTP request. See L{request<txconsul.net.http_client.request>}."""
+        """Send an HTTP request. See L{request<txconsul.net.http.client.request>}."""
 
 
 class World(Protocol):

@@ -18,9 +18,9 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.protocol import Factory
 
-from txconsul.net.http1_client import HTTPClientProtocol
-from txconsul.records.kv import DirEntry, KVSRequest
-from txconsul.records.raft import Entry, EntryType
+from txconsul.net.http.http1 import HTTPClientProtocol
+from txconsul.records.kv.keys import DirEntry, KVSRequest
+from txconsul.records.raft.log import Entry, EntryType
 from txconsul.simulation.agents_clients import DATACENTER, Client, Lost, World
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.state.commands import decode_command

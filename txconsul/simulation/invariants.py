@@ -20,7 +20,7 @@ from txconsul.raft.messages import (
     RequestVote,
     VoteReply,
 )
-from txconsul.records.raft import Entry, EntryType
+from txconsul.records.raft.log import Entry, EntryType
 from txconsul.simulation.state_machine import ListMachine, Place
 from txconsul.storage.memory import MemoryDisk
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from txconsul.consensus import SnapshotPolicy
 from txconsul.raft.timing import Timing
-from txconsul.records.raft import Configuration, Server
+from txconsul.records.raft.log import Configuration, Server
 from txconsul.simulation import invariants
 from txconsul.simulation.clients import KEYS, Client
 from txconsul.simulation.failure_report import Transcript

@@ -11,7 +11,7 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.errors import DiskFailed, RequestRefused, Unavailable
-from txconsul.records.snapshot import SnapshotMeta
+from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.simulation.fault_injection import FaultInjection
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.simulation.server import SimulatedServer

@@ -13,10 +13,10 @@ from twisted.python.failure import Failure
 from txconsul.consensus import Consensus, Observer, SnapshotPolicy
 from txconsul.driver import TimeSlicer
 from txconsul.errors import DiskFailed, DiskFull, LeadershipLost, TxconsulError
-from txconsul.language.gotime import pack_time
+from txconsul.language.go.time import pack_time
 from txconsul.raft.messages import PreVoteReply, RequestVote, Role, VoteReply
 from txconsul.raft.timing import Timing
-from txconsul.records.raft import Configuration, Entry, EntryType
+from txconsul.records.raft.log import Configuration, Entry, EntryType
 from txconsul.simulation import invariants
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.simulation.network import Transport

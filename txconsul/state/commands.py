@@ -18,7 +18,7 @@ from txconsul.codec.config_entry import read_request, request_content
 from txconsul.codec.gomsgpack import BadMessage, decode, encode, from_wire, pack, to_wire, unpack
 from txconsul.codec.peering import coder
 from txconsul.errors import Corrupt, InvalidRequest, UnknownCommand
-from txconsul.records.acl import (
+from txconsul.records.acl.objects import (
     ACLAuthMethodBatchDeleteRequest,
     ACLAuthMethodBatchSetRequest,
     ACLBindingRuleBatchDeleteRequest,
@@ -31,16 +31,19 @@ from txconsul.records.acl import (
     ACLTokenBatchSetRequest,
     ACLTokenBootstrapRequest,
 )
-from txconsul.records.autopilot import AutopilotSetConfigRequest, SystemMetadataEntry, SystemMetadataRequest
 from txconsul.records.base import Record
-from txconsul.records.catalog import DeregisterRequest, RegisterRequest
+from txconsul.records.catalog.coordinates import Coordinate, CoordinateBatch
+from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
+from txconsul.records.catalog.prepared_queries import PreparedQuery, PreparedQueryRequest
 from txconsul.records.command import IGNORABLE, Command
 from txconsul.records.config_entry.requests import ConfigEntryRequest
-from txconsul.records.connect_ca import CALeafRequest, CARequest
-from txconsul.records.coordinate import Coordinate, CoordinateBatch
-from txconsul.records.federation import FederationState, FederationStateRequest
-from txconsul.records.intention import IntentionRequest
-from txconsul.records.kv import KVSRequest, TombstoneRequest
+from txconsul.records.kv.keys import KVSRequest, TombstoneRequest
+from txconsul.records.kv.sessions import SessionRequest
+from txconsul.records.mesh.ca import CALeafRequest, CARequest
+from txconsul.records.mesh.federation import FederationState, FederationStateRequest
+from txconsul.records.mesh.intentions import IntentionRequest
+from txconsul.records.mesh.virtual_ip import AssignServiceManualVIPsResponse, ServiceVirtualIP
+from txconsul.records.operator.autopilot import AutopilotSetConfigRequest, SystemMetadataEntry, SystemMetadataRequest
 from txconsul.records.peering import (
     Peering,
     PeeringDeleteRequest,
@@ -51,13 +54,10 @@ from txconsul.records.peering import (
     PeeringWriteRequest,
     SecretsWriteRequest,
 )
-from txconsul.records.prepared_query import PreparedQuery, PreparedQueryRequest
-from txconsul.records.session import SessionRequest
 from txconsul.records.txn import TxnRequest
-from txconsul.records.virtual_ip import AssignServiceManualVIPsResponse, ServiceVirtualIP
-from txconsul.state.intentions import FORMAT, FORMAT_OF_ENTRIES
+from txconsul.state.db.table import written
+from txconsul.state.mesh.intentions import FORMAT, FORMAT_OF_ENTRIES
 from txconsul.state.store import Store
-from txconsul.state.table import written
 from txconsul.state.txn import transact
 
 

@@ -11,12 +11,12 @@ from zope.interface import implementer
 from txconsul.errors import InvalidRequest
 from txconsul.interfaces import IStateMachine
 from txconsul.records.command import IGNORABLE
-from txconsul.state.chunked_commands import is_checkpoint
 from txconsul.state.commands import apply, decode_command
+from txconsul.state.db.table import Change
+from txconsul.state.schema.chunked_commands import is_checkpoint
 from txconsul.state.snapshot import freeze
 from txconsul.state.snapshot_restore import STEP_RECORDS, load
 from txconsul.state.store import Store
-from txconsul.state.table import Change
 
 
 class Observer(Protocol):

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 from txconsul.records.peering import (
     DELETING,
     PENDING,
@@ -29,10 +29,10 @@ from txconsul.records.peering import (
     StreamSecrets,
 )
 from txconsul.records.secrets import same_secret
-from txconsul.state.uuid_keys import digits
+from txconsul.state.db.uuid_keys import digits
 
 if TYPE_CHECKING:
-    from txconsul.state.tables import Tables
+    from txconsul.state.schema.tables import Tables
 
 #: Entries of the index table.
 INDEX, BUNDLES = "peering", "peering-trust-bundles"

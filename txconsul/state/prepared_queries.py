@@ -12,12 +12,12 @@ from __future__ import annotations
 import re
 
 from txconsul.errors import InvalidRequest
-from txconsul.language.goquote import quote
-from txconsul.records.prepared_query import PreparedQuery
+from txconsul.language.go.quote import quote
+from txconsul.records.catalog.prepared_queries import PreparedQuery
+from txconsul.state.db.table import written
+from txconsul.state.db.uuid_keys import uuid_key
 from txconsul.state.query_template import QueryTemplate
-from txconsul.state.table import written
-from txconsul.state.tables import Tables
-from txconsul.state.uuid_keys import uuid_key
+from txconsul.state.schema.tables import Tables
 
 _INDEX = "prepared-queries"
 _UUID = re.compile(r"[\da-f]{8}-[\da-f]{4}-[\da-f]{4}-[\da-f]{4}-[\da-f]{12}", re.ASCII | re.IGNORECASE)

@@ -13,11 +13,16 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest
-from txconsul.language.goregexp_groups import GroupPattern
-from txconsul.language.goregexp_syntax import BadRegexp
 from txconsul.language.query_template import BadEvaluation, Scope, Template
 from txconsul.language.query_template_syntax import BadTemplate
-from txconsul.records.prepared_query import NAME_PREFIX_MATCH, PreparedQuery, QueryFailoverTarget, ServiceQuery
+from txconsul.language.regexp.groups import GroupPattern
+from txconsul.language.regexp.syntax import BadRegexp
+from txconsul.records.catalog.prepared_queries import (
+    NAME_PREFIX_MATCH,
+    PreparedQuery,
+    QueryFailoverTarget,
+    ServiceQuery,
+)
 
 #: How many rendered queries are cached: some KB each, with the longest names.
 RENDERED_KEPT = 64

@@ -25,27 +25,27 @@ from txconsul.codec.config_entry import request_content
 from txconsul.codec.gomsgpack import to_wire
 from txconsul.codec.peering import coder
 from txconsul.errors import Corrupt, InvalidRequest
-from txconsul.records.acl import ACLAuthMethod, ACLBindingRule, ACLPolicy, ACLRole, ACLToken
-from txconsul.records.autopilot import AutopilotConfig, SystemMetadataEntry
+from txconsul.records.acl.objects import ACLAuthMethod, ACLBindingRule, ACLPolicy, ACLRole, ACLToken
 from txconsul.records.base import Record
-from txconsul.records.catalog import Node, RegisterRequest
+from txconsul.records.catalog.coordinates import Coordinate
+from txconsul.records.catalog.nodes import Node, RegisterRequest
+from txconsul.records.catalog.prepared_queries import PreparedQuery
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
-from txconsul.records.connect_ca import CAConfiguration, CAConsulProviderState, CARoot
-from txconsul.records.coordinate import Coordinate
-from txconsul.records.federation import FederationState, FederationStateRequest
-from txconsul.records.kv import DirEntry
+from txconsul.records.kv.keys import DirEntry
+from txconsul.records.kv.sessions import Session
+from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CARoot
+from txconsul.records.mesh.federation import FederationState, FederationStateRequest
+from txconsul.records.mesh.virtual_ip import FreeVirtualIP, ServiceVirtualIP
+from txconsul.records.operator.autopilot import AutopilotConfig, SystemMetadataEntry
 from txconsul.records.peering import Peering, PeeringSecrets, PeeringTrustBundle
-from txconsul.records.prepared_query import PreparedQuery
-from txconsul.records.session import Session
-from txconsul.records.virtual_ip import FreeVirtualIP, ServiceVirtualIP
-from txconsul.state.ordered_table import OrderedTable
+from txconsul.state.db.ordered_table import OrderedTable
+from txconsul.state.db.sorted_rows import Range
+from txconsul.state.db.uuid_keys import digits, uuid_key
 from txconsul.state.prepared_queries import query_key
-from txconsul.state.sorted_rows import Range
+from txconsul.state.schema.tables import PEER
 from txconsul.state.store import Store
-from txconsul.state.tables import PEER
-from txconsul.state.uuid_keys import digits, uuid_key
 
 #: Consul's order of the records: each kind after those to which it refers.
 ORDER = (

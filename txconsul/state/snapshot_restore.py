@@ -18,19 +18,19 @@ from txconsul.codec.gomsgpack import BadMessage, from_wire, stream
 from txconsul.codec.peering import coder
 from txconsul.errors import Corrupt, InvalidRequest
 from txconsul.records.base import Record
-from txconsul.records.catalog import Node, RegisterRequest
+from txconsul.records.catalog.coordinates import Coordinate
+from txconsul.records.catalog.nodes import Node, RegisterRequest
+from txconsul.records.catalog.services import with_default_port
 from txconsul.records.command import Command
 from txconsul.records.config_entry.kinds import KINDS
-from txconsul.records.coordinate import Coordinate
-from txconsul.records.federation import FederationStateRequest
-from txconsul.records.kv import DirEntry
-from txconsul.records.service import with_default_port
-from txconsul.state.config_entries import INDEX
-from txconsul.state.registrations import kind_indexes, node_index, service_index
+from txconsul.records.kv.keys import DirEntry
+from txconsul.records.mesh.federation import FederationStateRequest
+from txconsul.state.catalog.registrations import kind_indexes, node_index, service_index
+from txconsul.state.db.table import Table
+from txconsul.state.mesh.config_entries import INDEX
+from txconsul.state.schema.tables import PEER, Tables
 from txconsul.state.snapshot import KEPT, STORED, Stored
 from txconsul.state.store import Store
-from txconsul.state.table import Table
-from txconsul.state.tables import PEER, Tables
 
 #: Records restored in one step: one or two milliseconds for services.
 STEP_RECORDS = 50

@@ -10,25 +10,25 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from txconsul.records.txn import TxnOp, TxnResponse
-from txconsul.state.acl_auth_methods import ACLLogins
-from txconsul.state.acl_policies import ACLPolicies
-from txconsul.state.acl_tokens import ACLTokens
-from txconsul.state.catalog_list_cache import Listings
-from txconsul.state.catalog_reads import Catalog
-from txconsul.state.config_entries import ConfigEntries
-from txconsul.state.connect_ca import ConnectCA
-from txconsul.state.coordinates import Coordinates
-from txconsul.state.intentions import Intentions
-from txconsul.state.kv import KV
-from txconsul.state.memory_release import clearing
+from txconsul.state.acl.auth_methods import ACLLogins
+from txconsul.state.acl.policies import ACLPolicies
+from txconsul.state.acl.tokens import ACLTokens
+from txconsul.state.catalog.coordinates import Coordinates
+from txconsul.state.catalog.list_cache import Listings
+from txconsul.state.catalog.reads import Catalog
+from txconsul.state.catalog.registrations import Registrations
+from txconsul.state.catalog.virtual_ips import VirtualIPs
+from txconsul.state.db.memory_release import clearing
+from txconsul.state.db.watches import Key, Watches, within
+from txconsul.state.kv.keys import KV
+from txconsul.state.kv.sessions import Sessions
+from txconsul.state.mesh.ca import ConnectCA
+from txconsul.state.mesh.config_entries import ConfigEntries
+from txconsul.state.mesh.intentions import Intentions
 from txconsul.state.peerings import Peerings
 from txconsul.state.prepared_queries import PreparedQueries
-from txconsul.state.registrations import Registrations
-from txconsul.state.sessions import Sessions
-from txconsul.state.tables import Tables
+from txconsul.state.schema.tables import Tables
 from txconsul.state.txn import transact
-from txconsul.state.virtual_ips import VirtualIPs
-from txconsul.state.watches import Key, Watches, within
 
 #: After a restore, unfinished answers from the old state fail after this many seconds.
 FREED_AFTER_SECONDS = 30.0

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from msgspec.structs import replace
 
 from txconsul.errors import Corrupt, InvalidRequest
-from txconsul.language.goquote import quote
-from txconsul.records.catalog import Node
+from txconsul.language.go.quote import quote
+from txconsul.records.catalog.nodes import Node
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
-from txconsul.records.kv import DirEntry
-from txconsul.records.service import NodeService
+from txconsul.records.kv.keys import DirEntry
 from txconsul.records.txn import (
     TxnCheckOp,
     TxnError,
@@ -30,8 +30,8 @@ from txconsul.records.txn import (
     TxnServiceOp,
     TxnSessionOp,
 )
-from txconsul.state.sorted_rows import Range
-from txconsul.state.tables import NAMELESS_CHECK
+from txconsul.state.db.sorted_rows import Range
+from txconsul.state.schema.tables import NAMELESS_CHECK
 
 if TYPE_CHECKING:
     from txconsul.state.store import Store

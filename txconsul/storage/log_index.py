@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from txconsul.records.raft import Entry
+from txconsul.records.raft.log import Entry
 from txconsul.storage.log_segment_format import BATCHES_FROM, Cut, frame_bytes
 
 #: The memory of an entry in addition to its data: the record (80), its ints (64), the header of its data (33), its time

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from zlib import crc32
 
 from txconsul.errors import Corrupt
-from txconsul.records.raft import Entry
+from txconsul.records.raft.log import Entry
 
 #: The version of this format. This program reads only this one.
 FORMAT_VERSION = 1

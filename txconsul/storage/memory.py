@@ -19,8 +19,8 @@ from zope.interface import implementer
 
 from txconsul.errors import DiskFailed, DiskFull, GapInLog
 from txconsul.interfaces import ILogStore, ISnapshotSink, ISnapshotStore, IStableStore
-from txconsul.records.raft import Configuration, Entry
-from txconsul.records.snapshot import SnapshotMeta
+from txconsul.records.operator.snapshot import SnapshotMeta
+from txconsul.records.raft.log import Configuration, Entry
 
 #: Snapshots kept, as in Consul.
 _SNAPSHOTS_KEPT = 2

@@ -27,7 +27,7 @@ from zope.interface import implementer
 
 from txconsul.errors import Corrupt, DiskFailed, DiskFull, GapInLog
 from txconsul.interfaces import ILogStore
-from txconsul.records.raft import Entry
+from txconsul.records.raft.log import Entry
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import DiskErrors, Files, write_all
 from txconsul.storage.log_index import LogIndex, Segment, Tail

@@ -21,7 +21,7 @@ from typing import BinaryIO
 import msgspec
 
 from txconsul.errors import Corrupt
-from txconsul.records.snapshot import SnapshotMeta
+from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.storage.snapshots import META_BYTES_MAX, META_NAME, STATE_NAME, SUMS_NAME, decode_meta, encode_meta
 
 #: Compression level of gzip: the fastest. Level 6 takes five times as long and saves a fifth.

@@ -28,8 +28,8 @@ from zope.interface import implementer
 from txconsul.codec import gomsgpack, json
 from txconsul.errors import BadRequest, Corrupt, DiskFailed
 from txconsul.interfaces import ILogStore, ISnapshotSink, ISnapshotStore
-from txconsul.records.raft import Configuration, Suffrage
-from txconsul.records.snapshot import SnapshotMeta
+from txconsul.records.operator.snapshot import SnapshotMeta
+from txconsul.records.raft.log import Configuration, Suffrage
 from txconsul.storage.crc64 import CheckedReader, crc64
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import DiskErrors, Files, disk_error, write_all, write_file

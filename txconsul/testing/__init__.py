@@ -11,7 +11,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from txconsul.net.http1_client import Response as Answer
+    from txconsul.net.http.http1 import Response as Answer
     from txconsul.testing.memory_agent import MemoryAgent
     from txconsul.testing.memory_cluster import MemoryCluster
     from txconsul.testing.real_server import TestServer
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 __all__ = ["Answer", "ConsulCluster", "ConsulServer", "MemoryAgent", "MemoryCluster", "TestServer"]
 
 _MODULES = {
-    "Answer": "txconsul.net.http1_client:Response",
+    "Answer": "txconsul.net.http.http1:Response",
     "ConsulCluster": "txconsul.testing.server_process:ConsulCluster",
     "ConsulServer": "txconsul.testing.server_process:ConsulServer",
     "MemoryAgent": "txconsul.testing.memory_agent:MemoryAgent",

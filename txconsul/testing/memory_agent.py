@@ -18,8 +18,8 @@ from txconsul.agent.configuration import Configuration, HostInfo, agent_flags, l
 from txconsul.agent.environment import Environment
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.unsupported_settings import check
-from txconsul.net.http1_client import Response
-from txconsul.net.http_client import request
+from txconsul.net.http.client import request
+from txconsul.net.http.http1 import Response
 from txconsul.net.memory import MemoryNetwork
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
@@ -210,7 +210,7 @@ class MemoryAgent:
     ) -> Deferred[Response]:
         """
         Send an HTTP request, from a client host of the simulated network. See
-        L{request<txconsul.net.http_client.request>}.
+        L{request<txconsul.net.http.client.request>}.
         """
         return request(self._cluster.client, f"tcp:{self.address}:8500", method, target, body, headers)
 

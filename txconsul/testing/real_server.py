@@ -15,9 +15,9 @@ from txconsul.agent.configuration import Configuration, agent_flags, load
 from txconsul.agent.environment import this_process
 from txconsul.agent.server.stores import volatile
 from txconsul.agent.unsupported_settings import check
-from txconsul.net.http1_client import Response
-from txconsul.net.http_client import request
-from txconsul.records.raft import Configuration as Group
+from txconsul.net.http.client import request
+from txconsul.net.http.http1 import Response
+from txconsul.records.raft.log import Configuration as Group
 from txconsul.state.machine import StateMachine
 from txconsul.storage.memory import MemoryDisk, MemorySnapshotStore
 from txconsul.testing.free_ports import LOOPBACK, FreePorts
@@ -178,5 +178,5 @@ class TestServer:
         body: bytes | str | dict[str, Any] | list[Any] = b"",
         headers: Mapping[str, str] | None = None,
     ) -> Deferred[Response]:
-        """Send an HTTP request. See L{request<txconsul.net.http_client.request>}."""
+        """Send an HTTP request. See L{request<txconsul.net.http.client.request>}."""
         return request(self._network, f"tcp:{LOOPBACK}:{self.http_port}", method, target, body, headers)

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from txconsul.records.service import NodeService, Upstream
+from txconsul.records.catalog.services import NodeService, Upstream
 from txconsul.xds.endpoints import address
 from txconsul.xds.omitted import Omitted, omitted_on_error
 from txconsul.xds.proxy_config import read_block, read_boolean, read_integer, read_map, settings

@@ -12,9 +12,9 @@ from typing import Any
 from txconsul.connect.envoy_validation import UINT32_MAX
 from txconsul.connect.spiffe import ServiceID
 from txconsul.language.host_port import PORT_MAX
+from txconsul.records.catalog.services import ConnectProxyConfig, ExposePath, PeeringServiceMeta
 from txconsul.records.config_entry.balancing import LoadBalancer
-from txconsul.records.discovery_chain import DiscoveryGraphNode, DiscoveryResolver, DiscoveryTarget
-from txconsul.records.service import ConnectProxyConfig, ExposePath, PeeringServiceMeta
+from txconsul.records.mesh.discovery_chain import DiscoveryGraphNode, DiscoveryResolver, DiscoveryTarget
 from txconsul.xds.config_snapshot import ConfigSnapshot, PeeredService, UpstreamTarget
 from txconsul.xds.endpoints import address, instances, is_ip, nanoseconds, waits, where
 from txconsul.xds.envoy_protobuf import encoded, typed

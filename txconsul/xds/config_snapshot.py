@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from txconsul.records.base import Record
-from txconsul.records.catalog import CheckServiceNode
-from txconsul.records.certificate_requests import IndexedCARoots, IssuedCert
+from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.services import NodeService, PeeringServiceMeta, Upstream
 from txconsul.records.config_entry.ingress_gateway import IngressListener, IngressService
 from txconsul.records.config_entry.mesh import MeshConfigEntry, MeshDirectionalTLSConfig
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
-from txconsul.records.discovery_chain import CompiledDiscoveryChain, DiscoveryTarget
-from txconsul.records.gateway_service import GatewayService
-from txconsul.records.intention import Intention
+from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert
+from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryTarget
+from txconsul.records.mesh.gateway_service import GatewayService
+from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
-from txconsul.records.service import NodeService, PeeringServiceMeta, Upstream
 from txconsul.xds.proxy_config import settings
 
 HTTP_LIKE = frozenset({"http", "http2", "grpc"})

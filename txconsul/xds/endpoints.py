@@ -16,7 +16,7 @@ from typing import Any
 
 from txconsul.language.duration import SECOND
 from txconsul.language.host_port import PORT_MAX
-from txconsul.records.catalog import CheckServiceNode
+from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.health import CRITICAL, WARNING
 from txconsul.xds.envoy_protobuf import encoded
 from txconsul.xds.omitted import Omitted, ResourceSteps, omitted_on_error

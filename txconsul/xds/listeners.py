@@ -12,11 +12,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from txconsul.language.host_port import PORT_MAX
-from txconsul.records.certificate_requests import IndexedCARoots, IssuedCert
+from txconsul.records.catalog.services import ExposePath
 from txconsul.records.config_entry.mesh import MeshHTTPConfig, RequestNormalizationMeshConfig
-from txconsul.records.intention import Intention
+from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert
+from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
-from txconsul.records.service import ExposePath
 from txconsul.xds.bind_addresses import default_host, public_address, shown_address, upstream_address
 from txconsul.xds.clusters import LOCAL, behind, end_of, peered_name
 from txconsul.xds.config_snapshot import HTTP_LIKE, ConfigSnapshot, PeeredService, UpstreamTarget, upstream_name

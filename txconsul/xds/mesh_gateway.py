@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from txconsul.connect.sni import exported_name, name_within
-from txconsul.records.catalog import CheckServiceNode
+from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.xds.bind_addresses import HostPort, gateway_addresses
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.endpoints import address, instances, waits, where

@@ -16,7 +16,7 @@ from typing import Any
 from txconsul.connect.envoy_validation import permissions_problem
 from txconsul.connect.spiffe import escape_name
 from txconsul.records.config_entry.intentions import IntentionPermission
-from txconsul.records.intention import Intention
+from txconsul.records.mesh.intentions import Intention
 from txconsul.xds.http_matchers import matched_header, matched_methods, matched_path
 
 _EVERYBODY = "*"

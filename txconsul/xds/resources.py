@@ -6,9 +6,9 @@ from collections.abc import Callable, Generator, Iterator
 from typing import NamedTuple
 
 from txconsul.connect.envoy_validation import hash_policy_problem, header_text_problem, modifiers_problem, route_problem
+from txconsul.records.catalog.services import Upstream
 from txconsul.records.config_entry.balancing import LoadBalancer
-from txconsul.records.discovery_chain import CompiledDiscoveryChain
-from txconsul.records.service import Upstream
+from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain
 from txconsul.xds import ingress_gateway, mesh_gateway, terminating_gateway
 from txconsul.xds.clusters import clusters, endpoints, own_clusters
 from txconsul.xds.config_snapshot import ConfigSnapshot

@@ -13,7 +13,7 @@ from txconsul.connect.envoy_validation import changed_header_problem, hash_polic
 from txconsul.records.config_entry.balancing import HashPolicy, LoadBalancer
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
 from txconsul.records.config_entry.router import ServiceRouteDestination, ServiceRouteMatch
-from txconsul.records.discovery_chain import DiscoveryGraphNode, DiscoveryRoute
+from txconsul.records.mesh.discovery_chain import DiscoveryGraphNode, DiscoveryRoute
 from txconsul.xds.clusters import end_of
 from txconsul.xds.config_snapshot import HTTP_LIKE, ConfigSnapshot, UpstreamTarget
 from txconsul.xds.endpoints import nanoseconds

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from txconsul.records.certificate_requests import IssuedCert
 from txconsul.records.config_entry.mesh import MeshDirectionalTLSConfig
+from txconsul.records.mesh.certificate_requests import IssuedCert
 
 #: Parts of cipher suite names, with the names in OpenSSL and Envoy.
 _CIPHERS = {

@@ -7,8 +7,8 @@ Source: Consul's documentation of Envoy extensions, of escape hatches and of C{i
 
 from __future__ import annotations
 
+from txconsul.records.catalog.services import ConnectProxyConfig, EnvoyExtension
 from txconsul.records.config_entry.ingress_gateway import GatewayTLSConfig, IngressListener
-from txconsul.records.service import ConnectProxyConfig, EnvoyExtension
 from txconsul.xds.config_snapshot import HTTP_LIKE, IngressPort
 from txconsul.xds.proxy_config import settings
 

@@ -14,10 +14,10 @@ from twisted.protocols.tls import TLSMemoryBIOFactory
 from zope.interface import implementer
 
 from tests.agent.certificates.test_internal_tls import CA, SERVER, VERIFIED, Files
-from tests.net.test_tls import STRANGER
+from tests.net.tls.test_contexts import STRANGER
 from txconsul.errors import RemoteError
 from txconsul.net.dialing import OutgoingTLS, Target, TLSOptions, dial
-from txconsul.net.tls_client import ClientTLS
+from txconsul.net.tls.client import ClientTLS
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.one_shot_call import one_shot_call
 from txconsul.testing import MemoryCluster

@@ -15,11 +15,11 @@ from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.configuring import ConfigurationTestCase
-from tests.net.test_tls import STRANGER, authority, certificate_pem, key_pem
+from tests.net.tls.test_contexts import STRANGER, authority, certificate_pem, key_pem
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.configuration import Configuration
-from txconsul.net.tls_certificates import Identity, TLSUnusable, pair
-from txconsul.net.tls_errors import untrusted_reason
+from txconsul.net.tls.certificates import Identity, TLSUnusable, pair
+from txconsul.net.tls.errors import untrusted_reason
 from txconsul.testing import MemoryCluster
 
 CA = authority("Agents' CA")

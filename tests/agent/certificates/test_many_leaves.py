@@ -6,7 +6,7 @@ from twisted.internet.defer import Deferred, gatherResults
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.leader.concurrency_limit import ConcurrencyLimit
+from txconsul.leader.mesh.concurrency_limit import ConcurrencyLimit
 from txconsul.testing import MemoryCluster
 
 

@@ -10,11 +10,11 @@ from twisted.internet.defer import Deferred
 from twisted.internet.ssl import Certificate, CertificateOptions, trustRootFromCertificates
 from twisted.trial.unittest import TestCase
 
-from tests.net.test_tls import CA, CLIENT, SERVER
+from tests.net.tls.test_contexts import CA, CLIENT, SERVER
 from txconsul.net.dialing import OutgoingTLS, TLSOptions
 from txconsul.net.direct import DirectNetwork
-from txconsul.net.tls import wrap
-from txconsul.net.tls_certificates import Identity
+from txconsul.net.tls.certificates import Identity
+from txconsul.net.tls.contexts import wrap
 
 
 def _x509(certificate: Any) -> crypto.X509:

@@ -19,9 +19,9 @@ from txconsul.agent.checks.output_limits import captured
 from txconsul.agent.checks.ports import TCPCheck
 from txconsul.language.host_port import split_address
 from txconsul.records.agent import CheckDefinition
-from txconsul.records.catalog import DeregisterRequest, RegisterRequest
+from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
+from txconsul.records.catalog.services import CheckType, NodeService, ServiceDefinition
 from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult, HealthCheck
-from txconsul.records.service import CheckType, NodeService, ServiceDefinition
 
 SECOND = 1_000_000_000
 

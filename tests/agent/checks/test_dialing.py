@@ -10,11 +10,11 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.checks.peers import AGENT, TRUSTING, PeerCase, secure
-from tests.net.test_tls import CLIENT, SERVER, STRANGER, Files, certificate_pem, key_pem
+from tests.net.tls.test_contexts import CLIENT, SERVER, STRANGER, Files, certificate_pem, key_pem
 from txconsul.agent.checks.http import HTTPCheck
 from txconsul.agent.checks.ports import TCPCheck, UDPCheck
 from txconsul.net.dialing import OutgoingTLS
-from txconsul.net.tls_certificates import ANONYMOUS, TLSUnusable, identity
+from txconsul.net.tls.certificates import ANONYMOUS, TLSUnusable, identity
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
 
 

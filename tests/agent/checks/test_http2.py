@@ -18,8 +18,8 @@ from tests.agent.checks.peers import AGENT, TRUSTING, PeerCase, secure
 from txconsul.agent.checks.grpc import GRPCCheck, health_request, serving_status
 from txconsul.agent.checks.ports import H2PingCheck
 from txconsul.errors import PeerMisbehaved
-from txconsul.net.http2_client import ALPN, HTTP2Client
-from txconsul.net.tls_certificates import ANONYMOUS
+from txconsul.net.http.http2 import ALPN, HTTP2Client
+from txconsul.net.tls.certificates import ANONYMOUS
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
 
 SERVING = bytes([0, 0, 0, 0, 2, 8, 1])

@@ -21,8 +21,8 @@ from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.interfaces import ICheck, ICheckKind
 from txconsul.net.dialing import OutgoingTLS
 from txconsul.records.agent import CheckDefinition
+from txconsul.records.catalog.services import CheckType
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
-from txconsul.records.service import CheckType
 
 SECOND = 1_000_000_000
 DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "extending.md"

@@ -8,8 +8,8 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.joining.discovery import CannotDiscover
-from txconsul.agent.joining.join_addresses import CannotJoin
 from txconsul.agent.joining.retry_join import JoinSettings, RetriesExhausted, RetryJoin
+from txconsul.agent.pools.join_addresses import CannotJoin
 
 
 class RetryJoinTests(SynchronousTestCase):

@@ -23,16 +23,14 @@ from txconsul.agent.local.antientropy import (
     scale,
 )
 from txconsul.agent.local.catalog_diff import REPAIRS_AT_ONCE, compare, describe, repairs, same_check, same_service
-from txconsul.agent.local.state import LocalState
+from txconsul.agent.local_state import LocalState
 from txconsul.agent.tokens import AgentTokens
+from txconsul.door.long_reads import STEP_ROWS
 from txconsul.driver import TimeSlicer, finish
-from txconsul.endpoints.long_reads import STEP_ROWS
 from txconsul.errors import InvalidRequest, NoLeader
 from txconsul.records.agent import CheckDefinition, RegisterServiceRequest
-from txconsul.records.autopilot import SystemMetadataEntry, SystemMetadataRequest
-from txconsul.records.catalog import DeregisterRequest, RegisterRequest
-from txconsul.records.health import CRITICAL, PASSING, SERF_HEALTH, WARNING, HealthCheck
-from txconsul.records.service import (
+from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
+from txconsul.records.catalog.services import (
     CheckType,
     NodeService,
     ServiceAddress,
@@ -40,6 +38,8 @@ from txconsul.records.service import (
     ServiceDefinition,
     ServicePort,
 )
+from txconsul.records.health import CRITICAL, PASSING, SERF_HEALTH, WARNING, HealthCheck
+from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
 
 MINUTE = 60 * 1_000_000_000
 

@@ -12,12 +12,12 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.local_agent import LocalAgent
 from txconsul.agent.local.config_entry_merging import FETCH_SECONDS, PAUSE_SECONDS, ServiceEntries
 from txconsul.codec.config_entry import entry_from
-from txconsul.endpoints.method_registry import Answer
+from txconsul.door.method_registry import Answer
 from txconsul.errors import NoKnownServers
+from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceConnect, ServiceDefinition
 from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.records.mesh.service_config import ServiceConfigResponse
 from txconsul.records.query import Context
-from txconsul.records.service import ConnectProxyConfig, NodeService, ServiceConnect, ServiceDefinition
-from txconsul.records.service_config import ServiceConfigResponse
 
 SIDECAR = NodeService(
     id="p", service="p", kind="connect-proxy", port=1, proxy=ConnectProxyConfig(destination_service_name="web")

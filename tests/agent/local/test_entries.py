@@ -6,7 +6,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.local.state import Entries, LocalCheck
+from txconsul.agent.local_state import Entries, LocalCheck
 from txconsul.records.health import HealthCheck
 
 

@@ -10,8 +10,14 @@ from tests.agent.local_agent import LocalAgent
 from txconsul.agent.local.exposed_checks import ExposedChecks, through_grpc, through_http
 from txconsul.errors import InvalidRequest
 from txconsul.records.agent import CheckDefinition
+from txconsul.records.catalog.services import (
+    CheckType,
+    ConnectProxyConfig,
+    ExposeConfig,
+    NodeService,
+    ServiceDefinition,
+)
 from txconsul.records.health import HealthCheck
-from txconsul.records.service import CheckType, ConnectProxyConfig, ExposeConfig, NodeService, ServiceDefinition
 
 SECOND = 1_000_000_000
 

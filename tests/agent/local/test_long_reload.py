@@ -5,9 +5,9 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent
-from txconsul.agent.local.state import EVERYTHING
+from txconsul.agent.local_state import EVERYTHING
 from txconsul.driver import finish
-from txconsul.records.service import CheckType, ServiceDefinition
+from txconsul.records.catalog.services import CheckType, ServiceDefinition
 
 
 class LongReloadTests(SynchronousTestCase):

@@ -10,10 +10,10 @@ from tests.agent.local_agent import LocalAgent
 from txconsul.acl.authorizer import Authorizer as Decision
 from txconsul.acl.rules import read_rules
 from txconsul.agent.local.permissions import Permissions
-from txconsul.endpoints.authorizer import Authorizer, TokenAuthorizer
+from txconsul.door.authorizer import Authorizer, TokenAuthorizer
 from txconsul.errors import PermissionDenied
 from txconsul.records.agent import CheckDefinition
-from txconsul.records.service import CheckType, ConnectProxyConfig, ServiceConnect, ServiceDefinition
+from txconsul.records.catalog.services import CheckType, ConnectProxyConfig, ServiceConnect, ServiceDefinition
 
 TTL = 600_000_000_000
 

@@ -10,14 +10,13 @@ from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent
-from txconsul.agent.local.definition_conversion import as_configured, from_configuration
+from txconsul.agent.definitions.conversion import as_configured, from_configuration
 from txconsul.agent.local.running_checks import Limits
 from txconsul.codec.json import encode
-from txconsul.endpoints.agent_services import shown_service
+from txconsul.endpoints.agent.services import shown_service
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
 from txconsul.records.agent import CheckDefinition
-from txconsul.records.health import CRITICAL, PASSING, WARNING
-from txconsul.records.service import (
+from txconsul.records.catalog.services import (
     CheckType,
     ConnectProxyConfig,
     ExposeConfig,
@@ -31,6 +30,7 @@ from txconsul.records.service import (
     Upstream,
     Weights,
 )
+from txconsul.records.health import CRITICAL, PASSING, WARNING
 
 SECOND = 1_000_000_000
 

@@ -8,10 +8,10 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent
-from txconsul.agent.local.definition_conversion import from_configuration
+from txconsul.agent.definitions.conversion import from_configuration
 from txconsul.agent.local.running_checks import Limits
+from txconsul.records.catalog.services import ServiceDefinition
 from txconsul.records.health import CRITICAL, PASSING
-from txconsul.records.service import ServiceDefinition
 
 
 class RunningState(ABC):

@@ -14,8 +14,8 @@ from tests.storage.held_worker import HeldWorker
 from txconsul.agent.local import registrations
 from txconsul.errors import Unavailable
 from txconsul.records.agent import LocalRequest, RegisterServiceRequest
+from txconsul.records.catalog.services import CheckType, ServiceConnect, ServiceDefinition
 from txconsul.records.health import PASSING
-from txconsul.records.service import CheckType, ServiceConnect, ServiceDefinition
 from txconsul.storage.file_writer import FileWriter, WriteFailed
 
 TTL = 600_000_000_000

@@ -15,8 +15,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.storage.held_worker import HeldWorker
 from tests.waiting import DEADLINE_SECONDS
-from txconsul.agent.configuration.audit import AuditSink
-from txconsul.agent.monitoring import syslog
+from txconsul.agent.configuration.sections.audit import AuditSink
+from txconsul.agent.logs import syslog
 from txconsul.agent.monitoring.audit_sinks import (
     BYTES_KEPT,
     FLUSH_BYTES,

@@ -7,7 +7,7 @@ from typing import Any
 
 from tests.agent.configuring import ConfigurationTestCase
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.monitoring.agent_self import xds
+from txconsul.agent.introspection.agent_self import xds
 from txconsul.agent.monitoring.debug_config import debug_config, without_secrets
 
 

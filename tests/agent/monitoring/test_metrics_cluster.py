@@ -7,10 +7,10 @@ from typing import Any
 
 from twisted.internet.protocol import Factory
 
+from tests.agent.cluster.test_proxies import PATH, Calling
 from tests.agent.monitoring.changing import MetricsTestCase, changes
-from tests.agent.test_proxies_cluster import PATH, Calling
 from txconsul.errors import CallLost
-from txconsul.rpc.grpc_client import Call
+from txconsul.grpc.client import Call
 
 TOKEN = "11111111-2222-3333-4444-555555555555"
 

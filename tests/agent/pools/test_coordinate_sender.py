@@ -10,7 +10,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.pools.coordinate_sender import CoordinateSender, interval
-from txconsul.records.coordinate import Position
+from txconsul.records.catalog.coordinates import Position
 from txconsul.serf.coordinate import ORIGIN
 
 

@@ -21,7 +21,7 @@ from tests.real.process import own_address
 from tests.waiting import eventually, working_seconds
 from txconsul.agent.configuration import agent_flags, load
 from txconsul.agent.graceful_leave import GracefulLeave
-from txconsul.agent.joining.join_addresses import CannotJoin
+from txconsul.agent.pools.join_addresses import CannotJoin
 from txconsul.agent.pools.members import member_of, members_of
 from txconsul.agent.pools.metrics import QUEUE_SECONDS, PoolMetrics
 from txconsul.agent.pools.pools import PoolClosed, Pools
@@ -29,7 +29,7 @@ from txconsul.errors import InvalidRequest
 from txconsul.gossip.pool import GossipPool, JoinFailed
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.direct import DirectNetwork
-from txconsul.records.coordinate import Coordinate
+from txconsul.records.catalog.coordinates import Coordinate
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.serf.keyring_file import read_keyring
 from txconsul.serf.members import Member

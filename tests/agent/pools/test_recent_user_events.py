@@ -12,8 +12,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.vectors import load
 from txconsul.agent.pools.recent_user_events import EVENTS_KEPT, BadEvent, UserEvents, is_meant, read_event
 from txconsul.codec.gomsgpack import encode, encode_apart, pack
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.event import EventPayload, UserEvent
-from txconsul.records.service import NodeService
 
 ID = "00000000-1111-2222-3333-4444444444"
 SERVICES = {

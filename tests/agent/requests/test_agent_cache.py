@@ -13,13 +13,13 @@ from tests.agent.caching import CachedServer
 from txconsul.agent.requests.agent_cache import FETCH_SECONDS, NothingKept
 from txconsul.agent.requests.cache_settings import CACHED
 from txconsul.caching.entry import FAILURES_FREE, FetchLimits
-from txconsul.endpoints.method_registry import Answer, Read
+from txconsul.door.method_registry import Answer, Read
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import InvalidRequest, NoLeader, PermissionDenied, TooManyRequests
 from txconsul.language.duration import SECOND
-from txconsul.records.catalog import DeregisterRequest
-from txconsul.records.catalog_requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
-from txconsul.records.kv import KeyRequest
+from txconsul.records.catalog.nodes import DeregisterRequest
+from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
+from txconsul.records.kv.keys import KeyRequest
 from txconsul.records.query import Context, QueryOptions
 
 WEB = ServiceSpecificRequest(datacenter="dc1", service_name="web")

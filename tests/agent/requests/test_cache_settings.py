@@ -13,7 +13,7 @@ from txconsul.agent.requests.cache_settings import CACHED, fetch_limits, measure
 from txconsul.caching.entry import KEPT_SECONDS, FetchLimits
 from txconsul.metrics.metrics import Metrics
 from txconsul.metrics.names import help_of
-from txconsul.records.catalog_requests import ServiceSpecificRequest
+from txconsul.records.catalog.requests import ServiceSpecificRequest
 
 SERVER = 'server = true bootstrap = true data_dir = "d" bind_addr = "127.0.0.1"'
 

@@ -9,8 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.requests import long_replies
 from txconsul.agent.requests.long_replies import LONG_ROWS, LOOK_SECONDS, LongReplies
-from txconsul.endpoints.long_reads import Steps
-from txconsul.endpoints.method_registry import Answer
+from txconsul.door.long_reads import Steps
+from txconsul.door.method_registry import Answer
 from txconsul.testing import MemoryCluster
 
 

@@ -8,11 +8,11 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.requests.query_coalescing import QueryCoalescer
-from txconsul.endpoints.method_registry import Answer
-from txconsul.endpoints.request_routing import Destination
+from txconsul.door.method_registry import Answer
+from txconsul.door.request_routing import Destination
 from txconsul.errors import CallLost, NoLeader
 from txconsul.language.duration import SECOND
-from txconsul.records.catalog_requests import ServiceSpecificRequest
+from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.query import Context, QueryOptions, Relayed
 from txconsul.testing import MemoryCluster
 from txconsul.testing.clock import SimulatedClock

@@ -9,15 +9,15 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.configuration.cluster_sections import ACL
+from txconsul.agent.configuration.sections.cluster import ACL
 from txconsul.agent.requests.remote_token_resolver import DISABLED_SECONDS, RemoteTokenResolver
-from txconsul.endpoints.authorizer import ALLOW_ALL, Authorizer, TokenUnresolved
-from txconsul.endpoints.method_registry import Answer
-from txconsul.endpoints.token_resolver import ACLNotFound
+from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenUnresolved
+from txconsul.door.method_registry import Answer
+from txconsul.door.token_resolver import ACLNotFound
 from txconsul.errors import InvalidRequest, NoKnownServers, PermissionDenied, TxconsulError
-from txconsul.language.gotime import pack_time
-from txconsul.records.acl import ACLLink, ACLPolicy, ACLRole, ACLToken
-from txconsul.records.acl_requests import ACLTokenResponse
+from txconsul.language.go.time import pack_time
+from txconsul.records.acl.objects import ACLLink, ACLPolicy, ACLRole, ACLToken
+from txconsul.records.acl.requests import ACLTokenResponse
 from txconsul.records.query import Context
 
 SETTINGS = ACL(

@@ -13,17 +13,17 @@ from tests.agent.configuring import host_info
 from tests.endpoints.serving import Served
 from txconsul.agent.configuration import agent_flags, load
 from txconsul.agent.requests.routing import Routing
-from txconsul.endpoints.request_routing import Destination
+from txconsul.door.request_routing import Destination
 from txconsul.errors import NoKnownServers, NoPathToDatacenter, Unreachable
 from txconsul.net.memory import Wire
 from txconsul.raft.autopilot import Stats
-from txconsul.records.coordinate import Position
-from txconsul.records.kv import DirEntry, KeyRequest, KVSRequest
+from txconsul.records.catalog.coordinates import Position
+from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
 from txconsul.records.query import Context
 from txconsul.rpc.call_server import CallServer
 from txconsul.rpc.dialer import Dialer
-from txconsul.rpc.endpoint import RPCEndpoint
 from txconsul.rpc.server_port_protocols import ServerPort
+from txconsul.rpc_api.endpoint import RPCEndpoint
 from txconsul.serf.members import Member
 from txconsul.serf.messages import Status
 from txconsul.serf.outputs import EventKind, MemberEvent, MembersChanged, UserEventReceived

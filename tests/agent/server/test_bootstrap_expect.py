@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.server.bootstrap_expect import ATTEMPTS, PAUSE_SECONDS, BootstrapExpect, Verdict, judge
 from txconsul.errors import NoKnownServers
-from txconsul.records.raft import Configuration, Suffrage
+from txconsul.records.raft.log import Configuration, Suffrage
 from txconsul.serf.members import Member
 from txconsul.serf.messages import Status
 from txconsul.serf.server_members import ServerParts, server_of

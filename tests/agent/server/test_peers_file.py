@@ -9,7 +9,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.server.peers_file import BadPeers, Peer, PeersFile, wanted
-from txconsul.records.raft import Configuration, Server, Suffrage
+from txconsul.records.raft.log import Configuration, Server, Suffrage
 
 #: What the server knew before.
 LATEST = Configuration(servers=(Server(id="id-a", address="10.0.0.1:8300"), Server(id="id-b", address="10.0.0.2:8300")))

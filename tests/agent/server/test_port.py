@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.agent.server.delegate import ServerDelegate
 from txconsul.agent.server.port import OwnPort, PortClosed
 from txconsul.metrics.metrics import Metrics
-from txconsul.records.raft import Configuration, Server
+from txconsul.records.raft.log import Configuration, Server
 from txconsul.testing import MemoryAgent, MemoryCluster
 
 

@@ -18,11 +18,11 @@ from txconsul.agent.server.server import Server
 from txconsul.agent.server.settings import ServerSettings
 from txconsul.agent.server.stores import Stores
 from txconsul.errors import DiskFull, InvalidRequest
-from txconsul.leader.member_registration import own_registration
-from txconsul.records.kv import DirEntry, KeyRequest, KVSRequest
+from txconsul.leader.catalog.member_registration import own_registration
+from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
+from txconsul.records.kv.sessions import Session, SessionRequest
+from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.records.query import Context, QueryOptions
-from txconsul.records.session import Session, SessionRequest
-from txconsul.records.snapshot_requests import SnapshotRequest
 from txconsul.simulation.network import Network, Transport
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.server.server_leave import REMOVAL_SECONDS, ServerLeave
 from txconsul.errors import Unavailable
-from txconsul.records.raft import Configuration, Server, Suffrage
+from txconsul.records.raft.log import Configuration, Server, Suffrage
 
 
 class Group:

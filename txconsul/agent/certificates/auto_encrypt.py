@@ -21,8 +21,8 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.certificates.leaf_certificates import LeafCertificates, SigningContext, Subject
 from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.mesh.leaf_certificates import LeafCertificates, SigningContext, Subject
 from txconsul.agent.timers import cancel, in_background
 from txconsul.agent.tokens import AgentTokens
 from txconsul.connect import signing
@@ -30,15 +30,15 @@ from txconsul.connect.ca_settings import AuthoritySettings
 from txconsul.connect.spiffe import UNKNOWN_DOMAIN
 from txconsul.errors import TxconsulError
 from txconsul.language.duration import SECOND
-from txconsul.language.gotime import unpack_time
+from txconsul.language.go.time import unpack_time
 from txconsul.leader.state_watcher import StateWatcher
-from txconsul.net.tls_certificates import TLSUnusable, certificates, pair
-from txconsul.records.certificate_requests import CASignRequest, IndexedCARoots, IssuedCert, SignedResponse
+from txconsul.net.tls.certificates import TLSUnusable, certificates, pair
+from txconsul.records.mesh.certificate_requests import CASignRequest, IndexedCARoots, IssuedCert, SignedResponse
 from txconsul.rpc.dialer import Dialer, Peer
-from txconsul.rpc.methods import WITHOUT_CERTIFICATE
 from txconsul.rpc.one_shot_call import one_shot_call
+from txconsul.rpc_api.methods import WITHOUT_CERTIFICATE
+from txconsul.state.db.watches import table
 from txconsul.state.store import Store
-from txconsul.state.watches import table
 
 #: Timeout in seconds for the request of the first certificate.
 ANSWER_SECONDS = 15.0

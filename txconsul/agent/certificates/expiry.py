@@ -13,7 +13,7 @@ from cryptography.x509 import Certificate
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.timers import PeriodicService
-from txconsul.endpoints.diagnosis_rules import expires_soon
+from txconsul.endpoints.operator.diagnosis_rules import expires_soon
 from txconsul.metrics.metrics import Gauge
 
 _DAY = 86400.0

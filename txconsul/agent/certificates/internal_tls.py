@@ -23,10 +23,10 @@ from twisted.internet.ssl import CertificateOptions
 from twisted.logger import Logger
 
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.endpoints.agent_context import Introduction
-from txconsul.net.tls import protocol_arguments, server_options
-from txconsul.net.tls_certificates import ANONYMOUS, Identity, identity
-from txconsul.net.tls_client import ClientTLS
+from txconsul.door.agent_context import Introduction
+from txconsul.net.tls.certificates import ANONYMOUS, Identity, identity
+from txconsul.net.tls.client import ClientTLS
+from txconsul.net.tls.contexts import protocol_arguments, server_options
 
 
 class InternalTLS:

@@ -10,12 +10,12 @@ from twisted.internet.defer import Deferred, DeferredLock
 from txconsul.connect.peering_token import server_name
 from txconsul.connect.spiffe import ServerID, trust_domain
 from txconsul.leader.state_watcher import StateWatcher
-from txconsul.net.tls_certificates import ANONYMOUS, Identity, pair
-from txconsul.state.connect_ca import ROOTS
-from txconsul.state.watches import table
+from txconsul.net.tls.certificates import ANONYMOUS, Identity, pair
+from txconsul.state.db.watches import table
+from txconsul.state.mesh.ca import ROOTS
 
 if TYPE_CHECKING:
-    from txconsul.endpoints.server_context import ServerContext
+    from txconsul.door.server_context import ServerContext
 
 #: Seconds after which the certificate is renewed: leaf certificates are valid for at least an hour. Its age is checked
 #: more often, since the time of day can be set.

@@ -16,12 +16,12 @@ from twisted.internet.defer import CancelledError, Deferred, DeferredList, First
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
-from txconsul.agent.local.state import LocalState
+from txconsul.agent.local_state import LocalState
 from txconsul.agent.timers import cancel
-from txconsul.endpoints.method_registry import Answer
+from txconsul.door.method_registry import Answer
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
-from txconsul.records.catalog_requests import NodeSpecificRequest
+from txconsul.records.catalog.requests import NodeSpecificRequest
 from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult, HealthCheck
 from txconsul.records.query import Context, QueryOptions
 

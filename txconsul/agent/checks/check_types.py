@@ -22,8 +22,8 @@ from txconsul.errors import BadRequest, InvalidRequest, TxconsulError
 from txconsul.interfaces import ICheck, ICheckKind, INetwork
 from txconsul.language.duration import SECOND
 from txconsul.net.dialing import OutgoingTLS, TLSOptions
-from txconsul.net.http2_client import ALPN
-from txconsul.records.service import CheckType
+from txconsul.net.http.http2 import ALPN
+from txconsul.records.catalog.services import CheckType
 
 #: Default timeouts of a run, in seconds: of programs, and of all other checks.
 PROGRAM_SECONDS = 30.0

@@ -26,7 +26,7 @@ from txconsul.interfaces import ICheck, INetwork
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.host_port import split_address
 from txconsul.net.dialing import CannotDial, Target, as_go_error, dial
-from txconsul.net.http1_client import HTTPClientProtocol, Response
+from txconsul.net.http.http1 import HTTPClientProtocol, Response
 from txconsul.records.health import CRITICAL, CheckResult
 
 #: The daemon's address without DOCKER_HOST.

@@ -17,13 +17,13 @@ from zope.interface import implementer
 
 from txconsul.codec.protobuf import declared, made
 from txconsul.errors import PeerMisbehaved, TxconsulError
+from txconsul.grpc.framing import PREFIX_BYTES, ending, framed
+from txconsul.grpc.server import Status
 from txconsul.interfaces import ICheck, INetwork
 from txconsul.language.host_port import split_address
 from txconsul.net.dialing import LOOPBACK, CannotDial, Target, TLSOptions, dial
-from txconsul.net.http2_client import HTTP2Client, Response
+from txconsul.net.http.http2 import HTTP2Client, Response
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
-from txconsul.rpc.grpc_framing import PREFIX_BYTES, ending, framed
-from txconsul.rpc.grpc_server import Status
 
 PATH = b"/grpc.health.v1.Health/Check"
 #: Names of gRPC's status codes.

@@ -18,7 +18,7 @@ from zope.interface import implementer
 from txconsul.errors import PeerMisbehaved
 from txconsul.interfaces import ICheck, INetwork
 from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
-from txconsul.net.http_client import HTTPClient, same_host
+from txconsul.net.http.client import HTTPClient, same_host
 from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult
 
 #: Headers of each request, unless the definition has its own.
@@ -32,7 +32,7 @@ class HTTPCheck:
     @param timeout: seconds, including redirects.
     @param output_size_max: bytes of the body that are kept.
     @param tls: for URLs with C{https}.
-    @param environment: may name proxies; see L{txconsul.net.http_proxy_settings}.
+    @param environment: may name proxies; see L{txconsul.net.http.proxy_settings}.
     """
 
     def __init__(

@@ -20,7 +20,7 @@ from txconsul.errors import PeerMisbehaved
 from txconsul.interfaces import ICheck, INetwork
 from txconsul.language.host_port import split_address
 from txconsul.net.dialing import LOOPBACK, CannotDial, Target, TLSOptions, dial
-from txconsul.net.http2_client import HTTP2Client
+from txconsul.net.http.http2 import HTTP2Client
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
 
 

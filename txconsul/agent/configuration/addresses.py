@@ -12,9 +12,9 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from txconsul.agent.configuration.network_interfaces import Interface
-from txconsul.agent.configuration.sockaddr import expand
-from txconsul.language.gotemplate_functions import BadTemplate
+from txconsul.agent.configuration.host.network_interfaces import Interface
+from txconsul.agent.configuration.host.sockaddr import expand
+from txconsul.language.template.functions import BadTemplate
 
 
 class Address(msgspec.Struct, frozen=True):

@@ -11,7 +11,8 @@ from typing import Annotated, Any
 import msgspec
 
 from txconsul.agent.configuration.addresses import Address
-from txconsul.agent.configuration.agent_sections import (
+from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.sections.agent import (
     DNS,
     HTTP,
     UI,
@@ -22,8 +23,8 @@ from txconsul.agent.configuration.agent_sections import (
     Telemetry,
     UnixSockets,
 )
-from txconsul.agent.configuration.audit import Audit
-from txconsul.agent.configuration.cluster_sections import (
+from txconsul.agent.configuration.sections.audit import Audit
+from txconsul.agent.configuration.sections.cluster import (
     ACL,
     TLS,
     AutoEncrypt,
@@ -34,9 +35,9 @@ from txconsul.agent.configuration.cluster_sections import (
     Performance,
     RaftSettings,
 )
-from txconsul.agent.configuration.definition_format import CHECK, LOCALITY, SERVICE
-from txconsul.agent.configuration.kv_replication import ROWS
-from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.sections.definitions import CHECK, LOCALITY, SERVICE
+from txconsul.agent.configuration.sections.kv_replication import ROWS
+from txconsul.agent.configuration.sections.snapshot_agent import SnapshotAgent
 from txconsul.agent.configuration.setting_declaration import (
     Networks,
     Rate,
@@ -46,9 +47,8 @@ from txconsul.agent.configuration.setting_declaration import (
     section,
     setting,
 )
-from txconsul.agent.configuration.snapshot_agent import SnapshotAgent
 from txconsul.agent.configuration.value_types import STRING, BlockList
-from txconsul.records.service import Locality
+from txconsul.records.catalog.services import Locality
 
 _Spaced = Annotated[tuple[str, ...], Type(STRING)]
 _Locality = Annotated[Locality | None, Type(LOCALITY)]

@@ -15,19 +15,19 @@ import msgspec
 
 from txconsul.agent.configuration.addresses import Address, Expander, is_any, make_addresses
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.configuration.agent_sections import Ports
 from txconsul.agent.configuration.definition_validation import note_problems
 from txconsul.agent.configuration.deprecated import move_user_interface
-from txconsul.agent.configuration.host_info import HostInfo
+from txconsul.agent.configuration.host.info import HostInfo
+from txconsul.agent.configuration.host.network_interfaces import private_ipv4, public_ipv6
 from txconsul.agent.configuration.merge import leaves
 from txconsul.agent.configuration.merged_values import Values
-from txconsul.agent.configuration.network_interfaces import private_ipv4, public_ipv6
 from txconsul.agent.configuration.schema import SETTINGS
+from txconsul.agent.configuration.sections.agent import Ports
 from txconsul.agent.configuration.setting_declaration import Setting, sections_of
 from txconsul.agent.configuration.sources import Collected
 from txconsul.agent.configuration.tls import build_tls
-from txconsul.language.goquote import quote
-from txconsul.records.service import Locality
+from txconsul.language.go.quote import quote
+from txconsul.records.catalog.services import Locality
 
 #: The default port for gRPC with TLS, on servers only.
 _GRPC_TLS_PORT = 8503

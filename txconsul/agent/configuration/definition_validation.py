@@ -15,12 +15,12 @@ from typing import Any
 from msgspec.structs import replace
 
 from txconsul.agent.configuration.merged_values import Values
-from txconsul.agent.local.definition_conversion import from_configuration
-from txconsul.agent.local.sidecar import as_service
-from txconsul.endpoints.service_validation import service_problem
+from txconsul.agent.definitions.conversion import from_configuration
+from txconsul.agent.definitions.sidecar import as_service
+from txconsul.endpoints.mesh.service_validation import service_problem
 from txconsul.language.duration import BadDuration, parse_duration
-from txconsul.language.goquote import quote
-from txconsul.records.service import NodeService, ServiceConnect, ServiceDefinition
+from txconsul.language.go.quote import quote
+from txconsul.records.catalog.services import NodeService, ServiceConnect, ServiceDefinition
 
 _PAIRS_MAX = 64
 _KEY_CHARACTERS_MAX = 128

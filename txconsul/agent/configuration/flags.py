@@ -17,7 +17,7 @@ from txconsul.agent.configuration.schema import SETTINGS
 from txconsul.agent.configuration.setting_declaration import Setting
 from txconsul.agent.configuration.value_types import BOOL, DURATION, INT, STRING, STRING_MAP, STRINGS
 from txconsul.language.duration import format_duration
-from txconsul.language.goflags import (
+from txconsul.language.go.flags import (
     LIST,
     OPTIONAL_BOOL,
     OPTIONAL_DURATION,
@@ -27,7 +27,7 @@ from txconsul.language.goflags import (
     Flag,
     parse,
 )
-from txconsul.language.goflags import STRING as TEXT
+from txconsul.language.go.flags import STRING as TEXT
 
 
 @dataclass(frozen=True)

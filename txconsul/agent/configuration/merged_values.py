@@ -9,9 +9,9 @@ from typing import Any
 from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.errors import several
 from txconsul.language.duration import SECOND, BadDuration, format_duration, parse_duration
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
+from txconsul.language.hcl.key_line_numbers import KeyLines
 from txconsul.language.host_port import PORT_MAX
-from txconsul.language.key_line_numbers import KeyLines
 from txconsul.language.text_file_decoding import BadText, decode_text
 
 

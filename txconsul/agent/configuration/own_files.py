@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from txconsul.agent.monitoring.log_file import log_path
+from txconsul.agent.logs.file import log_path
 
 #: The files at the top of the data directory.
 DATA_FILES = frozenset(

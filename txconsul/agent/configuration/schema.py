@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.configuration.deprecated import OLD_KEYS
-from txconsul.agent.configuration.other_settings import OTHER_SETTINGS
+from txconsul.agent.configuration.sections.other import OTHER_SETTINGS
 from txconsul.agent.configuration.setting_declaration import Setting, declared
 from txconsul.agent.configuration.value_types import BOOL, Block, Kind
 

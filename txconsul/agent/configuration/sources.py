@@ -23,10 +23,10 @@ from txconsul.agent.configuration.merge import fold_single, leaves, merge, split
 from txconsul.agent.configuration.own_files import DATA_FILES, is_own_file
 from txconsul.agent.configuration.schema import DEFAULTS, DEV, FIXED, FIXED_DEV
 from txconsul.errors import several
-from txconsul.language.hcl import parse as parse_hcl
-from txconsul.language.hclscanner import HCLError
+from txconsul.language.hcl.key_line_numbers import KeyLines
+from txconsul.language.hcl.scanner import HCLError
+from txconsul.language.hcl.values import parse as parse_hcl
 from txconsul.language.jsontext import BadJSONText, parse_object
-from txconsul.language.key_line_numbers import KeyLines
 from txconsul.language.text_file_decoding import BadText, decode_text
 
 #: Definitions of ten thousand services are about 3 MiB.

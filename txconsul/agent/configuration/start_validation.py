@@ -10,9 +10,9 @@ import base64
 import re
 
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.configuration.cluster_sections import TLSProtocol
 from txconsul.agent.configuration.merged_values import Values
-from txconsul.net.tls_certificates import TLSUnusable, identity
+from txconsul.agent.configuration.sections.cluster import TLSProtocol
+from txconsul.net.tls.certificates import TLSUnusable, identity
 
 _LEVELS = ("TRACE", "DEBUG", "INFO", "WARN", "ERR", "ERROR")
 _UUID = re.compile("[0-9a-fA-F]{8}-[0-9a-fA-F]{4}-[0-9a-fA-F]{4}-[0-9a-fA-F]{4}-[0-9a-fA-F]{12}")

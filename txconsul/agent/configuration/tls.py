@@ -6,8 +6,8 @@ Source: the C{tls} section of Consul's "Agent configuration file reference".
 
 from __future__ import annotations
 
-from txconsul.agent.configuration.cluster_sections import TLS, TLSProtocol
 from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.sections.cluster import TLS, TLSProtocol
 
 TLS_VERSIONS = ("TLS_AUTO", "TLSv1_0", "TLSv1_1", "TLSv1_2", "TLSv1_3")
 

@@ -17,13 +17,13 @@ from urllib.parse import urlsplit
 from txconsul.agent.configuration.addresses import Address, is_any
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.configuration.definition_validation import check_problem, definition_problem, metadata_problem
-from txconsul.agent.configuration.host_info import HostInfo
-from txconsul.agent.configuration.kv_replication import replications_of
+from txconsul.agent.configuration.host.info import HostInfo
 from txconsul.agent.configuration.merged_values import Values
 from txconsul.agent.configuration.mesh_validation import ca_problem, entry_of
+from txconsul.agent.configuration.sections.kv_replication import replications_of
 from txconsul.errors import InvalidRequest, RequestRefused
-from txconsul.language.gobase64 import BadBase64, decode_base64
-from txconsul.language.goquote import quote
+from txconsul.language.go.base64 import BadBase64, decode_base64
+from txconsul.language.go.quote import quote
 
 _NAME = re.compile(r"[a-z0-9_-]+")
 _X509_NAME = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")

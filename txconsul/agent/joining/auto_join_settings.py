@@ -13,7 +13,7 @@ import re
 from collections.abc import Mapping
 
 from txconsul.errors import RequestRefused
-from txconsul.language.goquote import quote, unquote
+from txconsul.language.go.quote import quote, unquote
 
 _WORD = re.compile(r"[^ =\"][^ =]*")
 _QUOTED = re.compile(r'"(?:[^"\\]|\\.)*"', re.DOTALL)

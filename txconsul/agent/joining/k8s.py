@@ -17,7 +17,7 @@ from zope.interface import implementer
 
 from txconsul.agent.joining.provider_plugins import in_thread
 from txconsul.interfaces import IAddressProvider, INetwork
-from txconsul.language.gostrconv import parse_bool
+from txconsul.language.go.strconv import parse_bool
 
 if TYPE_CHECKING:
     from twisted.internet.defer import Deferred

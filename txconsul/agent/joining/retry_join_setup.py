@@ -17,8 +17,8 @@ from twisted.python.failure import Failure
 from txconsul.agent.checks.programs import Start
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.joining.discovery import Discovery, displayed, is_discovered
-from txconsul.agent.joining.join_addresses import resolve
 from txconsul.agent.joining.retry_join import JoinSettings, RetryJoin
+from txconsul.agent.pools.join_addresses import resolve
 from txconsul.agent.pools.pools import Pools
 from txconsul.errors import TxconsulError
 from txconsul.gossip.addresses import format_address, parse

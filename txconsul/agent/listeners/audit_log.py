@@ -8,19 +8,19 @@ from typing import TYPE_CHECKING, Any
 from twisted.logger import Logger
 
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.configuration.audit import AuditSink
+from txconsul.agent.configuration.sections.audit import AuditSink
 from txconsul.agent.environment import Environment
-from txconsul.agent.monitoring.log_file import CannotLog
-from txconsul.endpoints.authorizer import Authorizer
+from txconsul.agent.logs.file import CannotLog
+from txconsul.api.request_dispatch import API
+from txconsul.door.authorizer import Authorizer
 from txconsul.http.request import Request
-from txconsul.http.request_dispatch import API
 from txconsul.http.response import Response
 from txconsul.http.server import Application, HTTPFactory, refuse_unreadable
 from txconsul.storage.disk_thread import Worker
 
 if TYPE_CHECKING:
     from txconsul.agent.monitoring.audit_sinks import AuditSinks
-    from txconsul.http.audit_log import AuditLog
+    from txconsul.api.audit_log import AuditLog
 
 
 class Auditing:
@@ -38,7 +38,7 @@ class Auditing:
         worker: Worker | None = None,
     ) -> None:
         """
-        @param authorizer: see L{txconsul.http.audit_log.AuditLog}.
+        @param authorizer: see L{txconsul.api.audit_log.AuditLog}.
         @param facility: of syslog.
         @param worker: writes the events; None to do that in the caller's thread.
         """
@@ -73,7 +73,7 @@ class Auditing:
         if sinks == self._used:
             return self.reopen
         from txconsul.agent.monitoring.audit_sinks import AuditSinks, opener
-        from txconsul.http.audit_log import AuditLog
+        from txconsul.api.audit_log import AuditLog
 
         destinations = [(sink.name, opener(sink, self._facility)) for sink in sinks]
         for _, open in destinations if is_checked else ():

@@ -20,11 +20,11 @@ from zope.interface import implementer
 from txconsul.agent.configuration.addresses import wildcard_last
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.listeners.https import grpc_options
+from txconsul.grpc.server import GRPCServer
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import TLSHandshake
-from txconsul.net.tls import RenewableOptions, wrap
-from txconsul.net.tls_certificates import Identity
-from txconsul.rpc.grpc_server import GRPCServer
+from txconsul.net.tls.certificates import Identity
+from txconsul.net.tls.contexts import RenewableOptions, wrap
 
 #: The most seconds for a handshake.
 HANDSHAKE_SECONDS = 5.0

@@ -6,16 +6,16 @@ from ipaddress import ip_network
 
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.listeners.ui_metrics_proxy import metrics_fetcher
-from txconsul.http.request_target import ReadDefaults
-from txconsul.http.route_definition import Route
-from txconsul.http.route_table import ROUTES, ROUTES_WITH_ACL
-from txconsul.http.routes_metrics_proxy import NO_METRICS, metrics_route
-from txconsul.http.routes_ui_files import disabled_routes, web_routes
-from txconsul.http.settings import HTTPSettings
+from txconsul.api.request_target import ReadDefaults
+from txconsul.api.route_definition import Route
+from txconsul.api.route_table import ROUTES, ROUTES_WITH_ACL
+from txconsul.api.settings import HTTPSettings
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.limited_worker import LimitedWorker
+from txconsul.ui.files import disabled_routes, web_routes
+from txconsul.ui.metrics_proxy import NO_METRICS, metrics_route
 
 
 def http_settings(configuration: Configuration) -> HTTPSettings:

@@ -7,9 +7,9 @@ from collections.abc import Callable, Sequence
 from twisted.internet.ssl import CertificateOptions
 
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.configuration.cluster_sections import TLSProtocol
-from txconsul.net.tls import RenewableOptions, protocol_arguments, server_options
-from txconsul.net.tls_certificates import ANONYMOUS, Identity, identity
+from txconsul.agent.configuration.sections.cluster import TLSProtocol
+from txconsul.net.tls.certificates import ANONYMOUS, Identity, identity
+from txconsul.net.tls.contexts import RenewableOptions, protocol_arguments, server_options
 
 _HTTP1 = (b"http/1.1",)
 

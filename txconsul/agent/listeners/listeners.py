@@ -18,32 +18,32 @@ from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.certificates.server_certificate import ServerCertificateRenewal
 from txconsul.agent.configuration.addresses import wildcard_last
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.configuration.agent_sections import HTTP
+from txconsul.agent.configuration.sections.agent import HTTP
 from txconsul.agent.environment import Environment
 from txconsul.agent.listeners.audit_log import Auditing
 from txconsul.agent.listeners.dns import dns_server, reloadable_dns
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.listeners.https import HTTPSOptions, serves_envoys
 from txconsul.agent.listeners.ports import Ports
-from txconsul.agent.monitoring.log_streams import LogStreams
-from txconsul.agent.monitoring.logs import LEVELS
-from txconsul.agent.proxies.proxy_state import ProxySources
-from txconsul.agent.proxies.xds_server import XDSServer
+from txconsul.agent.logs.formatting import LEVELS
+from txconsul.agent.logs.streams import LogStreams
+from txconsul.agent.mesh.proxy_state import ProxySources
+from txconsul.agent.mesh.xds_server import XDSServer
+from txconsul.api.body_limits import Bodies
+from txconsul.api.client_request_counts import RequestCounting
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_log import RequestLog
 from txconsul.dns.catalog_lookups import IDoor
 from txconsul.dns.server import DNSServer
-from txconsul.endpoints.server_context import ServerContext
+from txconsul.door.server_context import ServerContext
 from txconsul.errors import Unavailable
-from txconsul.http.body_limits import Bodies
-from txconsul.http.client_request_counts import RequestCounting
+from txconsul.grpc.server import Keepalive
 from txconsul.http.connection_time_limits import TimeLimits
-from txconsul.http.request_dispatch import API
-from txconsul.http.request_log import RequestLog
 from txconsul.http.server import Application, HTTPFactory
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
-from txconsul.net.tls import RenewableOptions, wrap
-from txconsul.records.operator_doctor import RequestCounts
-from txconsul.rpc.grpc_server import Keepalive
+from txconsul.net.tls.contexts import RenewableOptions, wrap
+from txconsul.records.operator.doctor import RequestCounts
 
 #: Seconds for pending responses when the agent stops.
 STOP_SECONDS = 5.0

@@ -9,7 +9,7 @@ from twisted.internet.error import CannotListenError
 from twisted.logger import Logger
 
 from txconsul.agent.configuration.addresses import Address
-from txconsul.agent.configuration.agent_sections import UnixSockets
+from txconsul.agent.configuration.sections.agent import UnixSockets
 from txconsul.interfaces import INetwork
 from txconsul.process import CannotStart
 

@@ -7,15 +7,15 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.endpoints.door import Door
+from txconsul.door.dispatcher import Door
+from txconsul.door.rate_limits import ClientRateLimit, RateLimiter, ServerRateLimits
 from txconsul.endpoints.methods import METHODS
-from txconsul.endpoints.rate_limits import ClientRateLimit, RateLimiter, ServerRateLimits
 from txconsul.metrics.metrics import Metrics
 
 
 class RateLimiters:
     """
-    See L{txconsul.endpoints.rate_limits}.
+    See L{txconsul.door.rate_limits}.
 
     @ivar own: for this agent and its clients.
     @ivar others: for requests on the server port.

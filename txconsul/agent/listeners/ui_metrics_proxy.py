@@ -9,10 +9,10 @@ from twisted.internet.defer import Deferred, TimeoutError
 from twisted.logger import Logger
 
 from txconsul.errors import PeerMisbehaved
-from txconsul.http.routes_metrics_proxy import Fetch
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
-from txconsul.net.http_client import HTTPClient
+from txconsul.net.http.client import HTTPClient
+from txconsul.ui.metrics_proxy import Fetch
 
 TIMEOUT_SECONDS = 30.0
 #: A longer response is refused.

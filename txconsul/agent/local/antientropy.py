@@ -31,19 +31,19 @@ from txconsul.agent.local.catalog_diff import (
     repairs,
     same_node,
 )
-from txconsul.agent.local.state import EVERYTHING, LocalState
+from txconsul.agent.local_state import EVERYTHING, LocalState
 from txconsul.agent.timers import cancel
 from txconsul.agent.tokens import AgentTokens
+from txconsul.door.server_context import SLICE_SECONDS
 from txconsul.driver import TimeSlicer
-from txconsul.endpoints.server_context import SLICE_SECONDS
 from txconsul.errors import PermissionDenied, RequestRefused
 from txconsul.interfaces import ICaller
 from txconsul.metrics.metrics import Metrics
-from txconsul.records.catalog import Node, RegisterRequest
-from txconsul.records.catalog_requests import NodeSpecificRequest
+from txconsul.records.catalog.nodes import Node, RegisterRequest
+from txconsul.records.catalog.requests import NodeSpecificRequest
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import Context
-from txconsul.records.service import NodeService
 
 #: Maximum seconds for which the response to a change waits for the catalog.
 SETTLE_SECONDS = 0.5

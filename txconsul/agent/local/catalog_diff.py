@@ -12,7 +12,7 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
-from txconsul.agent.local.state import (
+from txconsul.agent.local_state import (
     SERVERS_ADDRESSES,
     Entries,
     LocalCheck,
@@ -22,10 +22,10 @@ from txconsul.agent.local.state import (
 )
 from txconsul.agent.tokens import AgentTokens
 from txconsul.codec import json
-from txconsul.endpoints.long_reads import in_steps
-from txconsul.records.catalog import DeregisterRequest, Node, RegisterRequest
+from txconsul.door.long_reads import in_steps
+from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest
+from txconsul.records.catalog.services import NodeService, with_default_port
 from txconsul.records.health import SERF_HEALTH, HealthCheck
-from txconsul.records.service import NodeService, with_default_port
 
 E = TypeVar("E", LocalService, LocalCheck)
 

@@ -10,7 +10,7 @@ from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.local.running_checks import Limits
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import OutgoingTLS
-from txconsul.net.tls_certificates import ANONYMOUS, Identity, identity
+from txconsul.net.tls.certificates import ANONYMOUS, Identity, identity
 
 
 def check_identity(configuration: Configuration, given: Identity = ANONYMOUS) -> tuple[Identity, str]:

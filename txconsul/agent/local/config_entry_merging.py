@@ -18,13 +18,13 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.connect.service_config import resolve
-from txconsul.endpoints.central_config import asked_for, is_merged, merged_proxy
-from txconsul.endpoints.method_registry import Answer
+from txconsul.door.method_registry import Answer
+from txconsul.endpoints.mesh.central_config import asked_for, is_merged, merged_proxy
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.query import Context, QueryOptions
-from txconsul.records.service import NodeService
 
 #: Seconds before a failed query is repeated.
 PAUSE_SECONDS = 5.0

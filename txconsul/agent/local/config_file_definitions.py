@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Generator, Iterable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
-from txconsul.agent.local.definition_conversion import from_configuration
+from txconsul.agent.definitions.conversion import from_configuration
+from txconsul.agent.definitions.sidecar import SUFFIX, checks_of
 from txconsul.agent.local.registration_rules import vet_runnable
-from txconsul.agent.local.sidecar import SUFFIX, checks_of
 from txconsul.driver import finish
 from txconsul.errors import InvalidRequest, TxconsulError
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 from txconsul.records.agent import CheckDefinition
-from txconsul.records.service import CheckType, ServiceDefinition
+from txconsul.records.catalog.services import CheckType, ServiceDefinition
 
 T = TypeVar("T")
 

@@ -14,8 +14,8 @@ from urllib.parse import urlsplit, urlunsplit
 import msgspec
 
 from txconsul.errors import InvalidRequest
+from txconsul.records.catalog.services import CheckType, NodeService
 from txconsul.records.health import HealthCheck
-from txconsul.records.service import CheckType, NodeService
 
 
 def _host(address: str) -> str:

@@ -12,20 +12,27 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
+from txconsul.agent.definitions.sidecar import (
+    as_service,
+    checks_of,
+    ids_of,
+    listening_checks,
+    sidecar_of,
+    with_sidecars,
+)
 from txconsul.agent.local.catalog_diff import SERVERS_SERVICE
 from txconsul.agent.local.maintenance import is_maintenance_id, maintenance_id
-from txconsul.agent.local.sidecar import as_service, checks_of, ids_of, listening_checks, sidecar_of, with_sidecars
-from txconsul.agent.local.state import LocalState
-from txconsul.endpoints.authorizer import Authorizer
-from txconsul.endpoints.write_permissions import require_service_write
+from txconsul.agent.local_state import LocalState
+from txconsul.door.authorizer import Authorizer
+from txconsul.endpoints.acl.write_permissions import require_service_write
 from txconsul.records.agent import CheckDefinition
+from txconsul.records.catalog.services import CheckType, NodeService, ServiceDefinition
 from txconsul.records.health import SERF_HEALTH
-from txconsul.records.service import CheckType, NodeService, ServiceDefinition
 
 
 class Permissions:
     """
-    See L{txconsul.endpoints.agent_context.LocalPermissions}.
+    See L{txconsul.door.agent_context.LocalPermissions}.
 
     Services and checks that were removed count until the catalog has removed them, too.
     """

@@ -23,8 +23,8 @@ from twisted.logger import Logger
 from txconsul.codec import json
 from txconsul.errors import Corrupt
 from txconsul.records.base import Record
+from txconsul.records.catalog.services import CheckType, NodeService
 from txconsul.records.health import HealthCheck
-from txconsul.records.service import CheckType, NodeService
 from txconsul.storage.file_writer import Content, FileWriter
 
 R = TypeVar("R", bound=Record)

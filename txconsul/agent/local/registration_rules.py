@@ -12,12 +12,12 @@ from ipaddress import ip_address
 import msgspec
 
 from txconsul.agent.configuration.definition_validation import check_problem, metadata_problem, weight_problem
-from txconsul.agent.local.definition_conversion import as_configured
-from txconsul.agent.local.sidecar import as_service, checks_of, sidecar_of
-from txconsul.endpoints.service_validation import check_tagged_addresses, service_problem
+from txconsul.agent.definitions.conversion import as_configured
+from txconsul.agent.definitions.sidecar import as_service, checks_of, sidecar_of
+from txconsul.endpoints.mesh.service_validation import check_tagged_addresses, service_problem
 from txconsul.errors import BadRequest, InvalidRequest
+from txconsul.records.catalog.services import CheckType, NodeService, ServiceAddress, ServiceDefinition
 from txconsul.records.health import CRITICAL, PASSING, WARNING
-from txconsul.records.service import CheckType, NodeService, ServiceAddress, ServiceDefinition
 
 STATUSES = (PASSING, WARNING, CRITICAL)
 _ANY_ADDRESSES = frozenset({"0.0.0.0", "::", "[::]"})

@@ -18,16 +18,8 @@ from twisted.python.failure import Failure
 from txconsul.agent.checks.check_runner import INTERVAL_SECONDS_MIN
 from txconsul.agent.checks.check_types import kind_of, runs_as
 from txconsul.agent.configuration.definition_validation import check_problem
-from txconsul.agent.local.config_entry_merging import ServiceEntries
-from txconsul.agent.local.config_file_definitions import Configured, convert_in_steps
-from txconsul.agent.local.definition_conversion import as_configured
-from txconsul.agent.local.exposed_checks import ExposedChecks, destination_of
-from txconsul.agent.local.maintenance import maintenance_check, maintenance_id
-from txconsul.agent.local.permissions import Permissions
-from txconsul.agent.local.persistence import CheckState, DefinitionFiles, PersistedCheck, PersistedService
-from txconsul.agent.local.registration_rules import STATUSES, tagged_addresses, vet_runnable, vet_service
-from txconsul.agent.local.running_checks import RunningChecks
-from txconsul.agent.local.sidecar import (
+from txconsul.agent.definitions.conversion import as_configured
+from txconsul.agent.definitions.sidecar import (
     SUFFIX,
     as_service,
     checks_of,
@@ -37,17 +29,24 @@ from txconsul.agent.local.sidecar import (
     sidecar_of,
     with_sidecars,
 )
-from txconsul.agent.local.state import LocalState
+from txconsul.agent.local.config_entry_merging import ServiceEntries
+from txconsul.agent.local.config_file_definitions import Configured, convert_in_steps
+from txconsul.agent.local.exposed_checks import ExposedChecks, destination_of
+from txconsul.agent.local.maintenance import maintenance_check, maintenance_id
+from txconsul.agent.local.permissions import Permissions
+from txconsul.agent.local.persistence import CheckState, DefinitionFiles, PersistedCheck, PersistedService
+from txconsul.agent.local.registration_rules import STATUSES, tagged_addresses, vet_runnable, vet_service
+from txconsul.agent.local.running_checks import RunningChecks
+from txconsul.agent.local_state import LocalState
 from txconsul.agent.timers import PeriodicService
+from txconsul.door.agent_context import Stored
 from txconsul.driver import finish
-from txconsul.endpoints.agent_context import Stored
-from txconsul.endpoints.service_validation import dns_name_warning
+from txconsul.endpoints.mesh.service_validation import dns_name_warning
 from txconsul.errors import BadRequest, InvalidRequest, NotFound, TxconsulError, Unavailable
 from txconsul.language.duration import SECOND, format_duration
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 from txconsul.records.agent import CheckDefinition
-from txconsul.records.health import CRITICAL, HealthCheck
-from txconsul.records.service import (
+from txconsul.records.catalog.services import (
     CheckType,
     ConnectProxyConfig,
     NodeService,
@@ -55,6 +54,7 @@ from txconsul.records.service import (
     Weights,
     with_default_port,
 )
+from txconsul.records.health import CRITICAL, HealthCheck
 from txconsul.storage.file_writer import WriteFailed
 
 #: Seconds between two searches for services that have been critical for too long (Consul's C{check_reap_interval}).

@@ -15,12 +15,12 @@ from txconsul.agent.checks.check_runner import CheckRunner, Thresholds
 from txconsul.agent.checks.check_types import CheckEnvironment, make, runs_as, runs_programs, timeout_of, vet
 from txconsul.agent.checks.output_limits import captured
 from txconsul.agent.checks.ttl import TTLCheck
-from txconsul.agent.local.state import LocalState
+from txconsul.agent.local_state import LocalState
 from txconsul.errors import InvalidRequest
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
+from txconsul.records.catalog.services import CheckType
 from txconsul.records.health import PASSING, HealthCheck
-from txconsul.records.service import CheckType
 
 #: Seconds after its timeout at which a built-in check is cancelled.
 TIMEOUT_GRACE_SECONDS = 1.0

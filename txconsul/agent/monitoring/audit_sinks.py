@@ -16,9 +16,9 @@ from typing import Any, Protocol
 
 from twisted.logger import LogEvent, Logger
 
-from txconsul.agent.configuration.audit import AuditSink
-from txconsul.agent.monitoring.log_file import CannotLog, LogFile
-from txconsul.agent.monitoring.syslog import Syslog, known_facility
+from txconsul.agent.configuration.sections.audit import AuditSink
+from txconsul.agent.logs.file import CannotLog, LogFile
+from txconsul.agent.logs.syslog import Syslog, known_facility
 from txconsul.agent.timers import cancel
 from txconsul.storage.disk_thread import Inline, Worker
 

@@ -21,10 +21,10 @@ from cryptography.x509 import load_pem_x509_certificate
 
 from txconsul import CONSUL_VERSION
 from txconsul.language.duration import SECOND
-from txconsul.language.gotime import unpack_time
+from txconsul.language.go.time import unpack_time
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.config_entry.kinds import KINDS
-from txconsul.records.raft import NO_TIME
+from txconsul.records.raft.log import NO_TIME
 
 if TYPE_CHECKING:
     from txconsul.agent.monitoring.telemetry import Telemetry

@@ -22,7 +22,7 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.configuration.agent_sections import Telemetry as Settings
+from txconsul.agent.configuration.sections.agent import Telemetry as Settings
 from txconsul.errors import Unavailable
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import split_address

@@ -12,8 +12,8 @@ from typing import Any
 from twisted.application.service import Service
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
-from txconsul.agent.configuration.agent_sections import Telemetry as Settings
-from txconsul.agent.monitoring.event_stream import EventStream
+from txconsul.agent.configuration.sections.agent import Telemetry as Settings
+from txconsul.agent.event_stream import EventStream
 from txconsul.agent.monitoring.metric_sinks import MetricSink
 from txconsul.agent.timers import cancel
 from txconsul.codec import json

@@ -17,7 +17,7 @@ from twisted.logger import Logger
 
 from txconsul.agent.timers import cancel
 from txconsul.interfaces import ICaller
-from txconsul.records.coordinate import CoordinateUpdateRequest, Position
+from txconsul.records.catalog.coordinates import CoordinateUpdateRequest, Position
 from txconsul.records.query import Context
 
 #: The total rate of updates a second, and the minimum interval in seconds (Consul's C{sync_coordinate_rate_target} and

@@ -12,7 +12,7 @@ from socket import inet_ntoa
 from typing import Any
 
 from txconsul.gossip.pool import GossipPool
-from txconsul.records.coordinate import Coordinate, DatacenterMap
+from txconsul.records.catalog.coordinates import Coordinate, DatacenterMap
 from txconsul.serf.members import Member
 from txconsul.serf.messages import Status
 from txconsul.serf.server_members import server_of

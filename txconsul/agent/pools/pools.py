@@ -24,16 +24,16 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.configuration.addresses import Address
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.configuration.cluster_sections import Gossip
-from txconsul.agent.joining.dns_over_tcp import Nameserver
-from txconsul.agent.joining.join_addresses import join_all
+from txconsul.agent.configuration.sections.cluster import Gossip
+from txconsul.agent.pools.dns_over_tcp import Nameserver
 from txconsul.agent.pools.flood_join import FloodJoin
+from txconsul.agent.pools.join_addresses import join_all
 from txconsul.agent.pools.members import places, stats_of
 from txconsul.agent.pools.tags import LANRules, WANRules, client_tags, server_tags, tls_tags, wide_name
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
-from txconsul.records.coordinate import DatacenterMap, Position
+from txconsul.records.catalog.coordinates import DatacenterMap, Position
 from txconsul.serf.messages import Status
 from txconsul.serf.outputs import Event
 from txconsul.serf.server_members import server_of
@@ -262,7 +262,7 @@ class Pools(MultiService):
         @param addresses: see L{join_all}; the default port is that of this agent's own pool.
         @param wan: join the WAN pool.
         @return: a Deferred firing with the number of agents that were joined. It fails with
-            L{CannotJoin<txconsul.agent.joining.join_addresses.CannotJoin>} if there were none, or L{InvalidRequest} if
+            L{CannotJoin<txconsul.agent.pools.join_addresses.CannotJoin>} if there were none, or L{InvalidRequest} if
             this agent does not have the pool.
         """
         configuration = self._configuration

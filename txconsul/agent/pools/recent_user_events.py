@@ -18,11 +18,11 @@ from twisted.logger import Logger
 
 from txconsul.codec import gomsgpack
 from txconsul.errors import PeerMisbehaved
-from txconsul.language.goregexp import Allowance, Pattern, TooCostly
-from txconsul.language.goregexp_syntax import BadRegexp
+from txconsul.language.regexp.matching import Allowance, Pattern, TooCostly
+from txconsul.language.regexp.syntax import BadRegexp
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.event import EVENT_VERSION, EventPayload, UserEvent
 from txconsul.records.remote_exec import COMMAND_EVENT
-from txconsul.records.service import NodeService
 from txconsul.serf.outputs import UserEventReceived
 
 if TYPE_CHECKING:

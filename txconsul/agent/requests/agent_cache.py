@@ -22,10 +22,10 @@ from txconsul.agent.timers import cancel
 from txconsul.caching.core import Cache, CancelFetch, Changed, Deliver, DeliverError, Fetch
 from txconsul.caching.entry import CachedAnswer, CachedType, CacheOptions, Entry, FetchLimits, Waiter
 from txconsul.codec.gomsgpack import encode
+from txconsul.door.blocking_query import bounded_seconds
+from txconsul.door.cached_reads import View
+from txconsul.door.method_registry import Answer, CacheStatus
 from txconsul.driver import Driver
-from txconsul.endpoints.blocking_query import bounded_seconds
-from txconsul.endpoints.cached_reads import View
-from txconsul.endpoints.method_registry import Answer, CacheStatus
 from txconsul.errors import RequestRefused, TooManyRequests, TxconsulError, Unavailable
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
@@ -67,7 +67,7 @@ class AgentCache:
         max_query_time: float,
     ) -> None:
         """
-        @param door: an L{ICaller} that also has C{watch}, see L{txconsul.endpoints.door.Door.watch}.
+        @param door: an L{ICaller} that also has C{watch}, see L{txconsul.door.dispatcher.Door.watch}.
         @param kinds: how answers are cached, by method.
         @param default_query_time: seconds that a blocking query waits by default.
         @param max_query_time: seconds that it waits at most.

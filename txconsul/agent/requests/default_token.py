@@ -10,13 +10,13 @@ from typing import Any, Protocol
 from msgspec.structs import replace
 from zope.interface import implementer
 
-from txconsul.agent.configuration.cluster_sections import ACL
+from txconsul.agent.configuration.sections.cluster import ACL
 from txconsul.interfaces import ICaller
 from txconsul.records.query import Context
 
 
 class Door(Protocol):
-    """What is called, and watched; see L{txconsul.endpoints.door.Door}."""
+    """What is called, and watched; see L{txconsul.door.dispatcher.Door}."""
 
     def call(self, method: str, request: Any, context: Context) -> Any:
         """Call a method."""

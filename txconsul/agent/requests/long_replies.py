@@ -14,9 +14,9 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
+from txconsul.door.long_reads import Steps
+from txconsul.door.server_context import SLICE_SECONDS
 from txconsul.driver import Alarm, TimeSlicer
-from txconsul.endpoints.long_reads import Steps
-from txconsul.endpoints.server_context import SLICE_SECONDS
 
 #: A shorter list is freed at once.
 LONG_ROWS = 1000

@@ -18,15 +18,15 @@ from twisted.python.failure import Failure
 from txconsul.agent.timers import cancel
 from txconsul.caching.single_flight import CancelQuery, Deliver, DeliverError, SendQuery, SingleFlight, Waiter
 from txconsul.codec.gomsgpack import encode
+from txconsul.door.blocking_query import bounded_seconds
+from txconsul.door.cached_reads import View
+from txconsul.door.long_reads import Steps
+from txconsul.door.method_registry import Answer, Read
+from txconsul.door.request_routing import Destination
+from txconsul.door.retries import RequestForwarder, blocking_seconds
+from txconsul.door.server_context import SLICE_SECONDS
 from txconsul.driver import Driver, TimeSlicer
-from txconsul.endpoints.blocking_query import bounded_seconds
-from txconsul.endpoints.cached_reads import View
-from txconsul.endpoints.long_reads import Steps
-from txconsul.endpoints.method_registry import Answer, Read
 from txconsul.endpoints.methods import METHODS
-from txconsul.endpoints.request_routing import Destination
-from txconsul.endpoints.retries import RequestForwarder, blocking_seconds
-from txconsul.endpoints.server_context import SLICE_SECONDS
 from txconsul.errors import TxconsulError
 from txconsul.language.duration import SECOND
 from txconsul.records.query import Context, Relayed

@@ -19,15 +19,15 @@ from twisted.python.failure import Failure
 from txconsul.acl.authorizer import Authorizer as Decision
 from txconsul.acl.authorizer_cache import AuthorizerCache
 from txconsul.acl.token_policies import policies_of
-from txconsul.agent.configuration.cluster_sections import ACL
-from txconsul.endpoints.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer, TokenUnresolved, recovery
-from txconsul.endpoints.token_resolver import ACLNotFound
+from txconsul.agent.configuration.sections.cluster import ACL
+from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer, TokenUnresolved, recovery
+from txconsul.door.token_resolver import ACLNotFound
 from txconsul.errors import ACLDisabled, PermissionDenied, TxconsulError
-from txconsul.language.gotime import unpack_time
+from txconsul.language.go.time import unpack_time
 from txconsul.metrics.metrics import Metrics
-from txconsul.records.acl import ACLLink
-from txconsul.records.acl_builtin_policies import ANONYMOUS_SECRET
-from txconsul.records.acl_requests import (
+from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
+from txconsul.records.acl.objects import ACLLink
+from txconsul.records.acl.requests import (
     BY_SECRET,
     ACLPolicyBatchGetRequest,
     ACLRoleBatchGetRequest,
@@ -36,9 +36,9 @@ from txconsul.records.acl_requests import (
 )
 from txconsul.records.query import Context, QueryOptions
 from txconsul.records.secrets import same_secret
-from txconsul.state.acl_tables import expires
+from txconsul.state.db.uuid_keys import digits
+from txconsul.state.schema.acl_tables import expires
 from txconsul.state.store import Store
-from txconsul.state.uuid_keys import digits
 
 #: The most tokens whose rights are cached, as in Consul; the oldest is dropped.
 TOKENS_MAX = 1024
@@ -95,7 +95,7 @@ class _Parts:
 
 class RemoteTokenResolver:
     """
-    See L{txconsul.endpoints.authorizer.TokenResolver}.
+    See L{txconsul.door.authorizer.TokenResolver}.
 
     @param ask: calls a method; see L{ICaller.call}.
     @param datacenter: this agent's.
@@ -141,12 +141,12 @@ class RemoteTokenResolver:
         self._disabled_until = 0.0
 
     def recover_with(self, token: str) -> None:
-        """See L{txconsul.endpoints.authorizer.TokenResolver}."""
+        """See L{txconsul.door.authorizer.TokenResolver}."""
         self._recovery = token
 
     def authorizer(self, token: str) -> Authorizer:
         """
-        See L{txconsul.endpoints.authorizer.TokenResolver}.
+        See L{txconsul.door.authorizer.TokenResolver}.
 
         @raise TokenUnresolved: servers are asked.
         """

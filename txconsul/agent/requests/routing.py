@@ -15,22 +15,22 @@ from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import wide_name
 from txconsul.agent.requests.long_replies import LongReplies
+from txconsul.door.method_registry import Read
 from txconsul.driver import Driver
-from txconsul.endpoints.method_registry import Read
 from txconsul.endpoints.methods import METHODS
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND, parse_duration
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.autopilot import NEVER, Stats
-from txconsul.records.catalog_requests import DCSpecificRequest
-from txconsul.records.raft_status import RaftStats
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.raft.status import RaftStats
 from txconsul.rpc.dialer import Dialer, Peer
-from txconsul.rpc.forwarder import Forwarder
-from txconsul.rpc.methods import ASKED
 from txconsul.rpc.pool import IDLE_SECONDS, IDLE_STREAMS_MAX, ConnectionPool
 from txconsul.rpc.router import Ping, Router, by_distance
-from txconsul.rpc.snapshot_client import SnapshotClient
+from txconsul.rpc.snapshot.client import SnapshotClient
+from txconsul.rpc_api.forwarder import Forwarder
+from txconsul.rpc_api.methods import ASKED
 from txconsul.serf.coordinate import compatible, distance
 from txconsul.serf.members import Member
 from txconsul.serf.messages import Status

@@ -21,7 +21,7 @@ from twisted.logger import Logger
 from txconsul.agent.timers import cancel, in_background
 from txconsul.consensus import Consensus
 from txconsul.errors import TxconsulError
-from txconsul.records.raft import Configuration, Server, Suffrage
+from txconsul.records.raft.log import Configuration, Server, Suffrage
 from txconsul.serf.messages import Status
 from txconsul.serf.server_members import ServerParts
 

@@ -25,24 +25,24 @@ from txconsul.agent.server.server import Server
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peer_stream import decode, encode
 from txconsul.errors import BadRequest, Unavailable
+from txconsul.grpc.client import Call
+from txconsul.grpc.metrics import GRPCClientMetrics, GRPCMetrics
+from txconsul.grpc.server import GRPCServer, Keepalive, Stream
 from txconsul.interfaces import ICaller, INetwork
 from txconsul.language.host_port import split_address
-from txconsul.leader.cluster_peering import STREAM, Peers
-from txconsul.leader.peering_tokens import EXCHANGE
+from txconsul.leader.peering.connections import STREAM, Peers
+from txconsul.leader.peering.tokens import EXCHANGE
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.net.dialing import OutgoingTLS, Target, TLSOptions, dial
-from txconsul.net.tls import RenewableOptions, server_options
-from txconsul.net.tls_certificates import Identity, TLSUnusable, certificates
+from txconsul.net.throttled_log import ThrottledLog
+from txconsul.net.tls.certificates import Identity, TLSUnusable, certificates
+from txconsul.net.tls.contexts import RenewableOptions, server_options
 from txconsul.records.peer_stream import ExchangeSecretRequest, ExchangeSecretResponse
 from txconsul.records.peering import Peering
 from txconsul.records.query import Context
-from txconsul.rpc.grpc_client import Call
-from txconsul.rpc.grpc_methods import UnaryAnswer
-from txconsul.rpc.grpc_metrics import GRPCClientMetrics, GRPCMetrics
-from txconsul.rpc.grpc_server import GRPCServer, Keepalive, Stream
-from txconsul.rpc.throttled_log import ThrottledLog
-from txconsul.state.connect_ca import ROOTS
-from txconsul.state.watches import table
+from txconsul.rpc_api.grpc_methods import UnaryAnswer
+from txconsul.state.db.watches import table
+from txconsul.state.mesh.ca import ROOTS
 
 #: Seconds before another attempt, if there was no certificate or no port.
 RETRY_SECONDS = 5.0
@@ -156,7 +156,7 @@ def call_peer(
 ) -> Deferred[Any]:
     """
     Open a connection to a server of a peer, whose certificate must match the peering. See
-    L{txconsul.leader.cluster_peering.Dial}.
+    L{txconsul.leader.peering.connections.Dial}.
 
     @param now: the time of day, in seconds since 1970.
     """

@@ -34,18 +34,18 @@ from txconsul.agent.server.stores import Stores
 from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.snapshots.schedule import Archiving, Names, ScheduledSnapshots
 from txconsul.agent.tokens import AgentTokens
-from txconsul.endpoints.acl_context import ACLContext
-from txconsul.endpoints.agent_context import Facts
-from txconsul.endpoints.authorizer import TokenResolver
-from txconsul.endpoints.retries import RequestForwarder
-from txconsul.endpoints.server_context import Ask
+from txconsul.door.acl_context import ACLContext
+from txconsul.door.agent_context import Facts
+from txconsul.door.authorizer import TokenResolver
+from txconsul.door.retries import RequestForwarder
+from txconsul.door.server_context import Ask
 from txconsul.gossip.pool import GossipPool
+from txconsul.grpc.metrics import GRPCClientMetrics
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.providers.auth_methods import AuthMethods
-from txconsul.records.catalog import RegisterRequest
+from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.rpc.dialer import Dialer
-from txconsul.rpc.grpc_metrics import GRPCClientMetrics
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 from txconsul.state.store import Store
 

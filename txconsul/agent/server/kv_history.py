@@ -15,8 +15,8 @@ from txconsul.agent.server.stores import Stores
 from txconsul.agent.timers import cancel
 from txconsul.consensus import Consensus
 from txconsul.errors import DiskFailed, DiskFull
-from txconsul.state.kv_event_history import History, HistoryLimits
-from txconsul.state.kv_event_publisher import Feed
+from txconsul.state.kv_events.history import History, HistoryLimits
+from txconsul.state.kv_events.publisher import Feed
 from txconsul.state.machine import StateMachine
 
 #: Seconds between two writes. A crash loses the newest events from the history; most of them return with the log.

@@ -12,26 +12,26 @@ from txconsul.agent.environment import Environment
 from txconsul.agent.server.mesh_and_peering import Mesh
 from txconsul.agent.server.settings import ServerSettings
 from txconsul.consensus import Consensus
-from txconsul.endpoints.door import Door
-from txconsul.language.gotime import pack_time
-from txconsul.leader.acl_expiry import ACLExpiry
-from txconsul.leader.acl_initialization import ACLInitialization
-from txconsul.leader.acl_replication import ACLReplication
-from txconsul.leader.api_gateways import APIGateways
+from txconsul.door.dispatcher import Door
+from txconsul.language.go.time import pack_time
+from txconsul.leader.acl.expiry import ACLExpiry
+from txconsul.leader.acl.initialization import ACLInitialization
+from txconsul.leader.acl.replication import ACLReplication
 from txconsul.leader.autopilot import Autopilot, Group
+from txconsul.leader.catalog.coordinates import CoordinateUpdates
+from txconsul.leader.catalog.reconcile import Reconcile
 from txconsul.leader.cluster_initialization import FirstWrites, autopilot_settings, config_entries, features
-from txconsul.leader.config_entry_replication import ConfigEntries
-from txconsul.leader.coordinates import CoordinateUpdates
-from txconsul.leader.federation_state_replication import FederationStates
-from txconsul.leader.federation_state_sync import Federation
-from txconsul.leader.key_expiry import KeyExpiry
-from txconsul.leader.key_replication import KeyReplicator
+from txconsul.leader.kv.expiry import KeyExpiry
+from txconsul.leader.kv.replication import KeyReplicator
+from txconsul.leader.kv.session_ttl import SessionTTL
+from txconsul.leader.kv.tombstones import Tombstones
+from txconsul.leader.mesh.api_gateways import APIGateways
+from txconsul.leader.mesh.config_entry_replication import ConfigEntries
+from txconsul.leader.mesh.federation_state_replication import FederationStates
+from txconsul.leader.mesh.federation_state_sync import Federation
 from txconsul.leader.new_leader_event import NewLeaderEvent
 from txconsul.leader.raft_membership import RaftMembership
-from txconsul.leader.reconcile import Reconcile
 from txconsul.leader.replication import Replicator
-from txconsul.leader.session_ttl import SessionTTL
-from txconsul.leader.tombstones import Tombstones
 
 
 class LeaderDuties(MultiService):

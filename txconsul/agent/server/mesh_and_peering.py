@@ -15,13 +15,13 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.environment import Environment
 from txconsul.agent.server.settings import ServerSettings
-from txconsul.endpoints.acl_context import ACLContext
-from txconsul.endpoints.server_context import Ask
-from txconsul.language.gotime import pack_time
-from txconsul.leader.ca import CertificateAuthority
-from txconsul.leader.cluster_peering import Peers
-from txconsul.leader.peering_tokens import PeeringTokens
-from txconsul.leader.secondary_ca import SecondaryAuthority
+from txconsul.door.acl_context import ACLContext
+from txconsul.door.server_context import Ask
+from txconsul.language.go.time import pack_time
+from txconsul.leader.mesh.ca import CertificateAuthority
+from txconsul.leader.mesh.secondary_ca import SecondaryAuthority
+from txconsul.leader.peering.connections import Peers
+from txconsul.leader.peering.tokens import PeeringTokens
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.peering import RemoteInfo
 from txconsul.state.store import Store

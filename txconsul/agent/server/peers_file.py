@@ -15,7 +15,7 @@ from twisted.logger import Logger
 from txconsul.errors import DiskFailed, RequestRefused, TxconsulError
 from txconsul.language.text_file_decoding import BadText, decode_text
 from txconsul.raft.configuration import check
-from txconsul.records.raft import Configuration, Server, Suffrage
+from txconsul.records.raft.log import Configuration, Server, Suffrage
 from txconsul.storage.directory import replace_text, sync_directory
 from txconsul.storage.file_system import DiskErrors
 

@@ -18,23 +18,23 @@ from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.server.server import Server
+from txconsul.api.body_limits import BODY_BYTES_MAX
 from txconsul.errors import TxconsulError
 from txconsul.gossip.pool import GossipPool
-from txconsul.http.body_limits import BODY_BYTES_MAX
+from txconsul.grpc.metrics import GRPCMetrics
+from txconsul.grpc.server import GRPCServer
 from txconsul.interfaces import ICaller, INetwork
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.timing import Timing
 from txconsul.rpc.call_server import CallServer
 from txconsul.rpc.dialer import Dialer, Peer
-from txconsul.rpc.endpoint import RPCEndpoint
-from txconsul.rpc.grpc_methods import GRPCMethods
-from txconsul.rpc.grpc_metrics import GRPCMetrics
-from txconsul.rpc.grpc_server import GRPCServer
-from txconsul.rpc.health_subscriptions import HealthSubscriptions
-from txconsul.rpc.methods import WITHOUT_CERTIFICATE
-from txconsul.rpc.raft_transport import TIMEOUT_SECONDS, RaftTransport
+from txconsul.rpc.raft.transport import TIMEOUT_SECONDS, RaftTransport
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
-from txconsul.rpc.snapshot_server import SnapshotServer
+from txconsul.rpc.snapshot.server import SnapshotServer
+from txconsul.rpc_api.endpoint import RPCEndpoint
+from txconsul.rpc_api.grpc_methods import GRPCMethods
+from txconsul.rpc_api.health_subscriptions import HealthSubscriptions
+from txconsul.rpc_api.methods import WITHOUT_CERTIFICATE
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 from txconsul.serf.server_members import server_of
 

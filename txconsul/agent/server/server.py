@@ -27,30 +27,30 @@ from txconsul.agent.server.state_machine_metrics import MeasuredMachine
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.timers import cancel
 from txconsul.consensus import Consensus, Observer
+from txconsul.door.acl_context import ACLContext
+from txconsul.door.agent_context import Facts
+from txconsul.door.authorizer import TokenResolver
+from txconsul.door.call_duration_metrics import CALL, MeasuredDoor
+from txconsul.door.dispatcher import Door
+from txconsul.door.leader_context import LeaderContext
+from txconsul.door.method_registry import without
+from txconsul.door.new_tokens import NewTokens
+from txconsul.door.request_routing import AgentStatus
+from txconsul.door.retries import RequestForwarder
+from txconsul.door.server_context import Ask, ServerContext
+from txconsul.door.token_resolver import StateTokenResolver
 from txconsul.driver import TimeSlicer
-from txconsul.endpoints.acl_context import ACLContext
-from txconsul.endpoints.agent_context import Facts
-from txconsul.endpoints.authorizer import TokenResolver
-from txconsul.endpoints.call_duration_metrics import CALL, MeasuredDoor
-from txconsul.endpoints.connect_ca import ConnectDisabled
-from txconsul.endpoints.door import Door
-from txconsul.endpoints.leader_context import LeaderContext
-from txconsul.endpoints.method_registry import without
+from txconsul.endpoints.mesh.ca import ConnectDisabled
 from txconsul.endpoints.methods import METHODS
-from txconsul.endpoints.new_tokens import NewTokens
 from txconsul.endpoints.peering import PeeringDisabled
-from txconsul.endpoints.request_routing import AgentStatus
-from txconsul.endpoints.retries import RequestForwarder
-from txconsul.endpoints.server_context import Ask, ServerContext
-from txconsul.endpoints.token_resolver import StateTokenResolver
 from txconsul.interfaces import IRaftTransport
-from txconsul.language.gotime import pack_time
+from txconsul.language.go.time import pack_time
 from txconsul.leader.autopilot import Autopilot, Group
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.messages import Role
 from txconsul.records.query import Context
-from txconsul.records.raft import Configuration
-from txconsul.records.raft import Server as RaftServer
+from txconsul.records.raft.log import Configuration
+from txconsul.records.raft.log import Server as RaftServer
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.state.store import Store
 from txconsul.storage.log_metrics import LogCounts

@@ -16,7 +16,7 @@ from twisted.logger import Logger
 
 from txconsul.consensus import Consensus
 from txconsul.errors import TxconsulError
-from txconsul.records.raft import Suffrage
+from txconsul.records.raft.log import Suffrage
 
 #: Seconds that a leader waits, before it stops, until another server has taken over.
 TRANSFER_SECONDS = 1.0

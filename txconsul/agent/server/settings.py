@@ -7,20 +7,20 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.configuration.kv_replication import replications_of
 from txconsul.agent.configuration.mesh_validation import entry_of
+from txconsul.agent.configuration.sections.kv_replication import replications_of
 from txconsul.agent.reloading import snapshot_policy
 from txconsul.consensus import SnapshotPolicy
 from txconsul.language.duration import SECOND
-from txconsul.leader.coordinates import PERIOD_SECONDS
+from txconsul.leader.catalog.coordinates import PERIOD_SECONDS
 from txconsul.raft.timing import Timing
-from txconsul.records.autopilot import DEFAULT_AUTOPILOT, AutopilotConfig
 from txconsul.records.base import Record
-from txconsul.records.catalog import RegisterRequest
+from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.config_entry.base import ConfigEntry
-from txconsul.records.connect_ca import CAConfiguration
-from txconsul.records.kv_replication import KeyReplication
-from txconsul.state.kv_event_history import HistoryLimits
+from txconsul.records.kv.replication import KeyReplication
+from txconsul.records.mesh.ca import CAConfiguration
+from txconsul.records.operator.autopilot import DEFAULT_AUTOPILOT, AutopilotConfig
+from txconsul.state.kv_events.history import HistoryLimits
 
 #: The default of C{session_ttl_min}, in ns.
 SESSION_TTL_MIN = 10 * SECOND

@@ -13,11 +13,11 @@ from typing import Any, BinaryIO
 from twisted.internet.defer import Deferred
 
 from txconsul.consensus import Consensus
+from txconsul.door.server_context import Saved
 from txconsul.driver import TimeSlicer
-from txconsul.endpoints.server_context import Saved
 from txconsul.errors import Corrupt, InvalidRequest
 from txconsul.interfaces import ISnapshotStore
-from txconsul.records.snapshot import SnapshotMeta
+from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.storage.snapshot_archive import ArchiveReader, write_archive
 
 #: Bytes of a temporary file that are truncated in one turn of the reactor.
@@ -27,7 +27,7 @@ _PIECE_BYTES = 1 << 16
 
 
 class SnapshotArchives:
-    """Saves and restores archives; see L{txconsul.endpoints.server_context.SnapshotArchives}."""
+    """Saves and restores archives; see L{txconsul.door.server_context.SnapshotArchives}."""
 
     def __init__(
         self, consensus: Consensus, snapshots: ISnapshotStore, slices: TimeSlicer, restored: Callable[[], object]

@@ -18,7 +18,7 @@ from txconsul.agent.snapshots.archive_verification import Prove, prove_here, pro
 from txconsul.consensus.startup import Recovery, last_known
 from txconsul.errors import Corrupt
 from txconsul.interfaces import ILogStore, ISnapshotStore, IStableStore
-from txconsul.records.snapshot import SnapshotMeta
+from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.storage.directory import DataDirectory, DirectoryRefused, load_node_id, store_node_id
 from txconsul.storage.disk_thread import DiskThread, Inline, Worker
 from txconsul.storage.log_metrics import LogCounts

@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from functools import cached_property
 from typing import Any
 
-from txconsul.agent.configuration.snapshot_agent import S3Storage
+from txconsul.agent.configuration.sections.snapshot_agent import S3Storage
 from txconsul.agent.snapshots.storage import StorageFailed
 
 #: Timeouts of a request in seconds, and the number of attempts.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from txconsul.agent.configuration.snapshot_agent import SnapshotAgent
+from txconsul.agent.configuration.sections.snapshot_agent import SnapshotAgent
 from txconsul.agent.snapshots.storage import Directory, Storage
 
 

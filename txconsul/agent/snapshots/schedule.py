@@ -24,7 +24,7 @@ from twisted.python.failure import Failure
 from txconsul.agent.snapshots.archive_verification import Prove, Restored, Unproven
 from txconsul.agent.snapshots.storage import Storage
 from txconsul.agent.timers import cancel
-from txconsul.endpoints.server_context import Saved, SnapshotArchives
+from txconsul.door.server_context import Saved, SnapshotArchives
 from txconsul.errors import TxconsulError
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.storage.disk_thread import Worker

@@ -13,7 +13,7 @@ from typing import Annotated, ClassVar
 from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 from txconsul.language.host_port import PORT_MAX
 from txconsul.records.base import OMIT_JSON, Record
 from txconsul.records.config_entry.base import ConfigEntry

@@ -12,7 +12,7 @@ from typing import Annotated, ClassVar
 from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 from txconsul.records.base import DURATION_INPUT, UINT, Duration, Record, Uint
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.domain_names import is_domain_name

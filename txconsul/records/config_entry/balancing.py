@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Annotated
 
 from txconsul.errors import InvalidRequest
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 from txconsul.records.base import DURATION_INPUT, OMIT_JSON, Duration, Record, Uint
 
 _BY_HASH = ("ring_hash", "maglev")

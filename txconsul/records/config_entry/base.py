@@ -12,7 +12,7 @@ from typing import Annotated, ClassVar, TypeVar
 from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest, several
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 from txconsul.records.base import OMIT_JSON, UINT, Record, Uint
 
 _META_PAIRS_MAX = 64

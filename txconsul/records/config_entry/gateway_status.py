@@ -1,7 +1,7 @@
 """
 The status of gateways and routes, which the leader writes to their field C{status}.
 
-Users cannot change it: a written entry keeps its previous status (L{txconsul.state.config_entries}).
+Users cannot change it: a written entry keeps its previous status (L{txconsul.state.mesh.config_entries}).
 
 Source: Consul's types Status, Condition and ResourceReference.
 """

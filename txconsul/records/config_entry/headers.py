@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Annotated
 
 from txconsul.errors import InvalidRequest
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 from txconsul.records.base import OMIT_JSON, Record
 
 _METHODS = frozenset(["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "CONNECT", "OPTIONS", "TRACE"])

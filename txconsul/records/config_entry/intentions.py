@@ -12,7 +12,7 @@ from typing import Annotated, ClassVar
 from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest, several
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 from txconsul.records.base import OMIT_JSON, TIME, Record
 from txconsul.records.config_entry.base import ConfigEntry, check_meta, refuse
 from txconsul.records.config_entry.headers import check_methods, check_paths

@@ -12,9 +12,9 @@ import msgspec
 from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest, several
-from txconsul.language.gobase64 import BadBase64, decode_base64
-from txconsul.language.goquote import quote
-from txconsul.language.gourl import address_problem
+from txconsul.language.go.base64 import BadBase64, decode_base64
+from txconsul.language.go.quote import quote
+from txconsul.language.go.url import address_problem
 from txconsul.records.base import DURATION_INPUT, OMIT_JSON, Duration, Record
 from txconsul.records.config_entry.base import ConfigEntry
 

@@ -12,21 +12,21 @@ from msgspec import DecodeError, json
 from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 from txconsul.records.base import HIDE_JSON, OMIT_JSON
-from txconsul.records.config_entry.base import ConfigEntry, refuse, refuse_if
-from txconsul.records.config_entry.envoy_extensions import check_extensions
-from txconsul.records.config_entry.locality import (
-    ServiceResolverFailoverPolicy,
-    ServiceResolverPrioritizeByLocality,
-    check_locality,
-)
-from txconsul.records.service import (
+from txconsul.records.catalog.services import (
     AccessLogsConfig,
     EnvoyExtension,
     ExposeConfig,
     MeshGatewayConfig,
     TransparentProxyConfig,
+)
+from txconsul.records.config_entry.base import ConfigEntry, refuse, refuse_if
+from txconsul.records.config_entry.envoy.extensions import check_extensions
+from txconsul.records.config_entry.locality import (
+    ServiceResolverFailoverPolicy,
+    ServiceResolverPrioritizeByLocality,
+    check_locality,
 )
 
 _NAME = "global"

@@ -12,7 +12,7 @@ from typing import Annotated, ClassVar
 from txconsul.errors import InvalidRequest
 from txconsul.language.bexpr_grammar import BadExpression, parse
 from txconsul.language.duration import format_duration
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 from txconsul.records.base import DURATION_TEXT, OMIT_JSON, Duration, Record, wire_name
 from txconsul.records.config_entry.balancing import LoadBalancer, check_balancer
 from txconsul.records.config_entry.base import ConfigEntry, refuse_if

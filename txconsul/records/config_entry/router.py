@@ -11,7 +11,7 @@ from typing import Annotated, ClassVar
 from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 from txconsul.records.base import DURATION_TEXT, OMIT_JSON, Duration, Record, Uint
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers, check_methods, check_paths

@@ -15,10 +15,10 @@ from msgspec.structs import replace
 from txconsul.errors import InvalidRequest, several
 from txconsul.language.host_port import PORT_MAX
 from txconsul.records.base import DURATION_INPUT, OMIT_JSON, UINT, Duration, Record, Uint
+from txconsul.records.catalog.services import EnvoyExtension, ExposeConfig, MeshGatewayConfig, TransparentProxyConfig
 from txconsul.records.config_entry.base import ConfigEntry, check_meta, refuse
-from txconsul.records.config_entry.envoy_extensions import check_extensions
+from txconsul.records.config_entry.envoy.extensions import check_extensions
 from txconsul.records.config_entry.proxy_defaults import check_mutual_tls_mode
-from txconsul.records.service import EnvoyExtension, ExposeConfig, MeshGatewayConfig, TransparentProxyConfig
 
 _PROTOCOLS = ("", "http", "http2", "grpc", "tcp")
 _BALANCES = ("", "exact_balance")

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Annotated, ClassVar
 
 from txconsul.errors import InvalidRequest
-from txconsul.language.goquote import quote
+from txconsul.language.go.quote import quote
 from txconsul.records.base import OMIT_JSON, Record
 from txconsul.records.config_entry.base import ConfigEntry
 

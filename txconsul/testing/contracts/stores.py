@@ -13,7 +13,7 @@ from twisted.internet.defer import Deferred
 from zope.interface.verify import verifyObject
 
 from txconsul.interfaces import ILogStore, ISnapshotSink, ISnapshotStore, IStableStore
-from txconsul.records.raft import Configuration, Entry, EntryType, Server, Suffrage
+from txconsul.records.raft.log import Configuration, Entry, EntryType, Server, Suffrage
 
 if TYPE_CHECKING:
     from twisted.trial.unittest import SynchronousTestCase as _TestCase

@@ -1,0 +1,87 @@
+"""The port for gRPC with TLS, with Envoys and cluster peers at once."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from OpenSSL import crypto
+from twisted.internet.defer import fail
+from twisted.internet.error import CannotListenError
+from twisted.internet.protocol import Factory
+from twisted.logger import formatEvent, globalLogPublisher
+
+from tests.agent.certificates.test_internal_tls import CA, CLIENT, SERVER, Files, shown
+from tests.agent.cluster.test_proxies import PATH, Calling
+from txconsul.grpc.client import Call
+from txconsul.net.dialing import OutgoingTLS, Target, TLSOptions, dial
+from txconsul.net.memory import MemoryNetwork
+from txconsul.net.tls.certificates import Identity
+from txconsul.testing import MemoryCluster
+from txconsul.xds.envoy_protobuf import LISTENER
+
+SERVICE = {"Name": "web", "Port": 80, "Connect": {"SidecarService": {}}}
+TRUSTING = Identity(trusted=(crypto.X509.from_cryptography(CA[0]),))
+
+
+class GRPCTLSTests(Files):
+    """Agents with C{tls.grpc}."""
+
+    def cluster(self, *, datacenters: tuple[str, ...] = ("dc1",), **grpc: Any) -> MemoryCluster:
+        """Start agents with a certificate for Envoys."""
+        configuration = {"ports": {"grpc_tls": 8503}, "tls": {"grpc": {**self.files(SERVER), **grpc}}}
+        cluster = MemoryCluster(1, 1, datacenters=datacenters, configuration=configuration).start()
+        self.addCleanup(cluster.stop)
+        cluster.advance(5)
+        return cluster
+
+    def listeners(self, cluster: MemoryCluster, agent: str, identity: Identity) -> list[str]:
+        """Register a proxy; return the names of the listeners that its Envoy gets with TLS."""
+        self.assertEqual(cluster[agent].ask("PUT", "/v1/agent/service/register", SERVICE).status, 200)
+        calling = Calling("web-sidecar-proxy")
+        call = Call(PATH, "agent", calling.begin)
+        factory: Any = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
+        options = TLSOptions(OutgoingTLS(identity), "server.dc1.consul", protocols=(b"h2",))
+        dial(cluster.client, Target(cluster[agent].address, 8503, options), factory, 5.0)
+        call.ended.addErrback(lambda _: None)  # refused
+        cluster.advance(6)
+        return [*calling.envoy.has.get(LISTENER, ())]
+
+    def test_envoy(self) -> None:
+        """Envoys get their configuration at servers and clients."""
+        cluster = self.cluster()
+        for agent in ("server1", "client1"):
+            self.assertEqual(self.listeners(cluster, agent, TRUSTING), ["public_listener:0.0.0.0:21000"])
+            ports = cluster[agent].ask("GET", "/v1/agent/self").json()["xDS"]["Ports"]
+            self.assertEqual(ports["TLS"], 8503)
+
+    def test_portInUse(self) -> None:
+        """If the port is in use, the agent says so, and runs without it."""
+        listen = MemoryNetwork.listen
+
+        def refuse(network: MemoryNetwork, description: str, factory: Any) -> Any:
+            if "8503" in description:
+                return fail(CannotListenError("127.0.0.1", 8503, OSError("address in use")))  # type: ignore[no-untyped-call]
+            return listen(network, description, factory)
+
+        self.patch(MemoryNetwork, "listen", refuse)
+        events: list[str] = []
+        globalLogPublisher.addObserver(note := lambda event: events.append(formatEvent(event)))
+        self.addCleanup(globalLogPublisher.removeObserver, note)
+        cluster = self.cluster()
+        self.assertEqual(cluster["server1"].ask("PUT", "/v1/kv/a", "1").text, "true")
+        self.assertEqual(len([one for one in events if "Envoys cannot connect with TLS" in one]), 2)
+        token = cluster["server1"].ask("POST", "/v1/peering/token", {"PeerName": "two"})
+        self.assertEqual(token.status, 200)
+        cluster.advance(1)
+        cluster.result(cluster["server1"].stop())
+
+    def test_verifyIncoming(self) -> None:
+        """Envoys need a certificate if C{verify_incoming} is set. Peers do not, and both use the port at once."""
+        cluster = self.cluster(datacenters=("dc1", "dc2"), verify_incoming=True)
+        token = cluster["server1"].ask("POST", "/v1/peering/token", {"PeerName": "two"}).json()["PeeringToken"]
+        body = {"PeerName": "one", "PeeringToken": token}
+        self.assertEqual(cluster["dc2-server1"].ask("POST", "/v1/peering/establish", body).status, 200)
+        cluster.advance(2)
+        self.assertEqual(cluster["server1"].ask("GET", "/v1/peering/two").json()["State"], "ACTIVE")
+        self.assertEqual(self.listeners(cluster, "server1", TRUSTING), [])
+        self.assertEqual(self.listeners(cluster, "server1", shown(CLIENT, CA)), ["public_listener:0.0.0.0:21000"])

@@ -1,0 +1,213 @@
+"""Every route gives the same response at the leader, a follower, a client agent and a server of another datacenter."""
+
+from __future__ import annotations
+
+import base64
+import gzip
+import json
+import re
+from itertools import count
+from typing import Any
+
+import jwt
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from tests.agent.certificates.test_internal_tls import CLIENT, FOREIGN_SERVER, SERVER, VERIFIED, Files
+from tests.api.route_samples import AGENT_DATA, DATA, RULES, SAMPLES, Request, Sample, Scope, invalid_variants
+from tests.api.test_request_dispatch import settings
+from txconsul.api.request_dispatch import API
+from txconsul.api.route_table import ROUTES_WITH_ACL
+from txconsul.net.http.http1 import Response
+from txconsul.records.acl.builtin_policies import ANONYMOUS
+from txconsul.testing import MemoryAgent, MemoryCluster
+
+ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
+#: What differs between two requests to the same agent, and the prefix that each forwarding agent adds to an error.
+VARIABLE = re.compile(
+    r"""
+    [0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12} | \d{4}-\d\d-\d\dT[\d:.]+Z | 777\d{4}
+    | -?\d\.\d{6,}(e-\d+)? | &dc=dc1 | at\ index\ \d+
+    | "(\w*Index|\w*Hash|LastContact|PeeringToken|ExpiresAt)":\s*("[^"]*"|\d+)
+    | (rpc\ error\ making\ call:\ )+
+    """,
+    re.VERBOSE,
+)
+#: Only the presence of these headers is compared.
+VARIABLE_HEADERS = ("date", "content-length", "x-consul-index", "x-consul-lastcontact", "age", "x-cache")
+
+
+def path(target: str) -> str:
+    """The whole target of a sample."""
+    return target if target.startswith("/") else f"/v1/{target}"
+
+
+def comparable(response: Response) -> tuple[int, dict[str, str], str]:
+    """A response without what is variable."""
+    headers = {
+        name: "" if name in VARIABLE_HEADERS else VARIABLE.sub("", value) for name, value in response.headers.items()
+    }
+    body = gzip.decompress(response.body) if headers.pop("content-encoding", "") else response.body
+    if "json" in headers.get("content-type", "") and body and "ndjson" not in headers["content-type"]:
+        body = json.dumps(json.loads(body), sort_keys=True).encode()
+    is_archive = body.startswith(b"\x1f\x8b")
+    return response.status, headers, "" if is_archive else VARIABLE.sub("", body.decode(errors="replace"))
+
+
+class SameResponseTests(Files):
+    """Two datacenters with TLS, gossip encryption and default deny."""
+
+    def test_everyRouteHasSample(self) -> None:
+        """A new route needs a sample in L{tests.api.route_samples}."""
+        api = API(None, settings(), ROUTES_WITH_ACL)
+        routes = {route.path.decode(): route.methods for route in ROUTES_WITH_ACL}
+        missing = {(path, method) for path, methods in routes.items() for method in methods}
+        for sample in SAMPLES:
+            route = api.path_of(path(sample.target).encode())
+            missing.discard((route, sample.method if sample.method in routes[route] else "*"))
+        self.assertEqual(missing, set())
+
+    def start(self, replicates_tokens: bool = True) -> None:
+        """Start the agents, and write the data of the samples."""
+        tokens = {"initial_management": ROOT, "agent": ROOT, "replication": ROOT}
+        replication = {"enable_token_replication": replicates_tokens}
+        configuration = {
+            "primary_datacenter": "dc1",
+            "acl": {"enabled": True, "default_policy": "deny", "tokens": tokens, **replication},
+            "encrypt": base64.b64encode(bytes(range(32))).decode(),
+            "ports": {"grpc_tls": 8503},
+        }
+        self.cluster = cluster = MemoryCluster(datacenters=("dc1", "dc2"), configuration=configuration)
+        self.agents = [cluster["server1"], cluster.add(), cluster.add(server=False), cluster["dc2-server1"]]
+        for agent, certificate in zip(self.agents, (SERVER, SERVER, CLIENT, FOREIGN_SERVER), strict=True):
+            agent.configuration["tls"] = {"internal_rpc": {**self.files(certificate), **VERIFIED}}
+            if agent.configuration["server"]:
+                agent.configuration["kv_events"] = {"enabled": True}
+        cluster.start()
+        self.addCleanup(cluster.stop)
+        cluster.advance(30)
+        self.assertEqual([agent.leads for agent in self.agents], [True, False, False, True])
+        key = ec.generate_private_key(ec.SECP256R1())
+        pem = key.public_key().public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
+        self.variables = {
+            "$PUBLIC_KEY": json.dumps(pem.decode())[1:-1],
+            "$JWT": jwt.encode({"sub": "a", "nbf": 1, "exp": 2_000_000_000}, key, "ES256"),
+        }
+        self.numbers = count(7770000)
+        for request in DATA:
+            self.prepare(self.agents[0], request)
+        for agent in self.agents:
+            for request in AGENT_DATA:
+                self.prepare(agent, request)
+        self.limited, self.powerless = self.token("limited", RULES), self.token("powerless", "")
+        self.variables["$LIMITED"] = self.limited
+        cluster.advance(30)
+
+    def token(self, name: str, rules: str) -> str:
+        """Create a token. @return: its secret."""
+        self.prepare(self.agents[0], ("PUT", "acl/policy", {"Name": name, "Rules": rules}))
+        secret: str = self.prepare(self.agents[0], ("PUT", "acl/token", {"Policies": [{"Name": name}]}))["SecretID"]
+        return secret
+
+    def send(self, agent: MemoryAgent, request: Request, secret: str) -> Response:
+        """Send a request with the present values of the variables."""
+        method, target, body = request
+        if isinstance(body, dict | list):
+            body = json.dumps(body)
+        for name, value in self.variables.items():
+            target, body = target.replace(name, value), body and body.replace(name, value)
+        return agent.ask(method, path(target), body, {"X-Consul-Token": secret, "Accept-Encoding": "gzip"})
+
+    def prepare(self, agent: MemoryAgent, request: Request) -> Any:
+        """Write with the management token. @return: the response's JSON."""
+        response = self.send(agent, request, ROOT)
+        self.assertEqual(response.status, 200, (request, response.text))
+        return json.loads(
+            (gzip.decompress(response.body) if "content-encoding" in response.headers else response.body) or "null"
+        )
+
+    def response(self, agent: MemoryAgent, sample: Sample, secret: str) -> tuple[int, dict[str, str], str]:
+        """Send a sample to an agent."""
+        self.variables["$N"] = str(next(self.numbers))
+        if sample.before is not None:
+            created = self.prepare(self.agents[0], sample.before)
+            if isinstance(created, dict):
+                self.variables["$ID"] = (
+                    created.get("ID") or created.get("AccessorID") or created.get("PeeringToken", "")
+                )
+        target = sample.target
+        if sample.scope is Scope.FEDERATION and agent is self.agents[-1]:
+            target += "&dc=dc1" if "?" in target else "?dc=dc1"
+        return comparable(self.send(agent, (sample.method, target, sample.body), secret))
+
+    def differences(self, sample: Sample, secret: str) -> list[str]:
+        """Send a sample to all agents. @return: how their responses differ from the leader's."""
+        agents = self.agents[:-1] if sample.scope is Scope.DATACENTER else self.agents
+        responses = [self.response(agent, sample, secret) for agent in agents]
+        token = "limited" if secret == self.limited else "powerless"
+        name = f"{sample.method} {sample.target} {sample.body!s:.200} ({token})"
+        if secret == self.limited and sample.status not in (None, responses[0][0]):
+            return [f"{name}: {responses[0]}"]
+        parts = 1 if sample.scope is Scope.AGENT else 3
+        return [
+            f"{name} at {agent.name}: {actual} instead of {expected}"
+            for agent, response in zip(agents, responses, strict=True)
+            for actual, expected in zip(response[:parts], responses[0], strict=False)
+            if actual != expected
+        ]
+
+    def test_sameResponse(self) -> None:
+        """Status, headers and body are equal, for a token with some permissions and for one with none."""
+        self.start()
+        differences = []
+        for sample in SAMPLES:
+            differences += self.differences(sample, self.powerless)
+            if sample.status is not None:
+                differences += self.differences(sample, self.limited)
+        self.assertEqual(len(differences), 0, "\n".join(differences))
+
+    def test_withoutTokenReplication(self) -> None:
+        """A datacenter that has no tokens forwards requests about them, and about the auth methods of others."""
+        self.start(replicates_tokens=False)
+        samples = [sample for sample in SAMPLES if "acl/" in sample.target and sample.target != "acl/logout"]
+        differences = [line for sample in samples for line in self.differences(sample, self.limited)]
+        self.assertEqual(len(differences), 0, "\n".join(differences))
+
+    def test_sameErrors(self) -> None:
+        """Errors keep their status and text when they are forwarded."""
+        self.start()
+        differences = []
+        for sample in SAMPLES:
+            for _, target, body in (
+                invalid_variants(sample) if sample.status and sample.scope is not Scope.AGENT else ()
+            ):
+                differences += self.differences(sample._replace(target=target, body=body, status=None), self.limited)
+        self.assertEqual(len(differences), 0, "\n".join(differences))
+
+    def test_anonymous(self) -> None:
+        """No agent tells the anonymous token that results were filtered, not even by a query's token."""
+        self.start()
+        update = {"Policies": [{"Name": "limited"}]}
+        self.prepare(self.agents[0], ("PUT", f"acl/token/{ANONYMOUS}", update))
+        self.cluster.advance(60)
+        told = dict.fromkeys((self.limited, "anonymous", ""), 0)
+        for sample in SAMPLES:
+            for agent in self.agents if sample.method == "GET" and sample.status else ():
+                for secret in told:
+                    _, headers, body = self.response(agent, sample, secret)
+                    told[secret] += "x-consul-results-filtered-by-acls" in headers or 'FilteredByACLs": true' in body
+        self.assertEqual([bool(number) for number in told.values()], [True, False, False])
+
+    def test_notFoundHasIndex(self) -> None:
+        """A client that accepts gzip can wait for what is missing."""
+        self.start()
+        for sample in SAMPLES:
+            if sample.status == 404 and sample.scope is Scope.FEDERATION:
+                self.assertGreater(self.send(self.agents[2], sample[:3], self.limited).index, 0, sample.target)
+
+    def test_unknownToken(self) -> None:
+        """A secondary datacenter, which is never bootstrapped itself, does not ask for that."""
+        self.start()
+        for agent in self.agents:
+            response = self.send(agent, ("GET", "kv/a", b""), "unknown")
+            self.assertEqual((response.status, VARIABLE.sub("", response.text)), (403, "ACL not found"))

@@ -1,0 +1,46 @@
+"""Service health by streaming, as Consul's client agents read it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.internet.protocol import Factory
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.agent.cluster.test_proxies import Calling
+from txconsul.grpc.client import Call, CallFailed
+from txconsul.grpc.server import Status
+from txconsul.rpc.server_port_protocols import FirstByte
+from txconsul.testing import MemoryCluster
+
+
+class OnServerPort(Call):
+    """A call on the port that gRPC shares with other protocols."""
+
+    def connectionMade(self) -> None:
+        """Say which protocol follows."""
+        transport: Any = self.transport
+        transport.write(bytes([FirstByte.GRPC]))
+        super().connectionMade()
+
+
+class StreamingTests(SynchronousTestCase):
+    """C{rpc.enable_streaming}."""
+
+    def test_disabled(self) -> None:
+        """The method is there by default, and refuses a request without a topic."""
+        for rpc, status in (({}, Status.INVALID_ARGUMENT), ({"enable_streaming": False}, Status.UNIMPLEMENTED)):
+            cluster = MemoryCluster(1, configuration={"rpc": rpc}).start()
+            self.addCleanup(cluster.stop)
+            cluster.advance(3)
+            calling = Calling("")
+            calling._saying = [b""]
+            call = OnServerPort("/subscribe.StateChangeSubscription/Subscribe", "server", calling.begin)
+            factory: Any = Factory.forProtocol(lambda made=call: made)
+            cluster.client.connect(f"tcp:{cluster['server1'].address}:8300", factory)
+            cluster.advance(1)
+            call.end()
+            cluster.advance(1)
+            error = self.failureResultOf(call.ended, CallFailed).value
+            assert isinstance(error, CallFailed)
+            self.assertEqual(error.status, status)

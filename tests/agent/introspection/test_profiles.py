@@ -1,0 +1,105 @@
+"""Profiles of the agent's own process, in the format of Google's pprof."""
+
+from __future__ import annotations
+
+import gzip
+import time
+from typing import Any
+
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.agent.introspection.profiles import NotProfiled, Profiles
+from txconsul.codec.pprof import _MESSAGES, Frame, Measure, encode_profile, profile_text
+from txconsul.errors import BadRequest, NotFound, TxconsulError
+
+
+def read(data: bytes) -> tuple[dict[str, Any], dict[tuple[str, ...], list[int]]]:
+    """Return the value types of a profile, and the sums of its samples by the names of their functions."""
+    message = _MESSAGES["Profile"].FromString(gzip.decompress(data))
+    texts = message.string_table
+    names = {one.id: texts[one.name] for one in message.function}
+    places = {one.id: names[one.line[0].function_id] for one in message.location}
+    measures = {texts[one.type]: texts[one.unit] for one in message.sample_type}
+    samples: dict[tuple[str, ...], list[int]] = {}
+    for one in message.sample:  # one for each combination of lines
+        stack = tuple([places[id] for id in one.location_id])
+        samples[stack] = [
+            sum(values) for values in zip(samples.get(stack, [0] * len(measures)), one.value, strict=True)
+        ]
+    return measures, samples
+
+
+def burn(seconds: float) -> None:
+    """Use CPU time."""
+    end = time.thread_time() + seconds
+    while time.thread_time() < end:
+        pass
+
+
+class FormatTests(SynchronousTestCase):
+    """Stacks and values."""
+
+    def test_encoded(self) -> None:
+        """The encoded data is decoded again; a function with samples at two lines exists once."""
+        samples = {(Frame("b", "x", 12, 10), Frame("a", "x", 3, 1)): (3, 30), (Frame("a", "x", 4, 1),): (1, 10)}
+        measures = (Measure("samples", "count"), Measure("cpu", "nanoseconds"))
+        data = encode_profile(measures, samples, duration_ns=5)
+        self.assertEqual(
+            read(data), ({"samples": "count", "cpu": "nanoseconds"}, {("b", "a"): [3, 30], ("a",): [1, 10]})
+        )
+        message = _MESSAGES["Profile"].FromString(gzip.decompress(data))
+        self.assertEqual((len(message.function), len(message.location), message.string_table[0]), (2, 3, ""))
+        self.assertIn("3 samples, 30 cpu\n    b  x:12\n    a  x:3\n", profile_text("cpu", measures, samples))
+
+
+class ProfileTests(SynchronousTestCase):
+    """The available profiles, with a simulated clock."""
+
+    def setUp(self) -> None:
+        self.clock = Clock()
+        self.profiles = Profiles(self.clock, lambda: 0, self.clock.getDelayedCalls)
+
+    def test_cpu(self) -> None:
+        """The function that uses the CPU time is named."""
+        making: Any = self.profiles.make("profile", 5, False)
+        self.assertRaises(TxconsulError, self.profiles.make, "profile", 5, False)
+        burn(0.5)  # five times what is expected below: the system's timer can be late
+        self.clock.advance(5)
+        measures, samples = read(self.successResultOf(making))
+        self.assertEqual(measures["cpu"], "nanoseconds")
+        burnt = sum(values[1] for stack, values in samples.items() if "burn" in stack)
+        self.assertGreater(burnt, 100_000_000)
+
+    def test_cancelled(self) -> None:
+        """Cancelling ends a profile, and the next one can start."""
+        for _ in range(2):
+            making: Any = self.profiles.make("profile", 5, False)
+            making.cancel()
+            self.failureResultOf(making)
+        self.assertEqual(self.clock.getDelayedCalls(), [])
+
+    def test_memory(self) -> None:
+        """Memory that was allocated meanwhile has the line of its allocation."""
+        making: Any = self.profiles.make("heap", 0, False)
+        kept = [bytes(1000) for _ in range(1000)]
+        self.clock.advance(1)
+        measures, samples = read(self.successResultOf(making))
+        self.assertEqual(measures, {"inuse_objects": "count", "inuse_space": "bytes"})
+        taken = max(values[1] for stack, values in samples.items() if __file__ in stack[0])
+        self.assertGreater(taken, 1000 * len(kept))
+
+    def test_threads(self) -> None:
+        """The stack of each thread, and the delayed calls."""
+        self.clock.callLater(5, burn, 1)
+        text = self.profiles.make("goroutine", 0, True)
+        assert isinstance(text, bytes)
+        self.assertIn(b"thread MainThread", text)
+        self.assertIn(b"    burn  ", text)
+
+    def test_others(self) -> None:
+        """Unavailable profiles are refused with their name."""
+        for name, error in (("trace", NotProfiled), ("nosuch", NotFound)):
+            self.assertIn(name, str(self.assertRaises(error, self.profiles.make, name, 0, False)))
+        self.assertRaises(BadRequest, self.profiles.make, "profile", 100_000, False)
+        self.assertIn(b"/debug/pprof/heap", self.profiles.make("", 0, False))  # type: ignore[arg-type]

@@ -1,0 +1,51 @@
+"""Log lines are written in a thread."""
+
+from __future__ import annotations
+
+from threading import Event
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.agent.logs import thread as log_thread
+from txconsul.agent.logs.thread import LogThread
+
+DEADLINE_SECONDS = 120
+
+
+class Disk:
+    """Hangs until C{works} is set, and has no room for the line C{full}."""
+
+    def __init__(self) -> None:
+        self.lines: list[str] = []
+        self.entered, self.works = Event(), Event()
+
+    def write(self, text: str) -> None:
+        """Take a line."""
+        self.entered.set()
+        self.works.wait(DEADLINE_SECONDS)
+        if text == "full":
+            raise OSError("no space")
+        self.lines.append(text)
+
+    def flush(self) -> None:
+        """Nothing."""
+
+
+class LogThreadTests(SynchronousTestCase):
+    """L{LogThread}."""
+
+    def test_hangingDisk(self) -> None:
+        """The caller goes on. The first lines are kept in order, and the log says how many were lost."""
+        self.patch(log_thread, "QUEUED_MAX", 6)
+        self.patch(log_thread, "CLOSE_SECONDS", DEADLINE_SECONDS)
+        disk = Disk()
+        log = LogThread(disk, "lost {}".format)
+        log.write("first")
+        self.assertTrue(disk.entered.wait(DEADLINE_SECONDS))
+        for line in ("a", "full", "b", "c", "d"):
+            log.write(line)
+            log.flush()
+        self.assertEqual(disk.lines, [])
+        disk.works.set()
+        log.close()
+        self.assertEqual(disk.lines, ["first", "a", "b", "lost 3"])

@@ -1,0 +1,292 @@
+"""The leaf certificates of an agent."""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Any
+from unittest.mock import patch
+
+from cryptography import x509
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred
+from twisted.internet.task import Clock
+from twisted.python.failure import Failure
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.connect.making import CLUSTER, NOW, TRUST, authority
+from txconsul.agent.mesh.leaf_certificates import KEPT_SECONDS, LeafCertificates, SigningContext, Subject
+from txconsul.connect import signing
+from txconsul.connect.certificate_parsing import nanoseconds, read_certificate, read_key, root_record
+from txconsul.connect.leaf_signing_requests import read_leaf_subject
+from txconsul.door.method_registry import Answer
+from txconsul.endpoints.mesh.ca import SigningTooOften
+from txconsul.errors import NoKnownServers, PermissionDenied
+from txconsul.language.go.time import pack_time
+from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert
+from txconsul.records.query import Context, QueryOptions
+from txconsul.storage.disk_thread import Inline
+
+DAY = 86400.0
+#: The default duration of a blocking query in seconds.
+WAIT = 300.0
+
+
+class Authority:
+    """
+    Simulated servers.
+
+    @ivar signed: the tokens of the certificate requests.
+    @ivar refused: an error that they return instead.
+    """
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._news: list[Deferred[Any]] = []
+        self.signed: list[str] = []
+        self.refused: Exception | None = None
+        self.set_by = 0.0
+        self.index = 0
+        self.change(1)
+
+    def change(self, seed: int) -> None:
+        """Sign with another root."""
+        self.key, self.certificate = authority(seed)
+        self.index += 100
+        record = root_record(self.certificate.public_bytes(signing.Encoding.PEM).decode(), "consul", CLUSTER)
+        self.roots = IndexedCARoots(active_root_id=record.id, roots=(record,), trust_domain=TRUST)
+        news, self._news = self._news, []
+        for one in news:
+            one.callback(Answer(self.index, self.roots))
+
+    def call(self, method: str, request: Any, context: Context) -> Any:
+        """See L{ICaller}."""
+        if self.refused is not None:
+            raise self.refused
+        if method == "ConnectCA.Roots":
+            if request.options.min_query_index < self.index:
+                return Answer(self.index, self.roots)
+            self._news.append(Deferred())
+            return self._news[-1]
+        self.signed.append(context.token)
+        wanted = read_leaf_subject(request.csr, "dc1", "consul", TRUST)
+        public: Any = wanted.request.public_key()
+        now = NOW + self._clock.seconds() + self.set_by
+        pem = signing.leaf(wanted.names, public, self.certificate, self.key, len(self.signed), now, 3 * DAY)
+        made = read_certificate(pem)
+        self.index += 1
+        return IssuedCert(
+            cert_pem=pem,
+            modify_index=self.index,
+            valid_after=pack_time(nanoseconds(made.not_valid_before_utc)),
+            valid_before=pack_time(nanoseconds(made.not_valid_after_utc)),
+        )
+
+
+class LeavesTests(SynchronousTestCase):
+    """L{LeafCertificates}."""
+
+    def setUp(self) -> None:
+        self.clock = Clock()
+        self.authority = Authority(self.clock)
+        self.set_by = 0.0
+        making = SigningContext(
+            Inline(), Random(1).randbytes, Random(1), lambda: NOW + self.clock.seconds() + self.set_by, self.clock
+        )
+        self.leaves = LeafCertificates("dc1", self.authority, making, wait=WAIT)  # type: ignore[arg-type]
+        self.leaves.startService()
+        self.addCleanup(self.leaves.stopService)
+
+    def get(self, name: str = "web", min_index: int = 0, token: str = "") -> Answer:
+        """Return a certificate that is available in this turn."""
+        found = self.leaves.of_service(name, token, min_index, 0.0)
+        if isinstance(found, Deferred):
+            self.clock.advance(0)
+            found = self.successResultOf(found)
+        assert isinstance(found, Answer)
+        return found
+
+    def pass_days(self, days: float) -> None:
+        """Advance the time hour by hour."""
+        self.clock.pump([3600.0] * int(days * 24))
+
+    def test_held(self) -> None:
+        """A certificate is requested once, and has its private key. Each service and each token has its own."""
+        found = self.get().value
+        certificate = read_certificate(found.cert_pem)
+        self.assertEqual(certificate.public_key(), read_key(found.private_key_pem).public_key())
+        self.assertIs(self.get().value, found)
+        self.get("db")
+        self.get(token="t")
+        self.assertEqual(self.authority.signed, ["", "", "t"])
+
+    def test_together(self) -> None:
+        """Concurrent queries for the same certificate share one request."""
+        asked = [self.leaves.of_service("web", "", 0, 0.0) for _ in range(3)]
+        self.clock.advance(0)
+        self.assertEqual(len({id(self.successResultOf(one).value) for one in asked}), 1)  # type: ignore[arg-type]
+        self.assertEqual(len(self.authority.signed), 1)
+
+    def test_waits(self) -> None:
+        """
+        A blocking query waits for the next certificate, at most for its duration; one with an older index returns
+        immediately.
+        """
+        index = self.get().index
+        self.assertTrue(self.get(min_index=index - 1).cached.hit)  # type: ignore[union-attr]
+        waiting = self.leaves.of_service("web", "", index, 60.0)
+        assert isinstance(waiting, Deferred)
+        self.clock.advance(59)
+        self.assertNoResult(waiting)
+        self.clock.advance(1)
+        self.assertEqual(self.successResultOf(waiting).index, index)
+
+    def test_otherRoot(self) -> None:
+        """After a change of the CA's root, a query gets a new certificate immediately, a blocking one soon."""
+        index = self.get().index
+        waiting = self.leaves.of_service("web", "", index, 60.0)
+        assert isinstance(waiting, Deferred)
+        self.authority.change(2)
+        self.clock.pump([0, 30, 0])
+        read_certificate(self.successResultOf(waiting).value.cert_pem).verify_directly_issued_by(
+            self.authority.certificate
+        )
+        self.authority.change(3)
+        self.clock.advance(0)
+        read_certificate(self.get().value.cert_pem).verify_directly_issued_by(self.authority.certificate)
+
+    def test_renewed(self) -> None:
+        """A certificate is renewed while it is in use, and dropped when it was not used for a long time."""
+        first = self.get()
+        self.pass_days(2.8)
+        self.assertGreater(self.get().index, first.index)
+        asked = len(self.authority.signed)
+        self.pass_days(2 * KEPT_SECONDS / DAY + 3)
+        self.assertLessEqual(len(self.authority.signed), asked + 2)
+        self.assertEqual(self.leaves._held, {})
+
+    def set_clocks(self, days: float) -> None:
+        """Set the wall clock, as after a suspension of the machine."""
+        self.set_by += days * DAY
+        self.authority.set_by = self.set_by
+
+    def test_clockSet(self) -> None:
+        """After a change of the wall clock, no expired certificate is returned."""
+        first = self.get()
+        self.set_clocks(4)
+        self.assertGreater(self.get().index, first.index)
+        self.set_clocks(4)
+        for min_index in (0, 1):
+            self.authority.refused = NoKnownServers()
+            asked = self.leaves.of_service("web", "", min_index, 20.0)
+            assert isinstance(asked, Deferred)
+            self.clock.advance(20.0)
+            self.failureResultOf(asked)
+        self.authority.refused = None
+
+    def test_clockSetWhileWaiting(self) -> None:
+        """A blocking query gets a new certificate soon after the wall clock was set past the end of the old one."""
+        index = self.get().index
+        waiting = self.leaves.of_service("web", "", index, 300.0)
+        assert isinstance(waiting, Deferred)
+        self.clock.advance(60.0)
+        self.set_clocks(4)
+        self.assertNoResult(waiting)
+        self.clock.pump([10.0] * 4)
+        self.assertGreater(self.successResultOf(waiting).index, index)
+
+    def test_clockWrong(self) -> None:
+        """An agent whose clock is far ahead of the CA's does not request certificates all the time."""
+        self.set_by = 10 * DAY
+        self.get()
+        self.clock.pump([1.0] * 600)
+        self.assertLess(len(self.authority.signed), 12)
+
+    def test_many(self) -> None:
+        """The number of certificates is limited; those that were never issued are dropped, too."""
+        with patch("txconsul.agent.mesh.leaf_certificates.HELD_MAX", 3):
+            self.leaves.keep(Subject(node="n1"), self.get("a").value, lambda issued, roots: None)
+            for name in "abcda":
+                self.get(name)
+            self.authority.refused = NoKnownServers()
+            for name in "xyz":
+                refused = self.leaves.of_service(name, "", 0, 0.0)
+                assert isinstance(refused, Deferred)
+                self.clock.advance(0)
+                self.failureResultOf(refused, NoKnownServers)
+        self.assertIn(Subject(node="n1"), self.leaves._held)
+        self.assertLessEqual(len(self.leaves._held), 3)
+
+    def test_notGiven(self) -> None:
+        """If no certificate can be issued, the error has the reason; a valid old one is still returned."""
+        self.authority.refused = NoKnownServers()
+        asked = self.leaves.of_service("web", "", 0, 0.0)
+        assert isinstance(asked, Deferred)
+        self.clock.advance(0)
+        self.failureResultOf(asked, NoKnownServers)
+        self.authority.refused = None
+        held = self.get().value
+        self.authority.change(2)
+        self.clock.advance(0)
+        self.authority.refused = SigningTooOften()
+        self.assertIs(self.get().value, held)
+        self.pass_days(3.1)
+        late = self.leaves.of_service("web", "", 0, 0.0)
+        assert isinstance(late, Deferred)
+        self.clock.advance(0)
+        self.failureResultOf(late, SigningTooOften)
+
+    def test_askedAgainAtOnce(self) -> None:
+        """A client may ask again as soon as it gets the error, and gets the certificate if there is one now."""
+
+        def ask_again(reason: Failure) -> Any:
+            reason.trap(PermissionDenied)
+            self.authority.refused = None
+            return self.leaves.of_service("web", "", 0, 0.0)
+
+        self.authority.refused = PermissionDenied()
+        asked = self.leaves.of_service("web", "", 0, 0.0)
+        assert isinstance(asked, Deferred)
+        asked.addErrback(ask_again)
+        self.clock.advance(0)
+        self.clock.advance(0)
+        self.assertTrue(self.successResultOf(asked).value.cert_pem)
+
+    def test_kept(self) -> None:
+        """The agent's own certificate is always renewed, and each change is reported."""
+        own = Subject(node="n1", names=("localhost",))
+        issued_leaves: list[tuple[IssuedCert, IndexedCARoots]] = []
+        self.leaves.keep(own, self.get().value, lambda issued, roots: issued_leaves.append((issued, roots)))
+        self.pass_days(30)
+        self.assertGreater(len(issued_leaves), 9)
+        names = read_certificate(issued_leaves[-1][0].cert_pem).extensions.get_extension_for_class(
+            x509.SubjectAlternativeName
+        )
+        self.assertEqual(names.value.get_values_for_type(x509.DNSName), ["localhost"])
+        self.authority.change(2)
+        self.clock.advance(0)
+        self.assertEqual(issued_leaves[-1][1].active_root_id, self.authority.roots.active_root_id)
+
+    def test_noCircle(self) -> None:
+        """A server that does not block, for example while it stops, is not queried in a busy loop."""
+        self.get()
+        asked = 0
+        honest = self.authority.call
+
+        def hasty(method: str, request: Any, context: Context) -> Any:
+            nonlocal asked
+            asked += 1
+            return honest(method, replace(request, options=QueryOptions()), context)
+
+        self.authority.call = hasty  # type: ignore[method-assign]
+        self.authority.change(2)
+        self.clock.pump([1.0] * 100)
+        self.assertLess(asked, 50)
+
+    def test_stops(self) -> None:
+        """When the agent stops, all queries return, and no delayed call remains."""
+        index = self.get().index
+        waiting = self.leaves.of_service("web", "", index, 60.0)
+        assert isinstance(waiting, Deferred)
+        self.leaves.stopService()
+        self.assertEqual(self.successResultOf(waiting).index, index)
+        self.assertEqual(self.clock.getDelayedCalls(), [])

@@ -1,0 +1,303 @@
+"""C{/v1/txconsul/kv/events}: long polls and streams."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any
+from unittest.mock import Mock
+
+from twisted.internet.address import IPv4Address
+from twisted.internet.defer import Deferred, fail
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.api.test_request_dispatch import Asking, settings
+from tests.door.test_token_resolver import Guarded
+from tests.http.connected import Transport, get
+from txconsul.api.request_dispatch import API
+from txconsul.api.route_table import ROUTES
+from txconsul.endpoints.kv.events import QUIET_SECONDS, EventsDisabled
+from txconsul.errors import IndexNotReached, NoKnownServers, NoLeader, NotYetUpgraded, PermissionDenied, RetryElsewhere
+from txconsul.http.request import Request
+from txconsul.http.server import UNREAD_SECONDS_MAX, HTTPFactory
+from txconsul.records.acl.objects import ACLTokenBatchDeleteRequest
+from txconsul.records.command import Command
+from txconsul.records.kv.keys import DirEntry, KVSRequest
+from txconsul.rpc_api.remote_errors import HOP, refusal
+from txconsul.state.kv_events.history import HistoryLimits
+from txconsul.state.kv_events.publisher import WOKEN_AT_ONCE
+
+EVENTS = "/v1/txconsul/kv/events"
+
+
+def messages(lines: bytes) -> list[tuple[int, list[str]]]:
+    """The indexes and the events, as type and key."""
+    return [
+        (message["Index"], [f"{event['Type']} {event['Key']}" for event in message.get("Events", ())])
+        for message in map(json.loads, lines.splitlines())
+    ]
+
+
+class PollTests(SynchronousTestCase):
+    """One request after the other."""
+
+    def setUp(self) -> None:
+        self.asking = Asking()
+        self.served = self.asking.served
+
+    def put(self, key: str, value: bytes = b"1") -> None:
+        """Write a key."""
+        self.assertEqual(self.asking.ask("PUT", f"/v1/kv/{key}", value).status, 200)
+
+    def poll(self, query: str) -> list[Any]:
+        """The later answer."""
+        found: list[Any] = []
+        waiting = self.asking.raw("GET", f"{EVENTS}?{query}")
+        self.assertIsInstance(waiting, Deferred)
+        waiting.addBoth(found.append)
+        self.assertEqual(found, [])
+        return found
+
+    def test_disabled(self) -> None:
+        """Without the setting, the error names it."""
+        answer = self.asking.ask("GET", EVENTS)
+        self.assertEqual(answer.status, 500)
+        self.assertIn(b"kv_events { enabled = true }", answer.body)
+
+    def test_poll(self) -> None:
+        """Without an index the answer is the present one; with one, all events after it, by prefix."""
+        self.served.keep_events()
+        self.put("a")
+        answer = self.asking.ask("GET", EVENTS)
+        self.assertEqual(answer.body, b'{"Index":1}\n')
+        self.assertIn(b"Content-Type: application/x-ndjson\r\n", answer.head)
+        for key in ("b", "c/1", "b"):
+            self.put(key, key.encode() * self.served.consensus.last_index)
+        all_ = self.asking.ask("GET", f"{EVENTS}?from=1")
+        self.assertEqual(messages(all_.body), [(2, ["put b"]), (3, ["put c/1"]), (4, ["put b"])])
+        some = self.asking.ask("GET", f"{EVENTS}?from=1&prefix=c%2F")
+        self.assertEqual(messages(some.body), [(3, ["put c/1"])])
+
+    def test_waits(self) -> None:
+        """If there is no event, the request waits for one."""
+        self.served.keep_events()
+        self.put("a")
+        found = self.poll("from=1&prefix=b")
+        self.put("a", b"2")
+        self.served.clock.advance(QUIET_SECONDS - 1)
+        self.assertEqual(found, [])
+        self.put("bb")
+        self.assertEqual(messages(found[0].body), [(3, ["put bb"])])
+        self.assertEqual(self.served.clock.getDelayedCalls(), [])
+
+    def test_quiet(self) -> None:
+        """After ten seconds, or C{wait}, the answer is the present index."""
+        self.served.keep_events()
+        self.put("a")
+        quiet, impatient = self.poll("from=1&prefix=b"), self.poll("from=1&prefix=b&wait=2s")
+        self.put("a", b"2")
+        self.served.clock.advance(2)
+        self.assertEqual((quiet, impatient[0].body), ([], b'{"Index":2}\n'))
+        self.served.clock.advance(8)
+        self.assertEqual(quiet[0].body, b'{"Index":2}\n')
+
+    def test_gone(self) -> None:
+        """What is not kept any more gives 410, at once."""
+        feed = self.served.keep_events(HistoryLimits(entries=2))
+        for number in range(5):
+            self.put("a", b"%d" % number)
+        feed.history.trim()
+        answer = self.asking.ask("GET", f"{EVENTS}?from=2")
+        self.assertEqual(answer.status, 410)
+        self.assertIn(b"events after index 2 are gone, only those after 3", answer.body)
+        self.assertEqual(self.asking.ask("GET", f"{EVENTS}?from=3").status, 200)
+
+    def test_replacedMeanwhile(self) -> None:
+        """So does a restored snapshot, for requests that wait."""
+        feed = self.served.keep_events()
+        self.put("a")
+        found = self.poll("from=1")
+        self.served.consensus.last_index = 10
+        feed.replaced()
+        self.served.clock.advance(QUIET_SECONDS)
+        self.assertEqual(found[0].status, 410)
+
+    def test_ahead(self) -> None:
+        """An index from the future is waited for, as this server may be behind."""
+        self.served.keep_events()
+        self.put("a")
+        found = self.poll("from=3")
+        self.put("b")
+        self.put("c")
+        self.served.clock.advance(2)
+        self.assertEqual(found, [])
+        self.put("d")
+        self.assertEqual(messages(found[0].body), [(4, ["put d"])])
+        found = self.poll("from=999")
+        self.served.clock.advance(self.served.context.hold_timeout)
+        self.assertEqual(found[0].status, 410)
+        self.assertIn(b"this server is at index 4, not yet at 999", found[0].body)
+
+    def test_badParameters(self) -> None:
+        """Errors name the parameter."""
+        self.served.keep_events()
+        for query, text in {"from=x": b"from: expected an index, got 'x'", "wait=x": b"Invalid wait time"}.items():
+            answer = self.asking.ask("GET", f"{EVENTS}?{query}")
+            self.assertEqual((answer.status, answer.body), (400, text))
+
+    def test_stop(self) -> None:
+        """When the server stops, nothing waits any more."""
+        self.served.keep_events()
+        self.put("a")
+        found = self.poll("from=1")
+        self.served.door.close()
+        self.assertEqual(found[0].body, b'{"Index":1}\n')
+        self.assertEqual(self.asking.ask("GET", f"{EVENTS}?from=1").status, 500)
+
+
+class StreamTests(SynchronousTestCase):
+    """Server-Sent Events, with access control."""
+
+    def setUp(self) -> None:
+        """The token C{boss} may read keys that begin with C{a}."""
+        self.served = Guarded()
+        self.served.keep_events()
+        api = API(self.served.door, settings(), ROUTES)
+        self.factory = HTTPFactory(api, self.served.clock, now_utc=lambda: 0)
+
+    def follow(self, query: str = "", *lines: bytes, token: bytes = b"boss") -> Transport:
+        """Open a stream."""
+        protocol = self.factory.buildProtocol(IPv4Address("TCP", "10.0.0.1", 5))
+        transport = Transport()
+        transport.protocol = protocol
+        protocol.makeConnection(transport)
+        target = f"{EVENTS}{query}".encode()
+        protocol.dataReceived(get(target, b"Accept: text/event-stream", b"X-Consul-Token: " + token, *lines))
+        self.served.clock.advance(0.001)
+        return transport
+
+    def put(self, key: bytes, value: bytes = b"1") -> int:
+        """Write a key. @return: its index."""
+        self.served.write(Command.KVS, KVSRequest(op="set", dir_ent=DirEntry(key=key, value=value)))
+        self.served.clock.advance(0)
+        return self.served.consensus.last_index
+
+    def events(self, transport: Transport) -> list[tuple[int, list[str]]]:
+        """What has come since the last call."""
+        self.served.clock.advance(0)
+        found = []
+        for id, line in re.findall(rb"id: ([0-9]+)\ndata: (.*)\n\n", transport.taken()):
+            found += messages(line)
+            self.assertEqual(int(id), found[-1][0])
+        return found
+
+    def test_stream(self) -> None:
+        """It begins with the present index, then gives each event, and the index every ten seconds."""
+        first = self.put(b"a")
+        transport = self.follow()
+        self.assertIn(b"200 OK", transport.value())
+        self.assertIn(b"Content-Type: text/event-stream\r\n", transport.value())
+        self.assertTrue(transport.value().endswith(b'id: %d\ndata: {"Index":%d}\n\n\r\n' % (first, first)))
+        transport.taken()
+        self.put(b"ab")
+        self.assertEqual(self.events(transport), [(first + 1, ["put ab"])])
+        self.served.clock.advance(QUIET_SECONDS)
+        self.assertEqual(self.events(transport), [(first + 1, [])])
+
+    def test_rights(self) -> None:
+        """Events of other keys are hidden. A change of the rights applies to the next event."""
+        transport = self.follow()
+        self.events(transport)
+        self.put(b"b")
+        self.assertEqual(self.events(transport), [])
+        index = self.put(b"a")
+        self.assertEqual(self.events(transport), [(index, ["put a"])])
+        self.served.policy(1, 'key_prefix "b" { policy = "read" }')
+        self.put(b"a", b"2")
+        self.assertEqual(self.events(transport), [])
+        index = self.put(b"b", b"2")
+        self.assertEqual(self.events(transport), [(index, ["put b"])])
+
+    def test_hiddenAtTheEnd(self) -> None:
+        """A poll whose events are all hidden still ends in time, also if these come with its last moment."""
+        index = self.put(b"a")
+        api = API(self.served.door, settings(), ROUTES)
+        found: list[Any] = []
+        polls: Any = [
+            api(Request(b"GET", f"{EVENTS}?from={index}&wait=5s".encode(), {b"x-consul-token": b"boss"}, ""))
+            for _ in range(WOKEN_AT_ONCE + 1)
+        ]
+        self.served.machine.later = lambda steps, seconds: None  # only the first ones are called
+        for poll in polls:
+            poll.addCallback(lambda answer: found.append(answer.body))
+        self.put(b"b")
+        self.assertEqual(found, [])
+        self.served.clock.advance(5)
+        self.assertEqual(found, [b'{"Index":%d}\n' % (index + 1)] * len(polls))
+        self.assertEqual(self.served.context.blocking, 0)
+
+    def test_deletedToken(self) -> None:
+        """The stream of a deleted token ends with the next event, which is not sent. The next request is refused."""
+        transport = self.follow()
+        transport.taken()
+        accessor = self.served.store.tables.acl.tokens.rows["boss"].accessor_id
+        self.served.write(Command.ACL_TOKEN_DELETE, ACLTokenBatchDeleteRequest(token_ids=(accessor,)))
+        self.put(b"a")
+        self.served.clock.advance(0)
+        self.assertEqual(transport.taken(), b"0\r\n\r\n")
+        self.assertIn(b"403 Forbidden", self.follow().value())
+
+    def test_resumes(self) -> None:
+        """A browser connects again with the last index in a header, which counts more than the address."""
+        for key in (b"a1", b"a2", b"a3"):
+            index = self.put(key)
+        transport = self.follow("?from=1", b"Last-Event-ID: %d" % (index - 1))
+        self.assertEqual(self.events(transport), [(index, ["put a3"])])
+        self.assertIn(b"400 Bad Request", self.follow("", b"Last-Event-ID: x").value())
+
+    def test_gone(self) -> None:
+        """The status says so before a stream begins."""
+        self.assertIn(b"410 Gone", self.follow("?from=1").value())
+
+    def test_proxies(self) -> None:
+        """nginx is told not to buffer, and the stream is not silent for as long as its timeout, whatever C{wait} is."""
+        index = self.put(b"a")
+        transport = self.follow("?wait=5m")
+        self.assertIn(b"X-Accel-Buffering: no\r\n", transport.taken())
+        self.served.clock.advance(59)
+        self.assertEqual(self.events(transport), [(index, [])])
+
+    def test_outage(self) -> None:
+        """An error that may pass gives a stream that ends at once, so that browsers try again. Others do not."""
+        statuses = {
+            NoKnownServers(): 200,
+            NoLeader(): 200,
+            RetryElsewhere(): 200,
+            refusal("rpc error getting client: connection refused\ndata: x"): 200,
+            refusal(HOP + EventsDisabled.text): 500,
+            NotYetUpgraded("The servers run Consul"): 500,
+            IndexNotReached(): 410,
+            PermissionDenied(): 403,
+        }
+        for error, status in statuses.items():
+            for call in (Mock(side_effect=error), Mock(return_value=fail(error))):
+                self.patch(self.served.door, "call", call)
+                head, _, body = self.follow("", b"Last-Event-ID: 5").value().partition(b"\r\n\r\n")
+                self.assertEqual(int(head.split()[1]), status, error)
+                if status == 200:
+                    self.assertIn(b"Content-Type: text/event-stream", head)
+                    self.assertRegex(body, rb"^: [^\n]+\n\n$")
+
+    def test_slowReader(self) -> None:
+        """Nothing is kept for a client that does not read. It gets the events later, or is disconnected."""
+        transport = self.follow()
+        self.events(transport)
+        transport.protocol.pauseProducing()
+        indexes = [self.put(b"a", b"%d" % number) for number in range(5)]
+        self.assertEqual([index for index, _ in self.events(transport)], indexes[:1])  # it was waited for
+        transport.protocol.resumeProducing()
+        self.assertEqual([index for index, _ in self.events(transport)], indexes[1:])
+        transport.protocol.pauseProducing()
+        for _ in range(int(UNREAD_SECONDS_MAX) + 2):
+            self.served.clock.advance(1)
+        self.assertTrue(transport.aborted)

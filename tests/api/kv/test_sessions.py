@@ -1,0 +1,86 @@
+"""Consul's answers to rare requests about sessions."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.api.test_request_dispatch import Asking
+
+
+class ElsewhereTests(SynchronousTestCase):
+    """Sessions of other datacenters."""
+
+    def test_fromClient(self) -> None:
+        """A client agent makes none: the session would hang on a node that is not there."""
+        asking = Asking(is_server=False)
+        answer = asking.ask("PUT", "/v1/session/create?dc=dc2", b'{"Node": "n"}')
+        self.assertEqual(answer.status, 500)
+        self.assertEqual(answer.body, b"cross datacenter lock must be created at server agent")
+
+
+class LockDelayTests(SynchronousTestCase):
+    """The formats of a lock delay."""
+
+    def setUp(self) -> None:
+        """The agent's own node, with the check that its sessions hang on."""
+        self.asking = registered()
+
+    def delay(self, given: Any) -> int:
+        """The lock delay of a session that was made with this one, in ns."""
+        made = self.asking.ask("PUT", "/v1/session/create", json.dumps({"LockDelay": given}).encode())
+        self.assertEqual(made.status, 200, given)
+        (shown,) = self.asking.get(f"/v1/session/info/{json.loads(made.body)['ID']}")  # type: ignore[arg-type]
+        delay: int = shown["LockDelay"]
+        return delay
+
+    def test_small(self) -> None:
+        """Values below a microsecond count as seconds, both numbers and durations."""
+        for given, wanted in {
+            "500ns": 500_000_000_000,
+            "1us": 1000,
+            999: 999_000_000_000,
+            1_000_000: 1_000_000,
+            1.5: 1_000_000_000,
+            0: 0,
+            "0s": 0,
+            -1: -1_000_000_000,
+            "-5s": -5_000_000_000_000_000_000,
+        }.items():
+            self.assertEqual(self.delay(given), wanted, given)
+
+    def test_between(self) -> None:
+        """From 1000 on a number counts nanoseconds; less than a million of them is a mistake."""
+        answer = self.asking.ask("PUT", "/v1/session/create", json.dumps({"LockDelay": 15_000}).encode())
+        self.assertEqual(answer.status, 400)
+        self.assertIn(b'write "15000s"', answer.body)  # type: ignore[arg-type]
+
+    def test_large(self) -> None:
+        """Values over 64 bits are cut."""
+        for given in (1e300, -1e300, 2**63):
+            self.assertEqual(self.delay(given), 0, given)
+        self.assertEqual(self.delay("-10s"), 8_446_744_073_709_551_616)
+
+    def test_otherTypes(self) -> None:
+        """Other types mean no delay, and null means the default."""
+        others: tuple[Any, ...] = (True, [1], {})
+        for given in others:
+            self.assertEqual(self.delay(given), 0, given)
+        self.assertEqual(self.delay(None), 15_000_000_000)
+
+    def test_nonsense(self) -> None:
+        """A text that is no duration is refused."""
+        for text, wanted in {"": "invalid duration", "5": "missing unit in", "5d": 'unknown unit "d" in'}.items():
+            answer = self.asking.ask("PUT", "/v1/session/create", json.dumps({"LockDelay": text}).encode())
+            self.assertEqual(answer.status, 400)
+            self.assertIn(wanted.encode(), answer.body)  # type: ignore[arg-type]
+
+
+def registered() -> Asking:
+    """An API whose own node is registered, with its health."""
+    asking = Asking()
+    body = {"Node": "a", "Address": "10.0.0.1", "Check": {"CheckID": "serfHealth", "Status": "passing"}}
+    asking.ask("PUT", "/v1/catalog/register", json.dumps(body).encode())
+    return asking

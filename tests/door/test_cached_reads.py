@@ -1,0 +1,324 @@
+"""Views: their values are never old, they answer blocking queries only after a change, and their size is limited."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from io import BytesIO
+from random import Random
+from typing import Any
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.endpoints.serving import Served, evaluated
+from txconsul.door import cached_responses
+from txconsul.door.authorizer import ALLOW_ALL
+from txconsul.door.cached_reads import View, Views
+from txconsul.door.method_registry import Read
+from txconsul.driver import TimeSlicer
+from txconsul.endpoints.methods import METHODS
+from txconsul.records.catalog.coordinates import Coordinate, Position
+from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
+from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
+from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
+from txconsul.records.health import HealthCheck
+from txconsul.records.query import Context, QueryOptions, QuerySource
+from txconsul.state.machine import StateMachine
+
+NEAR = QuerySource(datacenter="dc1", node="n2")
+NODES, SERVICES, STATES = ("n1", "n2", "N3"), ("web", "db"), ("passing", "warning", "critical")
+
+
+def register(node: str, service: str = "", status: str = "", **more: Any) -> RegisterRequest:
+    """A registration of an instance, if C{service} is given, with a check, if C{status} is given."""
+    return RegisterRequest(
+        datacenter="dc1",
+        node=node,
+        address="10.0.0.1",
+        service=NodeService(id=service, service=service, port=80, **more) if service else None,
+        checks=(HealthCheck(node=node, check_id=service or "node", service_id=service, status=status),)
+        if status
+        else None,
+    )
+
+
+def health(service: str = "web", **options: Any) -> ServiceSpecificRequest:
+    """A question for the instances of a service."""
+    return ServiceSpecificRequest(datacenter="dc1", service_name=service, options=QueryOptions(**options))
+
+
+class ViewsTests(SynchronousTestCase):
+    """Through the door."""
+
+    def setUp(self) -> None:
+        self.served = Served()
+        self.views = self.served.context.views
+
+    def call(self, method: str, request: Any) -> Any:
+        """Ask the door."""
+        return self.served.door.call(method, request, Context())
+
+    def register(self, *args: Any, **more: Any) -> None:
+        """Register something."""
+        self.successResultOf(self.call("Catalog.Register", register(*args, **more)))
+
+    def test_sharedByWhoAsksTheSame(self) -> None:
+        """
+        Requests share a view if they read the same, whatever their consistency is. Other filters need other views.
+        """
+        self.register("n1", "web", "passing")
+        first = self.call("Health.ServiceNodes", health())
+        again = self.call("Health.ServiceNodes", health(require_consistent=True, max_query_time=7))
+        self.assertIs(first.value, again.value)
+        self.assertIs(first.view, again.view)
+        other = self.call("Health.ServiceNodes", health(filter='Node.Node == "n1"'))
+        self.assertEqual(other.value, first.value)
+        self.assertIsNot(other.view, first.view)
+        self.assertEqual(len(self.views), 2)
+
+    def test_waitersShareOneRendering(self) -> None:
+        """Equal blocking queries, whatever their index, share one view, which is made after the change."""
+        self.register("n1", "web", "passing")
+        index = self.call("Health.ServiceNodes", health()).index
+        waiting = [
+            self.call("Health.ServiceNodes", health(min_query_index=index + n % 2, max_query_time=60_000_000_000 + n))
+            for n in range(10)
+        ]
+        self.register("n1", "db", "passing")
+        for one in waiting:
+            self.assertNoResult(one)
+        self.register("n1", "web", "critical")
+        made: list[int] = []
+
+        def render(value: Any) -> bytes:
+            made.append(len(value))
+            return value[0].checks[0].status.encode()  # type: ignore[no-any-return]
+
+        for one in waiting:
+            view = self.successResultOf(one).view
+            self.assertEqual(view.rendering("test", render), b"critical")
+        self.assertEqual(made, [1])
+
+    def test_requestsWithMetadataAreNotKept(self) -> None:
+        """They are answered as without views."""
+        self.register("n1", "web", "passing")
+        request = replace(health(), node_meta_filters={"a": "b"})
+        answer = self.call("Health.ServiceNodes", request)
+        self.assertEqual((answer.value, answer.view), ([], None))
+        self.assertEqual(len(self.views), 0)
+
+    def test_neverOld(self) -> None:
+        """After any change, every cached answer and its index are those of a new read."""
+        rng = Random(4)
+        methods = [
+            (METHODS[name], request)
+            for name, request in [
+                *[("Health.ServiceNodes", health(name)) for name in (*SERVICES, "none")],
+                *[("Catalog.ServiceNodes", health(name)) for name in (*SERVICES, "none")],
+                ("Health.ServiceNodes", replace(health("WEB"), must_be_passing=True)),
+                ("Health.ServiceNodes", replace(health(), service_tags=("b",))),
+                ("Catalog.ListServices", DCSpecificRequest(datacenter="dc1")),
+                ("Catalog.ListNodes", DCSpecificRequest(datacenter="dc1")),
+                *[(f"{part}.ServiceNodes", replace(health(), connect=True)) for part in ("Health", "Catalog")],
+                *[(f"{part}.ServiceNodes", replace(health(), source=NEAR)) for part in ("Health", "Catalog")],
+                ("Catalog.ListNodes", DCSpecificRequest(datacenter="dc1", source=NEAR)),
+                ("UI.Topology", health()),
+            ]
+        ]
+        for step in range(1000):
+            node, service = rng.choice(NODES), rng.choice(SERVICES)
+            change = rng.random()
+            if change < 0.1:
+                point = Position(vec=tuple([rng.random()] * 8), height=1e-5)
+                self.served.store.coordinates.update(
+                    self.served.consensus.last_index, [Coordinate(node=node, coord=point)]
+                )
+                self.served.store.applied()
+            elif change < 0.2:
+                proxy = ConnectProxyConfig(destination_service_name=service)
+                self.register(node, "proxy", rng.choice((*STATES, "")), kind="connect-proxy", proxy=proxy)
+            elif change < 0.6:
+                tags = tuple(rng.sample("abc", rng.randrange(3)))
+                self.register(node, rng.choice((service, "")), rng.choice((*STATES, "")), tags=tags)
+            else:
+                what = rng.choice(({}, {"service_id": service}, {"service_id": "proxy"}, {"check_id": service}))
+                self.successResultOf(
+                    self.call("Catalog.Deregister", DeregisterRequest(datacenter="dc1", node=node, **what))
+                )
+            for endpoint, request in methods:
+                assert isinstance(endpoint, Read)
+                index, value, view, _ = self.views.read(endpoint, request, ALLOW_ALL)
+                fresh = evaluated(endpoint, self.served.store, request)
+                self.assertEqual((index, value), fresh, f"step {step}: {endpoint.name}")
+                self.assertIsNotNone(view)
+
+    def test_replacedState(self) -> None:
+        """Another state, from a snapshot, leaves no view of the one before."""
+        self.register("n1", "web", "passing")
+        self.assertEqual(len(self.call("Health.ServiceNodes", health()).value), 1)
+        for _ in self.served.machine.restore(BytesIO(b"".join(StateMachine().freeze()))):
+            pass
+        self.assertEqual(len(self.views), 0)
+        self.assertEqual(self.call("Health.ServiceNodes", health()).value, [])
+
+
+class BoundsTests(SynchronousTestCase):
+    """The size of the cache is limited."""
+
+    def setUp(self) -> None:
+        self.served = Served()
+        self.endpoint = METHODS["Health.ServiceNodes"]
+
+    def read(self, views: Views, name: str) -> View:
+        """A view."""
+        assert isinstance(self.endpoint, Read)
+        view = views.read(self.endpoint, health(name), ALLOW_ALL)[2]
+        assert view is not None
+        return view
+
+    def test_number(self) -> None:
+        """The oldest view is dropped, with everything that belongs to it."""
+        views = Views(self.served.store, self.served.context.slices, views_max=3)
+        kept = [self.read(views, f"s{n}") for n in range(5)]
+        self.assertEqual((len(views), len(self.served.store.derived)), (3, 3))
+        self.assertIs(self.read(views, "s4"), kept[4])
+        self.assertIsNot(self.read(views, "s0"), kept[0])
+
+    def test_bytes(self) -> None:
+        """The size includes renderings. Those of dropped views do not count."""
+        views = Views(self.served.store, self.served.context.slices, bytes_max=100)
+        first, second = self.read(views, "a"), self.read(views, "b")
+        self.assertEqual(first.rendering(1, lambda value: b"x" * 60), b"x" * 60)
+        self.assertEqual(views.size, 60)
+        second.rendering(1, lambda value: b"x" * 60)
+        self.assertEqual((len(views), views.size), (1, 60))
+        first.rendering(2, lambda value: b"x" * 60)
+        self.assertEqual((len(views), views.size), (1, 60))
+        second.rendering(2, lambda value: b"x" * 60)
+        self.assertEqual((len(views), views.size, len(self.served.store.derived)), (0, 0, 0))
+
+    def test_pieces(self) -> None:
+        """A long rendering is made once, as far as it is read, and counts as far as it is made."""
+        view, made = self.read(self.served.context.views, "a"), []
+
+        def render(value: Any) -> Iterator[bytes]:
+            for number in range(5):
+                made.append(number)
+                yield b"%d" % number
+
+        first, second = (iter(view.rendering("long", render)) for _ in range(2))
+        self.assertEqual([next(first), next(first), next(second)], [b"0", b"1", b"0"])
+        self.assertEqual((made, self.served.context.views.size), ([0, 1], 2))
+        self.assertEqual((b"".join(second), b"".join(first)), (b"1234", b"234"))
+        self.assertEqual(made, [0, 1, 2, 3, 4])
+
+    def test_tooManyPieces(self) -> None:
+        """
+        If the limit of cached pieces is reached, the rest is rendered for each reader, and nothing is left behind.
+        """
+        before = cached_responses.Rendering.held
+        self.patch(cached_responses, "BYTES_MAX", before + 2)
+        view = self.read(self.served.context.views, "a")
+        first, second = (iter(view.rendering("long", lambda value: iter([b"a", b"b", b"c", b"d"]))) for _ in range(2))
+        self.assertEqual((b"".join(first), b"".join(second)), (b"abcd", b"abcd"))
+        self.assertEqual(cached_responses.Rendering.held, before + 2)
+        del first, second, view
+        self.register_again()
+        self.assertEqual(cached_responses.Rendering.held, before)
+
+    def test_madeAgainInSteps(self) -> None:
+        """A rendering for one reader is made piece by piece, also if it was sent before."""
+        made: list[int] = []
+
+        def render(value: Any) -> Iterator[bytes]:
+            for number in range(4):
+                made.append(number)
+                yield b"%d" % number
+
+        reading = iter(self.read(self.served.context.views, "a").rendering("long", render))
+        self.assertEqual([next(reading), next(reading)], [b"0", b"1"])
+        self.patch(cached_responses, "BYTES_MAX", 0)
+        made.clear()
+        for count in range(1, 5):
+            self.assertEqual((next(reading), len(made)), ((b"", b"", b"2", b"3")[count - 1], count))
+        self.assertEqual([*reading], [])
+
+    def register_again(self) -> None:
+        """Have all views dropped."""
+        self.served.store.derived.wake_all()
+
+
+class SlicesTests(SynchronousTestCase):
+    """Long reads."""
+
+    def setUp(self) -> None:
+        self.served = Served()
+        self.served.context.slices = self.served.context.views._slices = TimeSlicer(self.served.clock, 0.0, 0.001)
+        for number in range(350):
+            request = register("n1", "web")
+            assert request.service is not None
+            request = replace(request, service=replace(request.service, id=str(number)))
+            self.successResultOf(self.served.call("Catalog.Register", request))
+
+    def turns(self, answer: Any) -> int:
+        """The number of reactor turns until an answer."""
+        count = 0
+        while not answer.called:
+            self.served.clock.advance(0.001)
+            count += 1
+        return count
+
+    def test_oneWork(self) -> None:
+        """Equal requests wait for one computation, which is done in slices."""
+        first, second = (self.served.call("Health.ServiceNodes", health()) for _ in range(2))
+        self.assertGreater(self.turns(first), 2)
+        one, other = self.successResultOf(first), self.successResultOf(second)
+        self.assertEqual(len(one.value), 350)
+        self.assertIs(one.view, other.view)
+        self.assertIs(self.served.call("Health.ServiceNodes", health()).view, one.view)
+
+    def test_changedMeanwhile(self) -> None:
+        """A request after a change sees it, even while an answer from before is still computed."""
+        first = self.served.call("Health.ServiceNodes", health())
+        self.successResultOf(self.served.call("Catalog.Register", register("n1", "web", "critical")))
+        second = self.served.call("Health.ServiceNodes", health())
+        self.turns(second)
+        self.assertEqual(len(self.successResultOf(second).value), 351)
+        self.turns(first)
+        self.assertIn(len(self.successResultOf(first).value), (350, 351))
+
+    def test_blocking(self) -> None:
+        """Blocking queries are answered after a change, also in slices. A cancelled one leaves nothing behind."""
+        answer = self.served.call("Health.ServiceNodes", health())
+        self.turns(answer)
+        index = self.successResultOf(answer).index
+        waiting, gone = (self.served.call("Health.ServiceNodes", health(min_query_index=index)) for _ in range(2))
+        self.successResultOf(self.served.call("Catalog.Register", replace(register("n1"), address="10.0.0.2")))
+        self.assertNoResult(waiting)
+        gone.cancel()
+        self.failureResultOf(gone)
+        self.turns(waiting)
+        self.assertEqual(len(self.successResultOf(waiting).value), 350)
+        self.assertEqual((self.served.context.blocking, self.served.clock.getDelayedCalls()), (0, []))
+
+    def test_touchedAtAnyMoment(self) -> None:
+        """Whenever something changes while the answer of a blocking query is read, the query is answered with that."""
+        for turns in range(12):
+            answer = self.served.call("Health.ServiceNodes", health())
+            self.turns(answer) if isinstance(answer, Deferred) else None
+            index = (self.successResultOf(answer) if isinstance(answer, Deferred) else answer).index
+            filtered = health(min_query_index=index, filter=f"Service.Port != {turns}")
+            waiting = self.served.call("Health.ServiceNodes", filtered)
+            for _ in range(turns):
+                self.served.clock.advance(0.001)
+            self.assertNoResult(waiting)
+            self.successResultOf(self.served.call("Catalog.Register", register("n1", f"web{turns}", "passing")))
+            changed = replace(register("n1", "web"), check=None)
+            assert changed.service is not None
+            changed = replace(changed, service=replace(changed.service, id="0", port=1000 + turns))
+            self.successResultOf(self.served.call("Catalog.Register", changed))
+            self.turns(waiting)
+            found = self.successResultOf(waiting)
+            self.assertGreater(found.index, index)
+            self.assertIn(1000 + turns, {one.service.port for one in found.value})

@@ -1,0 +1,277 @@
+"""The permissions of tokens, from the current state."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.internet.defer import Deferred, succeed
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.door.test_dispatcher import get, put
+from tests.endpoints.serving import Served
+from txconsul.door.authorizer import Authorizer, TokenAuthorizer
+from txconsul.door.new_tokens import NewTokens
+from txconsul.door.request_routing import Destination
+from txconsul.door.token_resolver import ACLNotFound, RootDenied, StateTokenResolver
+from txconsul.errors import NoLeader, PermissionDenied, TxconsulError, Unreachable
+from txconsul.language.go.time import pack_time
+from txconsul.records.acl.builtin_policies import ANONYMOUS
+from txconsul.records.acl.objects import (
+    ACLLink,
+    ACLPolicy,
+    ACLPolicyBatchSetRequest,
+    ACLRole,
+    ACLRoleBatchSetRequest,
+    ACLToken,
+    ACLTokenBatchDeleteRequest,
+    ACLTokenBatchSetRequest,
+    ACLTokenBootstrapRequest,
+)
+from txconsul.records.acl.requests import ACLLogoutRequest, ACLTokenGetRequest
+from txconsul.records.catalog.nodes import DeregisterRequest
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.command import Command
+from txconsul.records.kv.keys import KeyRequest
+from txconsul.records.query import Context, Relayed
+
+
+def an_id(last: int) -> str:
+    """A UUID."""
+    return f"11111111-0000-0000-0000-{last:012}"
+
+
+class Guarded(Served):
+    """
+    A door with access control, whose state has one token, C{boss}, with a policy for keys below C{a}.
+
+    @ivar now: the time of day, in ns.
+    """
+
+    def __init__(self, *, default: bool = False) -> None:
+        super().__init__()
+        self.now = 0
+        self.context.token_resolver = StateTokenResolver(self.store, "dc1", "a", lambda: self.now, default=default)
+        self.policy(1, 'key_prefix "a" { policy = "write" }')
+        self.token("boss", 1, policies=(1,))
+
+    def write(self, command: Command, request: Any) -> None:
+        """Change the state."""
+        self.consensus.propose(bytes((command,)), request)
+
+    def policy(self, number: int, rules: str) -> None:
+        """Write a policy."""
+        policy = ACLPolicy(id=an_id(number), name=f"p{number}", rules=rules)
+        self.write(Command.ACL_POLICY_SET, ACLPolicyBatchSetRequest(policies=(policy,)))
+
+    def token(self, secret: str, number: int, *, policies: tuple[int, ...] = (), **more: Any) -> None:
+        """Write a token."""
+        links = tuple([ACLLink(id=an_id(one)) for one in policies])
+        token = ACLToken(accessor_id=an_id(number), secret_id=secret, policies=links, **more)
+        self.write(Command.ACL_TOKEN_SET, ACLTokenBatchSetRequest(tokens=(token,)))
+
+
+class TokensTests(SynchronousTestCase):
+    """Secret -> token -> policies -> decision."""
+
+    def test_everyChange(self) -> None:
+        """A change of a token, its policies or its roles applies at once."""
+        served = Guarded()
+        asked = served.context.authorizer
+        self.assertTrue(asked("boss").may("write", "key", b"a/b"))
+        self.assertFalse(asked("boss").may("write", "key", b"b"))
+        served.policy(1, 'key_prefix "b" { policy = "write" }')
+        self.assertTrue(asked("boss").may("write", "key", b"b"))
+        served.policy(2, 'key "c" { policy = "read" }')
+        role = ACLRole(id=an_id(9), name="r", policies=(ACLLink(id=an_id(2)),))
+        served.token("other", 2)
+        self.assertFalse(asked("other").may("read", "key", b"c"))
+        served.write(Command.ACL_ROLE_SET, ACLRoleBatchSetRequest(roles=(role,)))
+        served.token("other", 2, roles=(ACLLink(id=an_id(9)),))
+        self.assertTrue(asked("other").may("read", "key", b"c"))
+        served.write(Command.ACL_TOKEN_DELETE, ACLTokenBatchDeleteRequest(token_ids=(an_id(2),)))
+        self.assertRaises(ACLNotFound, asked, "other")
+
+    def test_keptAndShared(self) -> None:
+        """The authorizer of a token is cached, and shared by tokens with the same policies."""
+        served = Guarded()
+        served.token("other", 2, policies=(1,))
+        boss, other = self._of(served, "boss"), self._of(served, "other")
+        self.assertIs(boss, served.context.authorizer("boss"))
+        self.assertIs(boss.decision, other.decision)
+
+    def _of(self, served: Guarded, secret: str) -> TokenAuthorizer:
+        authorizer = served.context.authorizer(secret)
+        assert isinstance(authorizer, TokenAuthorizer)
+        return authorizer
+
+    def test_refusals(self) -> None:
+        """Errors have Consul's messages."""
+        served = Guarded()
+
+        def no(secret: str, *question: str) -> str:
+            def ask() -> None:
+                served.context.authorizer(secret).require(*question)
+
+            error: TxconsulError = self.assertRaises(TxconsulError, ask)
+            return str(error)
+
+        beginning = f"Permission denied: token with AccessorID '{an_id(1)}' lacks permission "
+        self.assertEqual(no("boss", "write", "key", "b"), f"{beginning}'key:write' on \"b\"")
+        self.assertEqual(no("boss", "write-prefix", "key", "b"), f"{beginning}'key:write' on \"b\"")
+        self.assertEqual(no("boss", "read", "operator"), f"{beginning}'operator:read'")
+        self.assertEqual(
+            no("", "read", "operator"),
+            "Permission denied: anonymous token lacks permission 'operator:read'."
+            " The anonymous token is used implicitly when a request does not specify a token.",
+        )
+        self.assertEqual(
+            no("unknown", "read", "operator"),
+            "ACL system must be bootstrapped before making any requests that require authorization: ACL not found",
+        )
+        first = ACLTokenBootstrapRequest(token=ACLToken(accessor_id=an_id(3), secret_id="first"))
+        served.write(Command.ACL_BOOTSTRAP, first)
+        self.assertEqual(no("unknown", "read", "operator"), "ACL not found")
+        self.assertRaises(RootDenied, served.context.authorizer, "manage")
+
+    def test_tokensEnd(self) -> None:
+        """A token is invalid after its expiration time, even if it is not deleted yet."""
+        served = Guarded()
+        served.token("brief", 2, policies=(1,), expiration_time=pack_time(1000))
+        self.assertTrue(served.context.authorizer("brief").may("read", "key", "a"))
+        served.now = 1000
+        self.assertRaises(ACLNotFound, served.context.authorizer, "brief")
+
+    def test_anonymous(self) -> None:
+        """A request without a token has the anonymous one, which may have policies."""
+        served = Guarded()
+        self.assertFalse(served.context.authorizer("").may("read", "key", "a"))
+        served.write(
+            Command.ACL_TOKEN_SET,
+            ACLTokenBatchSetRequest(
+                tokens=(ACLToken(accessor_id=ANONYMOUS, secret_id="anonymous", policies=(ACLLink(id=an_id(1)),)),)
+            ),
+        )
+        self.assertTrue(served.context.authorizer("").may("read", "key", "a"))
+
+    def test_notCaughtUp(self) -> None:
+        """While the state is not complete, no token is refused as unknown. The recovery token already works."""
+        served = Guarded()
+        served.context.status = served.context.status._replace(is_leader=False, leader_known=False, caught_up=False)
+        served.context.token_resolver = access = StateTokenResolver(
+            served.store, "dc1", "a", lambda: 0, default=False, caught_up=lambda: served.context.status.caught_up
+        )
+        access.recover_with("rescue")
+        served.context.own_name = "a"
+        asked = [
+            served.door.call("Agent.Self", DCSpecificRequest(), Context(token=one)) for one in ("boss", "none", "")
+        ]
+        for one in asked:
+            self.assertNoResult(one)
+        self.assertIn("Coord", served.door.call("Agent.Self", DCSpecificRequest(), Context(token="rescue")))
+        served.clock.advance(6.0)
+        served.context.status = served.context.status._replace(caught_up=True)
+        served.door.leader_changed()
+        for one in asked:
+            self.failureResultOf(one, PermissionDenied)
+        late = Guarded()
+        late.context.token_resolver = StateTokenResolver(
+            late.store, "dc1", "a", lambda: 0, default=False, caught_up=lambda: False
+        )
+        answer = late.door.call("Agent.Self", DCSpecificRequest(), Context(token="boss"))
+        late.clock.pump([1.0] * 8)
+        self.failureResultOf(answer, NoLeader)
+
+    def test_default(self) -> None:
+        """Without a matching rule, the default policy applies. Without access control, everything is allowed."""
+        open, closed = Guarded(default=True), Guarded()
+        self.assertTrue(open.context.authorizer("").reads_all)
+        self.assertFalse(open.context.authorizer("").may("read", "acl"))
+        self.assertFalse(closed.context.authorizer("").reads_all)
+        unrestricted: Authorizer = Served().context.authorizer("anything")
+        self.assertTrue(unrestricted.may("write", "acl"))
+        unrestricted.require("write", "acl")
+
+    def test_keysGuarded(self) -> None:
+        """An endpoint checks the permission."""
+        served = Guarded()
+        self.assertRaises(PermissionDenied, served.call, "KVS.Get", get(b"a"))
+        self.successResultOf(served.door.call("KVS.Apply", put(b"a"), Context(token="boss")))
+
+    def test_localTokens(self) -> None:
+        """In other datacenters, a local token counts as the anonymous token."""
+        served = Guarded()
+        served.token("here", 2, local=True)
+        sent: list[tuple[Any, Context]] = []
+
+        class Elsewhere:
+            def send(self, where: Destination, method: str, request: Any, context: Context) -> Deferred[None]:
+                sent.append((request, context))
+                return succeed(None)
+
+        served.context.forwarder = Elsewhere()
+        for secret in ("boss", "here"):
+            asked = KeyRequest(datacenter="dc2", key=b"a")
+            served.door.call("KVS.Get", asked, Relayed(token=secret, source="s", method="KVS.Get", body=b"here"))
+            served.door.call("Catalog.Deregister", DeregisterRequest(datacenter="dc2"), Context(token=secret))
+            logout = ACLLogoutRequest(datacenter="dc2", token=secret)
+            served.door.call("ACL.Logout", logout, Context(token=secret))
+        self.assertEqual([context.token for _, context in sent], ["boss"] * 3 + [""] * 3)
+        self.assertEqual(sent[3], (KeyRequest(datacenter="dc2", key=b"a"), Context(source="s")))
+        self.assertEqual([request.token for request, _ in (sent[2], sent[5])], ["boss", ""])
+
+
+class NewTokensTests(SynchronousTestCase):
+    """A follower that does not have a token yet."""
+
+    def setUp(self) -> None:
+        self.served = served = Guarded()
+        served.context.status = served.context.status._replace(is_leader=False)
+        tokens = NewTokens(served.context)
+        served.context.token_resolver = StateTokenResolver(
+            served.store, "dc1", "a", lambda: 0, default=False, arrival=tokens.arrival
+        )
+        self.asked: list[tuple[Destination, str, str]] = []
+        self.answer: Deferred[None] = Deferred()
+        served.context.forwarder = self
+
+    def send(self, where: Destination, method: str, request: ACLTokenGetRequest, context: Context) -> Deferred[None]:
+        """The way to the leader."""
+        self.asked.append((where, method, request.token_id))
+        return self.answer
+
+    def read(self, secret: str) -> Any:
+        """Read a key from this server."""
+        return self.served.door.call("KVS.Get", get(b"a", allow_stale=True), Context(token=secret))
+
+    def test_arrives(self) -> None:
+        """Requests with a token that the leader knows wait until it is here. The leader is asked once."""
+        answers = [self.read("new"), self.read("new")]
+        self.assertEqual(self.asked, [(Destination.LEADER, "ACL.TokenRead", "new")])
+        self.answer.callback(None)
+        self.served.token("other", 2)
+        for answer in answers:
+            self.assertNoResult(answer)
+        self.served.token("new", 3, policies=(1,))
+        for answer in answers:
+            self.assertIsNone(self.successResultOf(answer).value)
+        self.assertEqual((self.served.clock.getDelayedCalls(), len(self.served.store.watches)), ([], 0))
+        self.assertIsNone(self.read("new").value)
+        self.assertEqual(len(self.asked), 1)
+
+    def test_refused(self) -> None:
+        """A token that the leader does not know is refused, as is any unknown one while the leader does not answer."""
+        for reason in PermissionDenied("rpc error making call: ACL not found"), Unreachable():
+            self.answer = Deferred()
+            answer = self.read("none")
+            self.answer.errback(reason)
+            self.failureResultOf(answer, ACLNotFound)
+        self.answer = Deferred()
+        answer = self.read("none")
+        self.served.clock.advance(7.0)
+        self.failureResultOf(answer, ACLNotFound)
+
+    def test_noLeader(self) -> None:
+        """Without a leader, an unknown token is refused at once."""
+        self.served.context.status = self.served.context.status._replace(leader_known=False)
+        self.assertRaises(ACLNotFound, self.read, "none")
+        self.assertEqual(self.asked, [])

@@ -1,0 +1,177 @@
+"""The rules that judge what agents report, at their limits."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.endpoints.operator.diagnosis_rules import CLOCK_MAX, SLOW_SYNC, diagnose
+from txconsul.language.duration import SECOND
+from txconsul.records.operator.doctor import (
+    MESH_ROOT,
+    AgentReport,
+    CertificateLife,
+    ClosedPort,
+    Examination,
+    SilentServer,
+)
+
+DAY = 86400
+GIB = 1 << 30
+NAMES = ("s1", "s2", "s3")
+VOTERS = tuple([f"10.0.0.{number}:8300" for number in (1, 2, 3)])
+HEALTHY = Examination(
+    reports=tuple(
+        [
+            AgentReport(
+                node=name,
+                address=address,
+                time=1000 * DAY * SECOND,
+                leader=VOTERS[0],
+                voters=VOTERS,
+                syncs=16,
+                sync_time=SLOW_SYNC,
+                disk_free=GIB,
+                disk_total=100 * GIB,
+                certificates=(CertificateLife(name="HTTPS certificate", begins=700 * DAY, ends=1028 * DAY),),
+                unanswered={"s9": 2},
+            )
+            for name, address in zip(NAMES, VOTERS, strict=True)
+        ]
+    ),
+    clocks={"s1": 0, "s2": CLOCK_MAX, "s3": -CLOCK_MAX},
+)
+
+
+class RuleTests(SynchronousTestCase):
+    """Three servers that are just healthy, and one fault each."""
+
+    def found(self, **changes: Any) -> list[tuple[str, str]]:
+        """The findings after the report of the first server has changed."""
+        first, *others = HEALTHY.reports
+        return self.judged(replace(HEALTHY, reports=(replace(first, **changes), *others)))
+
+    def judged(self, examination: Examination) -> list[tuple[str, str]]:
+        """The findings: problem and cause."""
+        found = diagnose(examination)
+        self.assertTrue(all(one.action for one in found))
+        return [(one.problem, one.cause) for one in found]
+
+    def test_healthy(self) -> None:
+        """At the limits, nothing is wrong."""
+        self.assertEqual(self.judged(HEALTHY), [])
+
+    def test_disk(self) -> None:
+        """A disk is nearly full if little of it and few bytes are free. A few slow syncs are not enough."""
+        self.assertEqual(
+            self.found(disk_free=GIB // 2),
+            [("full-disk", "The disk of s1 is nearly full: 512 MiB of 100.0 GiB are free.")],
+        )
+        self.assertEqual(self.found(disk_free=GIB // 2, disk_total=GIB), [])
+        self.assertEqual(self.found(disk_free=0, disk_total=0), [])
+        self.assertEqual(self.found(sync_time=SECOND, syncs=2), [])
+        ((problem, cause),) = self.found(sync_time=SECOND // 4, syncs=3)
+        self.assertEqual(problem, "slow-disk")
+        self.assertIn("half of the last 3 syncs of the Raft log took 250 ms or more", cause)
+
+    def test_certificates(self) -> None:
+        """The text says how much time is left, or since when the certificate is refused."""
+        for days, text in ((1027, "expires in 27 days"), (1001, "expires in 1 day"), (998, "expired 2 days ago")):
+            life = CertificateLife(name="HTTPS certificate", begins=0, ends=days * DAY)
+            self.assertEqual(
+                self.found(certificates=(life,)),
+                [("expiring-certificate", f"The HTTPS certificate of s1 {text}.")],
+            )
+
+    def test_clocks(self) -> None:
+        """The middle clock counts as right."""
+        clocks = {"s1": 0, "s2": -60 * SECOND, "s3": -60 * SECOND}
+        self.assertEqual(
+            self.judged(replace(HEALTHY, clocks=clocks)),
+            [("clock-skew", "The clock of s1 is 60.0 s ahead of that of s2.")],
+        )
+
+    def test_connections(self) -> None:
+        """Long lists of members are shortened."""
+        port = ClosedPort(node="s2", address="10.0.0.2:8300", purpose="server RPC", error="connection refused")
+        ((problem, cause),) = self.found(closed=(port,))
+        self.assertEqual(problem, "closed-port")
+        self.assertIn("s1 cannot connect to s2 at TCP 10.0.0.2:8300", cause)
+        ((problem, cause),) = self.found(unanswered={f"n{number}": 3 + number for number in range(8)})
+        self.assertEqual(problem, "blocked-udp")
+        self.assertIn("n0, n1, n2, n3, n4 and 3 more: the last 3 gossip pings", cause)
+
+    def test_silentServer(self) -> None:
+        """A server that does not report is named once, whichever ports are closed."""
+        first, second, _ = HEALTHY.reports
+        silent = SilentServer(node="s3", address=VOTERS[2], alive=True, error="no answer")
+        ports = [
+            ClosedPort(node="s3", address=f"10.0.0.3:{port}", purpose=purpose, error="no answer")
+            for port, purpose in ((8300, "server RPC"), (8301, "gossip"))
+        ]
+        for closed, problem, text in (
+            (ports, "server-down", "does not answer s1 at any port: no answer"),
+            (ports[:1], "closed-port", "s1 cannot connect to s3 at TCP 10.0.0.3:8300"),
+            ([], "server-down", "does not report to s1, although its ports are open"),
+        ):
+            reports = (replace(first, closed=tuple(closed)), second)
+            ((found, cause),) = self.judged(replace(HEALTHY, reports=reports, silent=(silent,)))
+            self.assertEqual(found, problem)
+            self.assertIn(text, cause)
+
+    def test_partial(self) -> None:
+        """A server of Consul has no clock here. Its mesh's root certificate is judged by the clock of the agent."""
+        root = CertificateLife(name=MESH_ROOT, begins=0, ends=1010 * DAY)
+        consul = AgentReport(node="s2", address=VOTERS[1], leader=VOTERS[1], voters=VOTERS, partial=True)
+        self.assertEqual(self.judged(replace(HEALTHY, reports=(HEALTHY.reports[0], consul))), [])
+        reports = (HEALTHY.reports[0], replace(consul, certificates=(root,)))
+        found = self.judged(replace(HEALTHY, reports=reports))
+        self.assertEqual(found, [("expiring-certificate", f"The {MESH_ROOT} of s2 expires in 10 days.")])
+
+    def test_twoVoters(self) -> None:
+        """Two voting servers, as after the loss of one, are a finding. A single server is none."""
+        for count, expected in ((1, []), (2, ["two-voters"])):
+            reports = [replace(report, voters=VOTERS[:count]) for report in HEALTHY.reports[:count]]
+            found = self.judged(replace(HEALTHY, reports=tuple(reports)))
+            self.assertEqual([problem for problem, _ in found], expected)
+
+    def test_noToken(self) -> None:
+        """An agent without a token is told how to get one."""
+        for who, action in (
+            ("anonymous token", "acl token create -node-identity s1:"),
+            ("token with", "Give the agent's"),
+        ):
+            text = f"Permission denied: {who} lacks permission 'node:write' on \"s1\""
+            first, *others = HEALTHY.reports
+            reports = (replace(first, refused={"node=s1": text}), *others)
+            (found,) = diagnose(replace(HEALTHY, reports=reports))
+            self.assertIn(action, found.action)
+
+    def test_noLeader(self) -> None:
+        """Without a leader, it matters how many voting servers answer."""
+        leaderless = [replace(report, leader="") for report in HEALTHY.reports]
+        ((problem, _),) = self.judged(replace(HEALTHY, reports=tuple(leaderless)))
+        self.assertEqual(problem, "no-leader")
+        reports = (HEALTHY.reports[0], replace(HEALTHY.reports[1], leader=""), *HEALTHY.reports[2:])
+        ((problem, cause),) = self.judged(replace(HEALTHY, reports=reports))
+        self.assertEqual(problem, "no-leader")
+        self.assertIn(f"s2 hears nothing from the leader, which is {VOTERS[0]} according to s1.", cause)
+        silent = tuple(
+            [SilentServer(node=name, address=VOTERS[at], error="EOF") for at, name in ((1, "s2"), (2, "s3"))]
+        )
+        ((problem, cause),) = self.judged(replace(HEALTHY, reports=(leaderless[0],), silent=silent))
+        self.assertEqual(problem, "lost-quorum")
+        self.assertIn("No answer from s2 (10.0.0.2:8300), s3 (10.0.0.3:8300)", cause)
+        ((problem, _),) = self.judged(Examination(reports=(replace(leaderless[0], voters=()),)))
+        self.assertEqual(problem, "no-cluster")
+
+    def test_noServers(self) -> None:
+        """A client agent that knows no server, or reaches none."""
+        client = AgentReport(node="c1")
+        ((problem, cause),) = self.judged(Examination(reports=(client,)))
+        self.assertEqual((problem, cause), ("no-servers", "c1 reaches no server, and knows none."))
+        silent = (SilentServer(node="s1", address=VOTERS[0], error="connection refused"),)
+        ((_, cause),) = self.judged(Examination(reports=(client,), silent=silent))
+        self.assertEqual(cause, "c1 reaches no server: s1 (10.0.0.1:8300): connection refused")

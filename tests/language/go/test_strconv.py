@@ -1,0 +1,27 @@
+"""Numbers as Go reads them."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.language.go.strconv import parse_decimal_uint
+
+
+class DecimalUintTests(SynchronousTestCase):
+    """Go's ParseUint for decimal numbers."""
+
+    def test_numbers(self) -> None:
+        """Decimal numbers up to 64 bits, leading zeros included."""
+        self.assertEqual(parse_decimal_uint("0"), 0)
+        self.assertEqual(parse_decimal_uint("007"), 7)
+        self.assertEqual(parse_decimal_uint("0" * 100 + "5"), 5)
+        self.assertEqual(parse_decimal_uint("18446744073709551615"), 2**64 - 1)
+
+    def test_others(self) -> None:
+        """All other texts are refused with Go's messages."""
+        for text in ("", "-1", "+1", "0x10", "1.5", "1_000", "१", " 1"):
+            error = self.assertRaises(ValueError, parse_decimal_uint, text)
+            self.assertIn("invalid syntax", str(error))
+        for text in ("18446744073709551616", "9" * 10_000):
+            error = self.assertRaises(ValueError, parse_decimal_uint, text)
+            self.assertIn("value out of range", str(error))

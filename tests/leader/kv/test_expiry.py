@@ -1,0 +1,143 @@
+"""The leader deletes expired keys."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.internet.defer import Deferred
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.endpoints.serving import BEGINNING, SECOND, Served
+from txconsul.errors import DiskFull
+from txconsul.leader.kv.expiry import BATCH, KeyExpiry
+from txconsul.records.kv.keys import DirEntry, ExpiringWriteRequest, KVSRequest
+
+
+class KeyExpiryTests(SynchronousTestCase):
+    """One leader."""
+
+    def setUp(self) -> None:
+        self.served = Served()
+        self.consensus, self.clock = self.served.consensus, self.served.clock
+        self.offset = 0
+        self.releases: dict[str, tuple[int, int, int]] = {}
+        self.expiry = KeyExpiry(
+            self.served.store,
+            self.consensus,
+            lambda: self.releases,
+            lambda: self.served.leader.wall() + self.offset,
+            self.clock,
+        )
+        self.served.leader.expiry = self.expiry
+        self.expiry.startService()
+        self.addCleanup(self.expiry.stopService)
+
+    def put(self, key: bytes, seconds: float = 0.0, value: bytes = b"1") -> None:
+        """Write a key; with a number of seconds, it expires."""
+        write = KVSRequest(op="set", dir_ent=DirEntry(key=key, value=value))
+        if seconds:
+            request = ExpiringWriteRequest(ttl=int(seconds * SECOND), write=write)
+            self.assertIs(self.successResultOf(self.served.call("KVS.ApplyExpiring", request)), True)
+        else:
+            self.successResultOf(self.served.call("KVS.Apply", write))
+
+    def lives(self, key: bytes) -> bool:
+        """Whether a key exists."""
+        return self.served.store.kv.get(key)[1] is not None
+
+    def test_onTime(self) -> None:
+        """A key is deleted at its time, not before; the command says that it expired."""
+        self.put(b"later", 20)
+        self.put(b"a", 10)
+        self.clock.advance(9.999)
+        self.assertTrue(self.lives(b"a"))
+        self.clock.advance(0.001)
+        self.clock.advance(0)
+        self.assertEqual((self.lives(b"a"), self.lives(b"later")), (False, True))
+        _, command = self.consensus.proposed[-1]
+        expires_at = (BEGINNING + 1010 * SECOND) // 1_000_000
+        self.assertEqual(
+            command, KVSRequest(op="delete-cas", dir_ent=DirEntry(key=b"a", modify_index=2, expires_at=expires_at))
+        )
+
+    def test_nothingToDo(self) -> None:
+        """Without keys that expire, there is no timer."""
+        self.put(b"a")
+        self.put(b"b", 5)
+        self.clock.advance(6)
+        self.clock.advance(0)
+        self.assertEqual((self.lives(b"a"), self.lives(b"b")), (True, False))
+        self.assertEqual(self.clock.getDelayedCalls(), [])
+
+    def test_otherServers(self) -> None:
+        """Servers of Consul are named. A server that gossip does not know may be down, and does not count."""
+        self.assertEqual(self.expiry.other_servers(), [])
+        self.releases["id-a"] = (0, 0, 0)
+        self.clock.advance(1)
+        self.assertEqual(self.expiry.other_servers(), ["127.0.0.1:8300"])
+        self.releases["id-a"] = (0, 1, 0)
+        self.clock.advance(1)
+        self.assertEqual(self.expiry.other_servers(), [])
+
+    def test_clockJumps(self) -> None:
+        """If the time of day jumps forward, keys are deleted within a second."""
+        self.put(b"a", 3600)
+        self.offset = 3600 * SECOND
+        self.clock.advance(1)
+        self.clock.advance(0)
+        self.assertFalse(self.lives(b"a"))
+
+    def test_many(self) -> None:
+        """More keys that expire together than one turn deletes."""
+        for number in range(2 * BATCH + 1):
+            self.put(b"%d" % number, 5)
+        self.clock.advance(5)
+        self.assertEqual(len(self.served.store.kv.list(b"")[1]), 0)
+
+    def test_renewedMeanwhile(self) -> None:
+        """
+        A write that is not applied yet and leaves the index as it is keeps the key from being deleted; one that fails
+        does not.
+        """
+        self.put(b"renewed", 5)
+        self.put(b"locked", 5)
+        renewal = KVSRequest(op="set", dir_ent=DirEntry(key=b"renewed", value=b"1"))
+        attempt = KVSRequest(op="lock", dir_ent=DirEntry(key=b"locked", value=b"1", session="another"))
+        self.consensus.waiting = [renewal, attempt]
+        self.clock.advance(5)
+        self.assertEqual((self.lives(b"renewed"), self.lives(b"locked")), (True, False))
+        self.consensus.waiting = []
+        self.put(b"renewed")
+        self.clock.advance(10)
+        self.assertTrue(self.lives(b"renewed"))
+
+    def test_restoring(self) -> None:
+        """Nothing is deleted while a snapshot is being restored."""
+        self.put(b"a", 5)
+        self.consensus.waiting = None
+        self.clock.advance(6)
+        self.assertTrue(self.lives(b"a"))
+        self.consensus.waiting = []
+        self.clock.advance(1)
+        self.assertFalse(self.lives(b"a"))
+
+    def test_refusedByTheDisk(self) -> None:
+        """If a deletion cannot be written, it is repeated."""
+        self.put(b"a", 5)
+        self.consensus.refused = DiskFull()
+        self.clock.advance(6)
+        self.assertTrue(self.lives(b"a"))
+        self.consensus.refused = None
+        self.clock.advance(1)
+        self.assertFalse(self.lives(b"a"))
+
+    def test_leadershipLost(self) -> None:
+        """A new term of leadership does not wait for the deletions of an earlier one."""
+        self.put(b"a", 5)
+        lost: Deferred[Any] = Deferred()
+        self.patch(self.consensus, "propose", lambda data, record: lost)
+        self.clock.advance(5)
+        self.expiry.stopService()
+        del self.consensus.propose
+        self.expiry.startService()
+        self.assertFalse(self.lives(b"a"))

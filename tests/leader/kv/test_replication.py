@@ -1,0 +1,310 @@
+"""Replication of keys from another datacenter."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from msgspec.structs import replace
+from twisted.internet.defer import maybeDeferred
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.endpoints.serving import Served
+from tests.leader.test_replication import restrict
+from txconsul.errors import InvalidRequest, NoPathToDatacenter
+from txconsul.leader.kv.replication import CHECK_SECONDS, OPS_MAX, VALUE_BYTES, KeyReplicator, transactions
+from txconsul.metrics.metrics import Gauge
+from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.command import Command
+from txconsul.records.kv.keys import DirEntry, KVSRequest
+from txconsul.records.kv.replication import KeyReplication, KeyReplications, KeyReplicationStatus, KeySet
+from txconsul.records.kv.sessions import Session, SessionRequest
+from txconsul.records.query import ITSELF, Context
+from txconsul.records.raft.log import NO_TIME
+from txconsul.state.commands import encode_command
+from txconsul.testing import MemoryCluster
+from txconsul.testing.memory_agent import MemoryAgent
+
+WALL = b"\x01" + bytes(14)
+
+
+class KeySetTests(SynchronousTestCase):
+    """Which keys two sets have in common."""
+
+    def test_common(self) -> None:
+        """The longer prefix counts, without what either excludes."""
+        for one, other, common in (
+            (KeySet("a/"), KeySet("a/b/"), KeySet("a/b/")),
+            (KeySet("a/"), KeySet("b/"), None),
+            (KeySet(""), KeySet("b/", ("b/c",)), KeySet("b/", ("b/c",))),
+            (KeySet("a/", ("a/b/",)), KeySet("a/b/c/"), None),
+            (KeySet("a/", ("a/b/c/", "a/d/")), KeySet("a/b/", ("a/b/e/",)), KeySet("a/b/", ("a/b/c/", "a/b/e/"))),
+        ):
+            self.assertEqual(one.common(other), common)
+            self.assertEqual(other.common(one), common)
+
+    def test_renamed(self) -> None:
+        """Exclusions are renamed, too."""
+        self.assertEqual(KeySet("a/b/", ("a/b/c",)).renamed("a/", "x"), KeySet("xb/", ("xb/c",)))
+
+
+class TransactionTests(SynchronousTestCase):
+    """Many changes are divided among transactions."""
+
+    def sizes(self, gone: int, values: list[int]) -> list[int]:
+        """Return the number of operations of each."""
+        entries = [DirEntry(key=b"k%d" % number, value=bytes(size)) for number, size in enumerate(reversed(values))]
+        return [len(one.ops or ()) for one in transactions("dc1", [b"g%d" % number for number in range(gone)], entries)]
+
+    def test_limits(self) -> None:
+        """Their operations and bytes are limited, but a value of any size has its place."""
+        self.assertEqual(self.sizes(0, []), [])
+        self.assertEqual(self.sizes(OPS_MAX, [1]), [OPS_MAX, 1])
+        self.assertEqual(self.sizes(0, [VALUE_BYTES, 1, VALUE_BYTES - 1, 2 * VALUE_BYTES, 0]), [1, 2, 1, 1])
+
+
+class KeyReplicatorTests(SynchronousTestCase):
+    """
+    A leader, with the source datacenter, C{dc0}, in the same process.
+
+    @ivar there: the source.
+    @ivar hidden: whether its responses are filtered by ACLs.
+    @ivar others: what other datacenters replicate, by their names.
+    """
+
+    def setUp(self) -> None:
+        """Create both datacenters."""
+        self.there, self.here = Served(), Served()
+        self.here.context.ask = self.ask
+        self.lost: Exception | None = None
+        self.hidden = False
+        self.others: dict[str, list[KeyReplicationStatus]] = {}
+        self.tokens: set[str] = set()
+        self.checks = 0
+
+    def ask(self, method: str, request: Any, context: Context) -> Any:
+        """Send a request to another datacenter."""
+        self.tokens.add(context.token)
+        if method == "KVS.Replications":
+            self.checks += 1
+            if request.datacenter not in self.others:
+                raise InvalidRequest("rpc error making call: rpc: can't find method KVS.Replications")
+            return KeyReplications(replications=tuple(self.others[request.datacenter]))
+        self.assertEqual((request.datacenter, request.options.allow_stale), ("dc0", False))
+        if self.lost is not None:
+            raise self.lost
+        answer = maybeDeferred(self.there.door.call, method, replace(request, datacenter="dc1"), context)
+        return answer.addCallback(lambda found: replace(found, hidden=self.hidden))
+
+    def follow(self, prefix: str = "g/", **fields: Any) -> KeyReplicator:
+        """Start the replication."""
+        copied = KeyReplication(prefix=prefix, source_datacenter="dc0", **{"destination": prefix, **fields})
+        duty = KeyReplicator(self.here.context, copied, lambda: WALL)
+        duty.startService()
+        self.addCleanup(lambda: duty.stopService() if duty.running else None)
+        self.wait()
+        return duty
+
+    def wait(self, seconds: float = 2.5) -> None:
+        """Advance the time."""
+        self.here.clock.pump([0.02] * round(seconds / 0.02))
+
+    def write(self, served: Served, op: str = "set", **values: str | None) -> None:
+        """Change keys; C{_} stands for a slash."""
+        for name, value in values.items():
+            entry = DirEntry(key=name.replace("_", "/").encode(), value=(value or "").encode(), flags=len(value or ""))
+            self.successResultOf(served.door.call("KVS.Apply", KVSRequest(op=op, dir_ent=entry), ITSELF))
+
+    def keys(self) -> dict[str, tuple[str, int]]:
+        """The keys here, with values and flags."""
+        return {row.key.decode(): ((row.value or b"").decode(), row.flags) for row in self.here.store.kv.list(b"")[1]}
+
+    def test_follows(self) -> None:
+        """Keys become equal, those that the source does not have are deleted, and only differences are written."""
+        self.write(self.there, g_a="1", g_b="22", other="3")
+        self.write(self.here, g_a="1", g_c="old", mine="4")
+        duty = self.follow()
+        wanted = {"g/a": ("1", 1), "g/b": ("22", 2), "mine": ("4", 1)}
+        self.assertEqual((self.keys(), self.tokens), (wanted, {""}))
+        self.assertEqual((duty.status.lag, duty.status.last_success, duty.status.error), (0, WALL, ""))
+        written = self.here.consensus.last_index
+        self.write(self.there, "delete", g_a=None)
+        self.write(self.there, g_b="333")
+        self.wait()
+        self.assertEqual(self.keys(), {"g/b": ("333", 3), "mine": ("4", 1)})
+        self.assertEqual(self.here.consensus.last_index, written + 2)
+        self.write(self.there, other="5")
+        duty.stopService()
+        self.assertEqual(self.here.clock.getDelayedCalls(), [])
+        self.follow()
+        self.assertEqual(self.here.consensus.last_index, written + 2)
+
+    def test_exclude(self) -> None:
+        """Excluded keys are neither written nor deleted, also below another name."""
+        self.write(self.there, g_a="1", g_no_a="1")
+        self.write(self.here, h_no_b="2", h_c="2", g_d="2")
+        self.follow(destination="h/", exclude=("g/no/",))
+        self.assertEqual({*self.keys()}, {"h/a", "h/no/b", "g/d"})
+
+    def test_everything(self) -> None:
+        """An empty destination gets everything; the key that has no name there is left out."""
+        self.write(self.there, g_="1", g_a="1")
+        self.write(self.here, b="1")
+        self.follow(destination="")
+        self.assertEqual({*self.keys()}, {"a"})
+
+    def test_locks(self) -> None:
+        """Locks are not copied, and those of a copy stay."""
+        for served in (self.there, self.here):
+            node = RegisterRequest(node="n", address="10.0.0.1")
+            self.successResultOf(served.door.call("Catalog.Register", node, ITSELF))
+            request = SessionRequest(op="create", session=Session(node="n"))
+            session = self.successResultOf(served.door.call("Session.Apply", request, ITSELF))
+            key = b"g/theirs" if served is self.there else b"g/ours"
+            entry = DirEntry(key=key, value=b"1", session=session)
+            self.successResultOf(served.door.call("KVS.Apply", KVSRequest(op="lock", dir_ent=entry), ITSELF))
+        self.write(self.there, g_ours="2")
+        self.follow()
+        find = self.here.store.tables.kv.get
+        theirs, ours = find(b"g/theirs"), find(b"g/ours")
+        assert theirs is not None and ours is not None
+        self.assertEqual((theirs.value, theirs.session, theirs.lock_index), (b"1", "", 0))
+        self.assertEqual((ours.value, ours.session, ours.lock_index), (b"2", session, 1))
+
+    def test_expiry(self) -> None:
+        """Times of expiry are not copied, and a copy loses its own."""
+        for served in (self.there, self.here):
+            request = KVSRequest(op="set", dir_ent=DirEntry(key=b"g/a", value=b"1", expires_at=1 << 60))
+            self.successResultOf(served.consensus.propose(encode_command(Command.KVS, request), request))
+        self.follow()
+        found = self.here.store.tables.kv.get(b"g/a")
+        assert found is not None
+        self.assertEqual((found.value, found.expires_at), (b"1", 0))
+
+    def test_hidden(self) -> None:
+        """If the token may not read all keys, none is deleted, and the status names the right that is missing."""
+        self.write(self.there, g_a="1")
+        self.write(self.here, g_b="1")
+        self.hidden = True
+        duty = self.follow(token="secret")
+        self.assertEqual({*self.keys()}, {"g/a", "g/b"})
+        self.assertIn('It needs key_prefix "g/" { policy = "read" }', duty.status.error)
+        self.assertGreater(duty.status.lag, 0)
+        self.assertEqual(self.tokens, {"secret"})
+        self.hidden = False
+        self.write(self.there, g_c="1")
+        self.wait()
+        self.assertEqual({*self.keys()}, {"g/a", "g/c"})
+        self.assertEqual((duty.status.error, duty.status.lag), ("", 0))
+
+    def test_hiddenFromAnonymous(self) -> None:
+        """The anonymous token is not told that keys are hidden. They are not deleted all the same."""
+        self.write(self.there, g_a="1", g_b="1")
+        duty = self.follow()
+        restrict(self.there, 'key "g/a" { policy = "read" }')
+        self.write(self.there, g_a="2")
+        self.wait()
+        self.assertEqual({*self.keys()}, {"g/a", "g/b"})
+        self.assertIn("may not read all keys", duty.status.error)
+
+    def test_lost(self) -> None:
+        """While the source is unreachable, the keys stay; soon after, they are equal again."""
+        self.write(self.there, g_a="1")
+        duty = self.follow()
+        self.lost = NoPathToDatacenter()
+        self.write(self.there, g_b="1")
+        self.wait()
+        self.write(self.there, "delete", g_a=None)
+        self.here.clock.pump([1.0] * 600)
+        self.assertEqual({*self.keys()}, {"g/a", "g/b"})
+        self.assertEqual((duty.status.error, duty.status.last_success), (NoPathToDatacenter.text, WALL))
+        self.assertEqual(duty.status.lag // 10_000_000_000, 60)
+        self.assertEqual(self.gauges()["kv.replication.status"], 0)
+        self.lost = None
+        self.wait()
+        self.assertEqual(self.checks, 1)  # Consul logs an error for each
+        self.assertEqual({*self.keys()}, {"g/b"})
+        self.assertEqual(self.gauges(), {"kv.replication.status": 1, "kv.replication.lag": 0})
+
+    def gauges(self) -> dict[str, float]:
+        """The metrics of the only replication."""
+        found = [one for make in self.here.context.metrics._gauges for one in make() if isinstance(one, Gauge)]
+        self.assertEqual({one.labels for one in found}, {(("prefix", "g/"),)})
+        return {one.name: one.value for one in found}
+
+    def test_circle(self) -> None:
+        """Keys that come from here, also by way of other datacenters and other names, are refused."""
+        self.write(self.there, g_a="1")
+        self.write(self.here, g_b="1")
+        self.others["dc0"] = [
+            KeyReplicationStatus(prefix="x/", source_datacenter="dc1", destination="x/"),
+            KeyReplicationStatus(prefix="far/", source_datacenter="dc9", destination="g/far/"),
+        ]
+        self.others["dc9"] = [KeyReplicationStatus(prefix="g/", source_datacenter="dc1", destination="")]
+        duty = self.follow()
+        words = "these keys are copied in a circle, dc1 from dc0 from dc9 from dc1. Remove one kv_replication of"
+        self.assertIn(words, duty.status.error)
+        self.assertEqual({*self.keys()}, {"g/b"})
+        del self.others["dc9"]  # it runs Consul, or is down
+        self.wait()
+        self.assertEqual({*self.keys()}, {"g/a"})
+        self.others["dc0"] = [KeyReplicationStatus(prefix="", source_datacenter="dc1", destination="", exclude=("g/",))]
+        self.here.clock.advance(CHECK_SECONDS)
+        self.write(self.there, g_c="1")
+        self.wait()
+        self.assertEqual((duty.status.error, {*self.keys()}), ("", {"g/a", "g/c"}))
+
+    def test_restart(self) -> None:
+        """A new leader knows nothing yet."""
+        duty = self.follow()
+        duty.stopService()
+        self.lost = NoPathToDatacenter()
+        duty.startService()
+        self.assertEqual((duty.status.index, duty.status.last_success), (0, NO_TIME))
+
+
+class DatacenterTests(SynchronousTestCase):
+    """Whole servers of two datacenters."""
+
+    def test_cut(self) -> None:
+        """Keys are equal soon after a cut of ten minutes, and each datacenter can own some of them."""
+        cluster = MemoryCluster(servers=1, datacenters=("dc1", "dc2"))
+        first, second = cluster["server1"], cluster["dc2-server1"]
+        for server, source, prefix in ((second, "dc1", "one/"), (first, "dc2", "two/")):
+            server.configuration["kv_replication"] = [{"prefix": prefix, "source_datacenter": source}]
+        cluster.start()
+
+        def value(server: Any, key: str) -> bytes:
+            answer = server.ask("GET", f"/v1/kv/{key}?raw")
+            return bytes(answer.body) if answer.status == 200 else b""
+
+        first.ask("PUT", "/v1/kv/one/a", "1")
+        second.ask("PUT", "/v1/kv/two/a", "2")
+        cluster.until(lambda: (value(second, "one/a"), value(first, "two/a")) == (b"1", b"2"), 60)
+        cluster.part(["server1"], ["dc2-server1"])
+        first.ask("PUT", "/v1/kv/one/a", "3")
+        cluster.advance(600)
+        (status,) = second.ask("GET", "/v1/txconsul/kv/replication").json()
+        self.assertEqual(status["SourceDatacenter"], "dc1")
+        self.assertIn("reachable", status["Error"])
+        cluster.mend()
+        cluster.until(lambda: value(second, "one/a") == b"3", 8)  # the next attempts to connect may be 4 s apart
+        for _ in range(2):  # the same answer comes again
+            second.kill()
+            second.start()
+            cluster.advance(30)
+            self.assertEqual(value(second, "one/a"), b"3")
+        cluster.stop()
+
+    def _is_refused(self, server: MemoryAgent) -> bool:
+        return "in a circle" in server.ask("GET", "/v1/txconsul/kv/replication").text
+
+    def test_circle(self) -> None:
+        """If two datacenters copy the same keys from each other, neither does."""
+        cluster = MemoryCluster(servers=1, datacenters=("dc1", "dc2"))
+        for server, source in ((cluster["dc2-server1"], "dc1"), (cluster["server1"], "dc2")):
+            server.configuration["kv_replication"] = [{"prefix": "a/", "source_datacenter": source}]
+        cluster.start()
+        for server in cluster.servers:
+            cluster.until(partial(self._is_refused, server), 60)
+        cluster.stop()

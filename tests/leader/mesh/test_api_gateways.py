@@ -1,0 +1,81 @@
+"""The leader updates the computed entries of API gateways."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.endpoints.serving import Served
+from txconsul.codec.config_entry import entry_from
+from txconsul.errors import DiskFull
+from txconsul.language.go.time import pack_time
+from txconsul.leader.mesh.api_gateways import APIGateways
+from txconsul.leader.state_watcher import RETRY_SECONDS
+from txconsul.records.command import Command
+from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.state.commands import encode_command
+
+GATEWAY = {"Kind": "api-gateway", "Name": "gw", "Listeners": [{"Name": "raw", "Port": 1, "Protocol": "tcp"}]}
+ROUTE = {"Kind": "tcp-route", "Name": "r", "Parents": [{"Name": "gw"}], "Services": [{"Name": "db"}]}
+
+
+class APIGatewayTests(SynchronousTestCase):
+    """L{APIGateways}."""
+
+    def setUp(self) -> None:
+        """Create a leader."""
+        self.served = Served()
+        self.clock, self.consensus = self.served.clock, self.served.consensus
+        self.duty = APIGateways(
+            self.served.store,
+            self.consensus.propose,
+            lambda: pack_time(int(self.clock.seconds() * 1_000_000_000)),
+            self.clock,
+        )
+        self.duty.startService()
+
+    def write(self, raw: dict[str, Any], op: str = "upsert") -> None:
+        """Change an entry."""
+        request = ConfigEntryRequest(entry=entry_from(raw).normalized(), op=op)
+        self.successResultOf(self.consensus.propose(encode_command(Command.CONFIG_ENTRY, request), request))
+
+    def bound(self) -> list[str] | None:
+        """Return the routes of the listener; None without a gateway."""
+        found: Any = self.served.store.config_entries.get("bound-api-gateway", "gw")
+        return None if found is None else [route.name for route in found.listeners[0].routes or ()]
+
+    def test_follows(self) -> None:
+        """Changes take effect in the next turn, and then nothing is left to do."""
+        self.write(GATEWAY)
+        self.write(ROUTE)
+        self.clock.pump([0] * 5)
+        self.assertEqual(self.bound(), ["r"])
+        found: Any = self.served.store.config_entries.get("tcp-route", "r")
+        self.assertEqual([one.reason for one in found.status.conditions], ["Accepted", "Bound"])
+        written = self.consensus.last_index
+        self.clock.pump([100] * 5)
+        self.assertEqual(self.consensus.last_index, written)
+        self.write(GATEWAY, "delete")
+        self.clock.pump([0] * 5)
+        self.assertIsNone(self.bound())
+
+    def test_fullDisk(self) -> None:
+        """A failed write is retried."""
+        self.write(GATEWAY)
+        self.consensus.refused = DiskFull()
+        self.clock.pump([0] * 5)
+        self.assertIsNone(self.bound())
+        self.consensus.refused = None
+        self.clock.pump([RETRY_SECONDS, 0])
+        self.assertEqual(self.bound(), [])
+
+    def test_leadershipIsLost(self) -> None:
+        """A former leader writes nothing; the next one writes the missing changes."""
+        self.duty.stopService()
+        self.write(GATEWAY)
+        self.clock.pump([100] * 5)
+        self.assertIsNone(self.bound())
+        self.assertEqual(self.clock.getDelayedCalls(), [])
+        self.duty.startService()
+        self.assertEqual(self.bound(), [])

@@ -1,0 +1,214 @@
+"""The leader as the certificate authority (CA) of the service mesh."""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Any
+
+from cryptography import x509
+from twisted.internet.defer import Deferred
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.connect.making import CLUSTER, NOW, request
+from tests.endpoints.serving import Served
+from txconsul.connect.certificate_parsing import read_certificate
+from txconsul.connect.spiffe import AgentID, ServiceID, trust_domain
+from txconsul.endpoints.mesh.ca import NotInitialized, SigningTooOften, StateReadOnly
+from txconsul.errors import DiskFull, InvalidRequest, NotYetWritten
+from txconsul.leader.mesh.ca import PRUNE_SECONDS, RETRY_SECONDS, CertificateAuthority
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.mesh.ca import CAConfiguration, CARequest
+from txconsul.records.mesh.certificate_requests import CASignRequest, IndexedCARoots
+from txconsul.storage.disk_thread import Inline
+
+FIRST = {"LeafCertTTL": "72h", "IntermediateCertTTL": "8760h", "RootCertTTL": "87600h"}
+
+
+class AuthorityTests(SynchronousTestCase):
+    """L{CertificateAuthority}."""
+
+    def setUp(self) -> None:
+        """Create a leader whose CA is not initialized."""
+        self.served = Served()
+        self.authority = self.make()
+
+    def make(self) -> CertificateAuthority:
+        """Return the CA of a leader."""
+        clock = self.served.clock
+        made = self.served.context.authority = CertificateAuthority(
+            self.served.store,
+            self.served.consensus.propose,
+            datacenter="dc1",
+            domain="consul.",
+            first=CAConfiguration(provider="consul", config=FIRST),
+            worker=Inline(),
+            entropy=Random(1).randbytes,
+            new_id=lambda: CLUSTER,
+            now=lambda: NOW + clock.seconds(),
+            clock=clock,
+        )
+        self.addCleanup(lambda: made.running and made.stopService())
+        return made
+
+    def ops(self) -> list[str]:
+        """Return the written operations."""
+        return [record.op for _, record in self.served.consensus.proposed]
+
+    def ask(self, method: str, record: Any) -> Any:
+        """Return the immediate response of an endpoint."""
+        answer = self.served.call(f"ConnectCA.{method}", record)
+        return self.successResultOf(answer) if isinstance(answer, Deferred) else answer
+
+    def roots(self) -> IndexedCARoots:
+        """Return the trusted roots."""
+        found: IndexedCARoots = self.ask("Roots", DCSpecificRequest()).value
+        return found
+
+    def configure(self, provider: str = "consul", force: bool = False, **config: Any) -> Any:
+        """Change the configuration."""
+        wanted = CAConfiguration(provider=provider, config=config, force_without_cross_signing=force)
+        return self.served.call("ConnectCA.ConfigurationSet", CARequest(config=wanted))
+
+    def sign(self, name: str = "web") -> Any:
+        """Request a certificate for a service."""
+        csr = request(ServiceID(trust_domain(CLUSTER), "dc1", name))
+        return self.served.call("ConnectCA.Sign", CASignRequest(csr=csr))
+
+    def test_begins(self) -> None:
+        """The CA of a new cluster is initialized once, with the same commands in the same order as in Consul."""
+        self.authority.startService()
+        written = ["set-config", "set-provider-state", "increment-provider-serial", "set-provider-state"]
+        self.assertEqual(self.ops(), [*written, "set-roots-config"])
+        self.authority.stopService()
+        self.make().startService()
+        self.assertEqual(len(self.ops()), 5)
+        found = self.roots()
+        self.assertEqual((found.trust_domain, len(found.roots)), (f"{CLUSTER}.consul", 1))
+        self.assertEqual(found.active_root_id, found.roots[0].id)
+
+    def test_state(self) -> None:
+        """The value of C{test_state} is stored as the provider's state, and kept when other settings change."""
+        self.authority.startService()
+        state = {"foo": "bar"}
+        self.successResultOf(self.configure(**FIRST, test_state={**state, "n": 1}))
+        found = self.ask("ConfigurationGet", DCSpecificRequest())
+        self.assertEqual((found.state, found.config["test_state"]), (state, {**state, "n": 1}))
+        self.successResultOf(self.configure(**FIRST | {"LeafCertTTL": "71h"}))
+        self.assertEqual(self.ask("ConfigurationGet", DCSpecificRequest()).state, state)
+
+    def test_waitedFor(self) -> None:
+        """Requests for the roots or the configuration wait for the initialization, but not longer than for a leader."""
+        asked = [self.served.call(f"ConnectCA.{one}", DCSpecificRequest()) for one in ("Roots", "ConfigurationGet")]
+        late = self.served.call("ConnectCA.Roots", DCSpecificRequest())
+        self.served.clock.pump([0.1] * 10)
+        self.assertNoResult(late)
+        late.cancel()
+        self.failureResultOf(late)
+        self.authority.startService()
+        self.served.clock.pump([0.1] * 30)
+        self.assertEqual(self.successResultOf(asked[0]).value, self.roots())
+        self.assertEqual(self.successResultOf(asked[1]).config, FIRST)
+
+    def test_neverBegun(self) -> None:
+        """If the initialization takes too long, the error has the reason."""
+        answer = self.served.call("ConnectCA.Roots", DCSpecificRequest())
+        self.served.clock.pump([0.5] * 20)
+        self.failureResultOf(answer, NotYetWritten)
+        self.failureResultOf(self.sign(), NotInitialized)
+
+    def test_triesAgain(self) -> None:
+        """A failed write is retried; a deposed leader writes nothing."""
+        self.served.consensus.refused = DiskFull()
+        self.authority.startService()
+        self.served.consensus.refused = None
+        self.served.clock.advance(RETRY_SECONDS)
+        self.assertEqual(len(self.roots().roots), 1)
+        self.authority.stopService()
+        self.served.clock.advance(10 * PRUNE_SECONDS)
+        self.assertEqual(len(self.ops()), 5)
+
+    def test_signs(self) -> None:
+        """A certificate is issued by the active root, with its metadata."""
+        self.authority.startService()
+        issued = self.successResultOf(self.sign())
+        made = read_certificate(issued.cert_pem)
+        made.verify_directly_issued_by(read_certificate(self.roots().roots[0].root_cert))
+        self.assertEqual((issued.service, issued.service_uri.rpartition("/")[2]), ("web", "web"))
+        self.assertEqual(int(issued.serial_number.replace(":", ""), 16), made.serial_number)
+        self.assertEqual(issued.modify_index, self.served.consensus.last_index)
+        self.served.clock.advance(1)
+        csr = request(AgentID("unknown", "dc1", "n1"))
+        agent = self.successResultOf(self.served.call("ConnectCA.Sign", CASignRequest(csr=csr)))
+        self.assertEqual((agent.agent, agent.service), ("n1", ""))
+        self.assertIn(f"{CLUSTER}.consul/agent/client/dc/dc1/id/n1", agent.agent_uri)
+
+    def test_refusesRequests(self) -> None:
+        """An invalid request is refused."""
+        self.authority.startService()
+        self.failureResultOf(self.served.call("ConnectCA.Sign", CASignRequest(csr="x")), InvalidRequest)
+
+    def test_rate(self) -> None:
+        """The rate of certificates is limited: slightly early requests wait, others are refused."""
+        self.authority.startService()
+        self.successResultOf(self.configure(**FIRST, CSRMaxPerSecond=4))
+        answers = [self.sign() for _ in range(5)]
+        self.assertEqual([one.called for one in answers], [True, False, False, True, True])
+        for late in answers[3:]:
+            self.failureResultOf(late, SigningTooOften)
+        self.served.clock.advance(0.5)
+        for one in answers[:3]:
+            self.successResultOf(one)
+
+    def test_sameRoot(self) -> None:
+        """A change of lifetimes keeps the root."""
+        self.authority.startService()
+        before = self.roots().active_root_id
+        self.successResultOf(self.configure(**{**FIRST, "LeafCertTTL": "2h"}))
+        self.assertEqual((self.roots().active_root_id, self.ops()[-1]), (before, "set-config"))
+        written = len(self.ops())
+        self.successResultOf(self.configure(**{**FIRST, "LeafCertTTL": "2h"}))
+        self.assertEqual(len(self.ops()), written)
+        lifetime = read_certificate(self.successResultOf(self.sign()).cert_pem)
+        self.assertEqual((lifetime.not_valid_after_utc - lifetime.not_valid_before_utc).seconds, 7200)
+
+    def test_rotation(self) -> None:
+        """
+        A change of the key type creates a new root. The old one cross-signs it, stays trusted, and is removed later.
+        """
+        self.authority.startService()
+        old = self.roots().roots[0]
+        self.successResultOf(self.configure(**FIRST, PrivateKeyBits=384))
+        found = self.roots()
+        self.assertEqual({one.id: one.active for one in found.roots}, {old.id: False, found.active_root_id: True})
+        chain = x509.load_pem_x509_certificates(self.successResultOf(self.sign()).cert_pem.encode())
+        self.assertEqual(len(chain), 2)
+        chain[0].verify_directly_issued_by(chain[1])
+        chain[1].verify_directly_issued_by(read_certificate(old.root_cert))
+        self.assertEqual(len(self.served.store.tables.ca_builtin.rows), 1)
+        self.served.clock.pump([PRUNE_SECONDS] * 140)
+        self.assertEqual(len(self.roots().roots), 2)
+        self.served.clock.pump([PRUNE_SECONDS] * 6)
+        self.assertEqual([one.id for one in self.roots().roots], [found.active_root_id])
+
+    def test_forced(self) -> None:
+        """Operators can skip the cross-signing."""
+        self.authority.startService()
+        self.successResultOf(self.configure(force=True, PrivateKeyBits=384))
+        self.assertEqual([one.intermediate_certs for one in self.roots().roots if one.active], [None])
+
+    def test_refusedConfigurations(self) -> None:
+        """An invalid configuration changes nothing."""
+        self.authority.startService()
+        before = self.served.machine.store.tables.ca_config.rows[""], self.served.store.tables.ca_builtin.rows.copy()
+        for answer, words in (
+            (self.configure("mystery"), 'unknown CA provider "mystery"'),
+            (self.configure("vault"), "must provide a Vault token"),
+            (self.configure("aws-pca"), "not in this release"),
+            (self.configure(LeafCertTTL="1s"), "error configuring provider: leaf cert TTL"),
+            (self.configure(PrivateKey="x"), "error generating CA root certificate"),
+        ):
+            self.assertIn(words, str(self.failureResultOf(answer, InvalidRequest).value))
+        stateful = CARequest(config=CAConfiguration(provider="consul", state={"a": "b"}))
+        self.failureResultOf(self.served.call("ConnectCA.ConfigurationSet", stateful), StateReadOnly)
+        tables = self.served.store.tables
+        self.assertEqual((tables.ca_config.rows[""], tables.ca_builtin.rows), before)

@@ -1,0 +1,92 @@
+"""The leader publishes the mesh gateways of its datacenter."""
+
+from __future__ import annotations
+
+from twisted.internet.defer import fail
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.endpoints.serving import Served
+from txconsul.errors import NoPathToDatacenter
+from txconsul.leader.mesh.federation_state_sync import Federation
+from txconsul.leader.state_watcher import RETRY_SECONDS
+from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
+from txconsul.records.catalog.services import NodeService
+from txconsul.records.command import Command
+from txconsul.records.mesh.federation import FederationStateOf
+from txconsul.records.query import ITSELF, Context
+from txconsul.state.commands import apply
+
+
+class FederationTests(SynchronousTestCase):
+    """A leader of dc1."""
+
+    def setUp(self) -> None:
+        self.served = Served()
+        self.duty = Federation(self.served.context, "dc1")
+        self.addCleanup(lambda: self.duty.running and self.duty.stopService())
+        self.index = 1000
+
+    def change(self, command: Command, request: object) -> None:
+        """Change the catalog, and advance the time a little."""
+        self.index += 1
+        apply(self.served.store, self.index, command, request)
+        self.served.store.applied()
+        self.served.clock.pump([0, 0, 0])
+
+    def register(self, kind: str) -> None:
+        """Register an instance of a kind."""
+        service = NodeService(id=kind, service=kind or "web", kind=kind, port=443)
+        self.change(Command.REGISTER, RegisterRequest(node="n1", address="10.0.0.1", service=service))
+
+    def published(self) -> list[str]:
+        """Return the names of the published gateways."""
+        state = self.served.door.call("FederationState.Get", FederationStateOf(name="DC1"), Context()).value
+        return [one.service.service for one in state.mesh_gateways or ()]
+
+    def test_toldAsItChanges(self) -> None:
+        """First an empty list is published, then each change of a mesh gateway, and nothing else."""
+        self.duty.startService()
+        self.served.clock.pump([0, 0])
+        self.assertEqual(self.published(), [])
+        self.register("mesh-gateway")
+        self.assertEqual(self.published(), ["mesh-gateway"])
+        written = len(self.served.consensus.proposed)
+        self.register("")
+        self.assertEqual(len(self.served.consensus.proposed), written)
+        self.change(Command.DEREGISTER, DeregisterRequest(node="n1", service_id="mesh-gateway"))
+        self.assertEqual(self.published(), [])
+
+    def test_nextLeader(self) -> None:
+        """The next leader does not repeat it."""
+        for _ in range(2):
+            self.duty.startService()
+            self.served.clock.pump([0, 0])
+            self.duty.stopService()
+        self.assertEqual(len(self.served.consensus.proposed), 1)
+        self.assertEqual(self.served.clock.getDelayedCalls(), [])
+
+    def test_again(self) -> None:
+        """A failed update is retried."""
+        door = self.served.door
+        answers = [fail(NoPathToDatacenter())]
+        self.patch(self.served.context, "ask", lambda *asked: answers.pop() if answers else door.call(*asked))
+        self.duty.startService()
+        self.assertEqual(len(self.served.consensus.proposed), 0)
+        self.served.clock.advance(RETRY_SECONDS)
+        self.assertEqual(self.published(), [])
+
+    def test_token(self) -> None:
+        """Requests to the primary datacenter have the replication token; in the primary datacenter, none is needed."""
+        server, shown = self.served.context, []
+
+        def ask(method: str, request: object, context: Context) -> None:
+            shown.append(context)
+
+        self.patch(server, "ask", ask)
+        server.acl.replication_token = lambda: "secret"
+        for server.primary in ("", "dc0"):
+            self.duty.startService()
+            self.duty.stopService()
+            self.duty = Federation(server, "dc1")
+        self.assertIs(shown[0], ITSELF)
+        self.assertEqual(shown[1], Context(token="secret"))

@@ -1,0 +1,192 @@
+"""A cluster exports services to its peer, which gets exactly these services."""
+
+from __future__ import annotations
+
+from hypothesis import given
+from hypothesis import strategies as st
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.state.driving import Driven
+from txconsul.leader.peering.exports import ALL_SERVICES, present_state, server_addresses, ways_of
+from txconsul.leader.peering.imports import of_list, of_service
+from txconsul.records.catalog.nodes import DeregisterRequest
+from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceAddress
+from txconsul.records.command import Command
+from txconsul.records.config_entry.exported_services import (
+    ExportedService,
+    ExportedServicesConfigEntry,
+    ServiceConsumer,
+)
+from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.records.health import HealthCheck
+from txconsul.records.mesh.ca import CAConfiguration, CARequest
+
+NODES, NAMES = ("n1", "n2"), ("web", "db")
+STATUSES = ("passing", "warning", "critical")
+
+
+class Clusters:
+    """A cluster with services, and its peer, which calls it C{far}."""
+
+    def __init__(self) -> None:
+        self.here, self.there = Driven(), Driven()
+        for node in NODES:
+            self.here.register(node, address=f"10.0.0.{node[1]}")
+
+    def share(self, *names: str) -> None:
+        """Export only these services."""
+        services = tuple([ExportedService(name=name, consumers=(ServiceConsumer(peer_name="east"),)) for name in names])
+        entry = ExportedServicesConfigEntry(name="default", services=services)
+        op = "upsert" if names else "delete"
+        self.here.apply(Command.CONFIG_ENTRY, ConfigEntryRequest(op=op, entry=entry))
+
+    def send_updates(self) -> int:
+        """Send all updates. @return: the number of commands."""
+        shared = present_state(self.here.store, "east", ALL_SERVICES).services  # type: ignore[attr-defined]
+        changes = of_list(self.there.store, "far", shared)
+        for command, record in changes:
+            self.there.apply(command, record)
+        count = len(changes)
+        for name in shared:
+            found = present_state(self.here.store, "east", ways_of(name)[0])
+            changes = of_service(self.there.store, "far", name, found.nodes)  # type: ignore[attr-defined]
+            for command, record in changes:
+                self.there.apply(command, record)
+            count += len(changes)
+        return count
+
+    def seen(self) -> set[tuple[str, str, int, str]]:
+        """Return nodes, ids, ports and health of the imported services."""
+        catalog = self.there.store.of_peer("far").catalog
+        found = [one for name in catalog.services()[1] for one in catalog.check_service_nodes(name)[1]]
+        return {
+            (one.node.node, one.service.id, one.service.port, "".join([check.status for check in one.checks or ()]))
+            for one in found
+            if one.node is not None and one.service is not None
+        }
+
+
+class CatalogTests(SynchronousTestCase):
+    """The sent and the stored resources."""
+
+    def test_shown(self) -> None:
+        """An instance has one check with the worst status, and no values that are only valid in its own cluster."""
+        it = Clusters()
+        it.share("web")
+        addresses = {"lan": ServiceAddress(address="10.0.0.1"), "consul-virtual": ServiceAddress(address="240.0.0.1")}
+        proxy = NodeService(
+            id="p",
+            service="web-sidecar-proxy",
+            kind="connect-proxy",
+            proxy=ConnectProxyConfig(destination_service_name="web"),
+        )
+        it.here.register("n1", service=NodeService(id="w", service="web", port=80, tagged_addresses=addresses))
+        it.here.register("n1", service=proxy)
+        it.here.check("n1", "node", "warning")
+        it.here.check("n1", "web", "critical", service_id="w")
+        (one,) = present_state(it.here.store, "east", ways_of("web")[0]).nodes  # type: ignore[attr-defined]
+        self.assertEqual(one.service.tagged_addresses, {"lan": ServiceAddress(address="10.0.0.1")})
+        self.assertEqual([(check.check_id, check.status) for check in one.checks], [("w:overall-check", "critical")])
+        it.here.check("n1", "_node_maintenance", "critical")
+        (one,) = present_state(it.here.store, "east", ways_of("web")[0]).nodes  # type: ignore[attr-defined]
+        self.assertEqual(one.checks[0].status, "maintenance")
+        it.share("*")
+        self.assertEqual(present_state(it.here.store, "east", ALL_SERVICES).services, ("web",))  # type: ignore[attr-defined]
+        self.assertEqual(present_state(it.here.store, "west", ALL_SERVICES).services, ())  # type: ignore[attr-defined]
+
+    def test_gateways(self) -> None:
+        """In the mesh, a service is reached through the gateways, which are exported as its proxies."""
+        it = Clusters()
+        way = ways_of("web")[1]
+        self.assertEqual(present_state(it.here.store, "east", way).nodes, ())  # type: ignore[attr-defined]
+        cluster = CAConfiguration(cluster_id="11111111-2222-3333-4444-555555555555", provider="consul")
+        it.here.apply(Command.CONNECT_CA, CARequest(op="set-config", config=cluster))
+        gateway = NodeService(id="m", service="mesh", kind="mesh-gateway", port=8443, address="10.0.0.9")
+        it.here.register("n1", service=gateway)
+        it.here.check("n1", "mesh", "warning", service_id="m")
+        (one,) = present_state(it.here.store, "east", way).nodes  # type: ignore[attr-defined]
+        self.assertEqual((one.service.service, one.service.kind), ("web-sidecar-proxy", "connect-proxy"))
+        self.assertEqual((one.service.address, one.service.port, one.checks[0].status), ("10.0.0.9", 8443, "warning"))
+        meta = one.service.connect.peer_meta
+        trust = f"{cluster.cluster_id}.consul"
+        self.assertEqual((meta.sni, meta.protocol), ((f"web.default.default.east.external.{trust}",), "tcp"))
+        self.assertEqual(len(meta.spiffe_id), 2)
+
+    def test_otherCase(self) -> None:
+        """A node or instance that comes back with its name in another case is not removed as the former one."""
+        it = Clusters()
+        it.share("web")
+        for number, (node, id) in enumerate((("n1", "web"), ("n1", "WEB"), ("N1", "WEB"))):
+            it.here.register(node, address=f"10.0.1.{number}", service=NodeService(id=id, service="web", port=80))
+            it.send_updates()
+            self.assertEqual(it.seen(), {(node, id, 80, "")})
+
+    def test_servers(self) -> None:
+        """The addresses of servers are their WAN addresses, if there are any."""
+        it = Driven()
+        service = NodeService(id="consul", service="consul", port=8300, meta={"grpc_tls_port": "8503"})
+        it.register("s1", address="10.0.0.1", service=service)
+        it.register("s2", address="::1", tagged_addresses={"wan": "2001:db8::1"}, service=service)
+        it.register("s3", service=NodeService(id="consul", service="consul", port=8300))
+        self.assertEqual(server_addresses(it.store), ("10.0.0.1:8503", "[2001:db8::1]:8503"))
+
+    @given(
+        st.lists(
+            st.one_of(
+                st.tuples(st.just("register"), st.sampled_from(NODES), st.sampled_from(NAMES), st.integers(1, 2)),
+                st.tuples(st.just("deregister"), st.sampled_from(NODES), st.sampled_from(NAMES)),
+                st.tuples(st.just("check"), st.sampled_from(NODES), st.sampled_from(NAMES), st.sampled_from(STATUSES)),
+                st.tuples(st.just("share"), st.sets(st.sampled_from(NAMES))),
+                st.tuples(st.just("send")),
+            ),
+            max_size=20,
+        )
+    )
+    def test_same(self, steps: list[tuple[object, ...]]) -> None:
+        """After any changes, the peer has all exported resources, and got none of them twice."""
+        it = Clusters()
+        truth: dict[tuple[str, str], tuple[int, str]] = {}
+        shared: set[str] = set()
+        for what, *words in [*steps, ("send",)]:
+            if what == "share":
+                (shared,) = words  # type: ignore[assignment]
+                it.share(*sorted(shared))
+            elif what == "send":
+                it.send_updates()
+                wanted = {(node, name, *truth[node, name]) for node, name in truth if name in shared}
+                self.assertEqual(it.seen(), wanted)
+                self.assertEqual(it.send_updates(), 0)
+                nodes = {node.node for node in it.there.store.of_peer("far").catalog.nodes()[1]}
+                self.assertEqual(nodes, {node for node, *_ in wanted})
+            else:
+                self.change(it, truth, str(what), *words)
+
+    def test_nothingSharedAnyMore(self) -> None:
+        """A node is removed with its last service, also when several are removed together."""
+        it = Clusters()
+        for name in ("web", "db"):
+            it.here.register("n1", service=NodeService(id=name, service=name, port=1))
+        it.share("web", "db")
+        it.send_updates()
+        catalog = it.there.store.of_peer("far").catalog
+        self.assertEqual([node.node for node in catalog.nodes()[1]], ["n1"])
+        it.share()
+        it.send_updates()
+        self.assertEqual(catalog.nodes()[1], [])
+
+    def change(self, it: Clusters, truth: dict[tuple[str, str], tuple[int, str]], what: str, *words: object) -> None:
+        """Change the catalog."""
+        node, name, *more = map(str, words)
+        present = truth.get((node, name))
+        if what == "register":
+            it.here.register(
+                node, address=f"10.0.0.{node[1]}", service=NodeService(id=name, service=name, port=int(more[0]))
+            )
+            truth[node, name] = (int(more[0]), present[1] if present else "")
+        elif present is not None and what == "deregister":
+            it.here.apply(Command.DEREGISTER, DeregisterRequest(node=node, service_id=name))
+            del truth[node, name]
+        elif present is not None:
+            check = HealthCheck(node=node, check_id=f"c-{name}", name="c", status=more[0], service_id=name)
+            it.here.register(node, address=f"10.0.0.{node[1]}", check=check)
+            truth[node, name] = (present[0], more[0])

@@ -1,0 +1,77 @@
+"""HTTP/2 clients and servers that shut down gracefully."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from h2.config import H2Configuration
+from h2.connection import H2Connection
+from h2.errors import ErrorCodes
+from hyperframe.frame import GoAwayFrame
+from twisted.internet.testing import StringTransport
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.errors import CallLost, PeerMisbehaved
+from txconsul.grpc.client import Call, Question
+from txconsul.grpc.framing import framed
+from txconsul.net.http.http2 import HTTP2Client
+
+HEADERS = [(b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/a"), (b":authority", b"b")]
+COVERS = GoAwayFrame(last_stream_id=1)
+FAILURES = (GoAwayFrame(last_stream_id=0), GoAwayFrame(last_stream_id=1, error_code=ErrorCodes.INTERNAL_ERROR))
+
+
+def respond(client: Any, goaway: GoAwayFrame) -> None:
+    """Send a GOAWAY frame, then the responses to the client's ping or request."""
+    server = H2Connection(H2Configuration(client_side=False))
+    server.initiate_connection()
+    client.dataReceived(server.data_to_send() + goaway.serialize())
+    if client.transport.disconnecting:
+        return
+    server.receive_data(client.transport.value())
+    if 1 in server.streams:
+        server.send_headers(1, [(":status", "200")])
+        server.send_data(1, framed(b"yes"))
+        server.send_headers(1, [("grpc-status", "0")], end_stream=True)
+    client.dataReceived(server.data_to_send())
+
+
+class GoAwayTests(SynchronousTestCase):
+    """A GOAWAY frame ends a call only if it has an error, or if the server has not accepted the call."""
+
+    def client(self) -> HTTP2Client:
+        """The client of health checks."""
+        client = HTTP2Client()
+        client.makeConnection(StringTransport())
+        return client
+
+    def test_request(self) -> None:
+        """The request of a gRPC check."""
+        for goaway in (COVERS, *FAILURES):
+            client = self.client()
+            response = client.request(HEADERS, b"")
+            respond(client, goaway)
+            if goaway is COVERS:
+                self.assertEqual(self.successResultOf(response).body, framed(b"yes"))
+            else:
+                self.failureResultOf(response, PeerMisbehaved)
+
+    def test_ping(self) -> None:
+        """The ping of an H2PING check needs no stream."""
+        client = self.client()
+        response = client.ping()
+        respond(client, GoAwayFrame(last_stream_id=0))
+        self.successResultOf(response)
+
+    def test_call(self) -> None:
+        """A call to a cluster peer."""
+        for goaway in (COVERS, *FAILURES):
+            question = Question(b"")
+            call = Call("/a", "b", question.begin)
+            call.makeConnection(StringTransport())
+            respond(call, goaway)
+            if goaway is COVERS:
+                self.successResultOf(call.ended)
+                self.assertEqual(question.answer, b"yes")
+            else:
+                self.failureResultOf(call.ended, CallLost)

@@ -1,0 +1,83 @@
+"""Which protocol two sides of TLS agree on, and which certificates they believe."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+from typing import Any
+
+from OpenSSL import SSL, crypto
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.net.tls.test_contexts import authority, certificate_pem, key_pem
+from txconsul.net.tls.certificates import Identity, certificates, pair
+from txconsul.net.tls.client import ClientTLS
+from txconsul.net.tls.contexts import RenewableOptions, server_options
+from txconsul.net.tls.errors import untrusted_reason
+
+ROOT = authority("Root")
+INTERMEDIATE = authority("Intermediate", ROOT, ca=True)
+SERVER, CLIENT = authority("server", INTERMEDIATE), authority("client", INTERMEDIATE)
+STRANGER = authority("stranger", authority("Other"))
+
+
+def identity(who: Any, *trusted: Any) -> Identity:
+    """An identity with a certificate and trusted authorities."""
+    found = pair(certificate_pem(who[0]), key_pem(who[1]))
+    return found._replace(trusted=tuple([one for it in trusted for one in certificates(certificate_pem(it[0]))]))
+
+
+def shake(client: Any, server: Any) -> tuple[SSL.Connection, SSL.Connection]:
+    """Run the handshake of two connections. @raise SSL.Error: one side refuses the other."""
+    ends = client.clientConnectionForTLS(None), server.serverConnectionForTLS(None)
+    ends[0].set_connect_state()
+    ends[1].set_accept_state()
+    for _ in range(4):
+        for one, other in (ends, ends[::-1]):
+            with contextlib.suppress(SSL.WantReadError):
+                one.do_handshake()
+            with contextlib.suppress(SSL.WantReadError):
+                other.bio_write(one.bio_read(1 << 16))
+    return ends
+
+
+class ProtocolTests(SynchronousTestCase):
+    """ALPN, with and without a choice of ours."""
+
+    def agreed(self, offered: Sequence[bytes], known: Sequence[bytes]) -> bytes:
+        """On what they agree."""
+        options = server_options(identity(SERVER), protocols=known)
+        client, server = shake(ClientTLS(verify=False, protocols=offered).creator(None), RenewableOptions(options))
+        self.assertEqual(client.get_alpn_proto_negotiated(), server.get_alpn_proto_negotiated())
+        return client.get_alpn_proto_negotiated()
+
+    def test_agreed(self) -> None:
+        """The server's first that the client offers; none is no reason to refuse a client."""
+        for offered, known, wanted in (
+            ((b"h2", b"http/1.1"), (b"http/1.1",), b"http/1.1"),
+            ((b"h2", b"http/1.1"), (), b""),
+            ((b"h2",), (b"http/1.1",), b""),
+            ((), (b"http/1.1",), b""),
+            ((b"http/1.1", b"h2"), (b"h2", b"http/1.1"), b"h2"),
+        ):
+            self.assertEqual(self.agreed(offered, known), wanted)
+
+
+class TrustTests(SynchronousTestCase):
+    """An authority whose certificate another one has signed, without that one."""
+
+    def test_server(self) -> None:
+        """A client believes a server by it, and no other."""
+        options = RenewableOptions(server_options(identity(SERVER)))
+        shake(ClientTLS(identity(CLIENT, INTERMEDIATE)).creator(None), options)
+        with self.assertRaises(SSL.Error):
+            shake(ClientTLS(identity(CLIENT, STRANGER)).creator(None), options)
+
+    def test_client(self) -> None:
+        """A server believes a client by it, and no other."""
+        options = RenewableOptions(server_options(identity(SERVER, INTERMEDIATE), verify_incoming=True))
+        _, server = shake(ClientTLS(identity(CLIENT), verify=False).creator(None), options)
+        self.assertEqual(untrusted_reason(server), "")
+        self.assertIsInstance(server.get_peer_certificate(), crypto.X509)
+        with self.assertRaises(SSL.Error):
+            shake(ClientTLS(identity(STRANGER), verify=False).creator(None), options)

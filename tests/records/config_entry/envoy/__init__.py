@@ -1,0 +1,1 @@
+"""Tests of L{txconsul.records.config_entry.envoy}."""

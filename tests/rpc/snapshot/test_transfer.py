@@ -1,0 +1,301 @@
+"""Snapshots between two hosts on a simulated network."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from io import BytesIO
+from typing import Any
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from twisted.internet.defer import CancelledError, Deferred
+
+from tests import tries, vectors
+from tests.rpc.wire import PEER, WireCase
+from txconsul.codec import gomsgpack
+from txconsul.codec.gomsgpack import BadMessage
+from txconsul.errors import CallLost, PermissionDenied, RemoteError, Unreachable
+from txconsul.records.operator.snapshot_requests import SnapshotRequest
+from txconsul.records.query import Context
+from txconsul.rpc.dialer import Dialer
+from txconsul.rpc.pieces import INCOMING_BYTES_MAX, STUCK_SECONDS, TURN_BYTES_MAX
+from txconsul.rpc.snapshot.client import SavedThere, SnapshotClient
+from txconsul.rpc.snapshot.messages import MESSAGE_BYTES_MAX, Beginning, Op, SnapshotOptions, SnapshotReply
+from txconsul.rpc.snapshot.server import OPERATIONS_MAX, SILENCE_TIMEOUT, SnapshotServer
+
+PIECE = bytes(range(256)) * 64
+
+
+class Door:
+    """
+    Replaces the endpoint.
+
+    @ivar asked: the requests.
+    @ivar restored: the restored archives.
+    @ivar pieces: the data of a saved archive.
+    @ivar given: the number of pieces that were read; C{closed}: whether the rest was dropped.
+    @ivar waiting: the results for callers with the token C{slow}; C{cancelled}: those that were cancelled.
+    """
+
+    def __init__(self) -> None:
+        self.asked: list[tuple[str, SnapshotRequest, Context]] = []
+        self.restored: list[bytes] = []
+        self.pieces = [PIECE, b"", b"end"]
+        self.breaks = False
+        self.given = 0
+        self.closed = False
+        self.waiting: list[Deferred[Any]] = []
+        self.cancelled: list[Deferred[Any]] = []
+
+    def call(self, method: str, request: SnapshotRequest, context: Context) -> Any:
+        """See L{ICaller}."""
+        self.asked.append((method, request, context))
+        if context.token == "bad":
+            raise PermissionDenied()
+        if context.token == "slow":
+            self.waiting.append(Deferred(self.cancelled.append))
+            return self.waiting[-1]
+        if method == "Snapshot.Restore":
+            self.restored.append(request.archive.read())
+            return None
+        return SavedThere(7, self.stream())
+
+    def stream(self) -> Iterator[bytes]:
+        """Yield the archive."""
+        try:
+            for piece in self.pieces:
+                self.given += 1
+                yield piece
+            if self.breaks:
+                raise OSError("the disk broke")
+        finally:
+            self.closed = True
+
+
+class SnapshotTests(WireCase):
+    """Saving and restoring at another server."""
+
+    def setUp(self) -> None:
+        """Also serve byte 5."""
+        super().setUp()
+        self.door = Door()
+        SnapshotServer(self.clock, self.door, self.port.warnings).register(self.port)  # type: ignore[arg-type]
+        self.asker = SnapshotClient(self.clock, Dialer(self.client))
+
+    def save(self, token: str = "") -> Deferred[SavedThere]:
+        """Request the state."""
+        answer = self.asker.save(PEER, SnapshotRequest("dc1", True), token)
+        self.settle()
+        return answer
+
+    def take(self, saved: SavedThere) -> bytes:
+        """Return a whole archive, read piece by piece."""
+        found = b""
+        for piece in saved.pieces:
+            if isinstance(piece, Deferred):
+                self.settle()
+                piece = self.successResultOf(piece)
+            found += piece
+        return found
+
+    def test_save(self) -> None:
+        """The archive and the request are transmitted unchanged."""
+        saved = self.successResultOf(self.save("secret"))
+        self.assertEqual(saved.index, 7)
+        self.assertEqual(self.take(saved), PIECE + b"end")
+        ((method, request, context),) = self.door.asked
+        self.assertEqual((method, request), ("Snapshot.Save", SnapshotRequest("dc1", True)))
+        self.assertEqual(context.token, "secret")
+        self.assertRegex(context.source, r"^10\.0\.0\.2:\d+$")
+        self.settle()
+        self.assertEqual(self.connections, 0)
+
+    def test_backPressure(self) -> None:
+        """Only as much is produced and buffered as the reader needs; in the end, all data arrives."""
+        self.door.pieces = [PIECE] * 500
+        saved = self.successResultOf(self.save())
+        self.settle(5.0)
+        self.assertLess(self.door.given * len(PIECE), 2 * TURN_BYTES_MAX + 4 * INCOMING_BYTES_MAX)
+        self.assertEqual(self.take(saved), PIECE * 500)
+
+    def test_piecesThatAreNotThereYet(self) -> None:
+        """The pieces of a forwarded archive may arrive later."""
+        late: Deferred[bytes] = Deferred()
+
+        def stream() -> Iterator[Any]:
+            yield b"a"
+            yield late
+            yield b"c"
+
+        self.door.stream = stream  # type: ignore[method-assign]
+        saved = self.successResultOf(self.save())
+        self.assertEqual(next(saved.pieces), b"a")
+        waiting = next(saved.pieces)
+        assert isinstance(waiting, Deferred)
+        self.assertNoResult(waiting)
+        late.callback(b"b")
+        self.settle()
+        self.assertEqual(self.successResultOf(waiting) + self.take(saved), b"bc")
+
+    def test_unwanted(self) -> None:
+        """Closing an archive stops its production on the other side."""
+        self.door.pieces = [PIECE] * 500
+        saved = self.successResultOf(self.save())
+        next(saved.pieces)
+        saved.pieces.close()  # type: ignore[attr-defined]
+        self.settle()
+        self.assertTrue(self.door.closed)
+        self.assertEqual(self.connections, 0)
+
+    def test_breaksOff(self) -> None:
+        """An archive that cannot be completed is reported as incomplete."""
+        self.door.breaks = True
+        saved = self.successResultOf(self.save())
+        self.settle()
+        self.assertRaises(CallLost, self.take, saved)
+        self.assertEqual(len(self.flushLoggedErrors(OSError)), 1)
+
+    def test_refused(self) -> None:
+        """An error is returned unchanged."""
+        error = self.failureResultOf(self.save("bad"), RemoteError).value
+        self.assertEqual(str(error), "Permission denied")
+
+    def test_cancel(self) -> None:
+        """Cancelling ends it on both sides."""
+        saved = self.save("slow")
+        saved.cancel()
+        self.failureResultOf(saved, CancelledError)
+        self.settle()
+        self.assertEqual(self.door.cancelled, self.door.waiting)
+        self.assertEqual(self.connections, 0)
+
+    def test_unreachable(self) -> None:
+        """If the port is closed, no request was sent."""
+        self.listening.stopListening()
+        self.failureResultOf(self.save(), Unreachable)
+
+    def test_lost(self) -> None:
+        """Without a response, the result is unknown."""
+        saved = self.save("slow")
+        self.port.stop()
+        self.settle()
+        self.failureResultOf(saved, CallLost)
+
+    def test_restore(self) -> None:
+        """An archive of any length is transmitted, and the response is sent when it is restored."""
+        archive = BytesIO(PIECE * 300)
+        restored = self.asker.restore(PEER, SnapshotRequest("dc1", archive=archive), "secret")
+        self.until(lambda: restored.called)
+        self.assertIsNone(self.successResultOf(restored))
+        self.assertEqual(self.door.restored, [PIECE * 300])
+        self.assertEqual(self.door.asked[0][0], "Snapshot.Restore")
+        self.assertTrue(self.door.asked[0][1].archive.closed)
+        self.assertFalse(archive.closed)
+
+    def test_restoreRefused(self) -> None:
+        """The error of a restore is returned unchanged."""
+        restored = self.asker.restore(PEER, SnapshotRequest("dc1", archive=BytesIO(b"x")), "bad")
+        self.settle()
+        self.failureResultOf(restored, RemoteError)
+
+    def test_restoreCutShort(self) -> None:
+        """An incomplete archive is not restored."""
+        raw = self.raw()
+        raw.send(b"\x05" + gomsgpack.encode(SnapshotOptions(op=Op.RESTORE)) + b"half")
+        self.settle()
+        raw.transport.abortConnection()  # type: ignore[union-attr]
+        self.settle()
+        self.assertEqual(self.door.asked, [])
+
+    def test_aRestoreThatBeganGoesOn(self) -> None:
+        """A disconnect does not stop a restore that has begun."""
+        restored = self.asker.restore(PEER, SnapshotRequest("dc1", archive=BytesIO(b"x")), "slow")
+        self.settle()
+        restored.cancel()
+        self.failureResultOf(restored, CancelledError)
+        self.settle()
+        self.assertEqual(self.door.cancelled, [])
+        self.door.waiting[0].callback(None)
+
+    def test_silence(self) -> None:
+        """A connection without data is closed."""
+        raw = self.raw()
+        raw.send(b"\x05\x84")
+        self.settle()
+        self.assertEqual(self.connections, 1)
+        self.clock.advance(SILENCE_TIMEOUT)
+        self.settle()
+        self.assertTrue(raw.lost)
+
+    def test_notTaken(self) -> None:
+        """An archive that is not read is dropped after a timeout."""
+        self.door.pieces = [PIECE] * 500
+        raw = self.raw()
+        raw.transport.pauseProducing()  # type: ignore[union-attr]
+        raw.send(b"\x05" + gomsgpack.encode(SnapshotOptions()))
+        self.settle()
+        self.assertFalse(self.door.closed)
+        self.clock.advance(STUCK_SECONDS)
+        self.settle()
+        self.assertEqual((self.door.closed, self.connections), (True, 0))
+
+    def test_tooMany(self) -> None:
+        """The number of concurrent operations is limited."""
+        self.door.pieces = [PIECE] * 500
+        saved = [self.save() for _ in range(OPERATIONS_MAX)]
+        self.assertIn("try again later", str(self.failureResultOf(self.save(), RemoteError).value))
+        self.successResultOf(saved[0]).pieces.close()  # type: ignore[attr-defined]
+        self.settle()
+        self.successResultOf(self.save())
+
+    def test_unknownOp(self) -> None:
+        """An unknown operation is refused with a text."""
+        raw = self.raw()
+        raw.send(b"\x05" + gomsgpack.encode(SnapshotOptions(op=2)))
+        self.settle()
+        reply = gomsgpack.decode(SnapshotReply, raw.received)
+        self.assertEqual(reply.error, "unrecognized snapshot op 2")
+
+    @settings(max_examples=tries(5))
+    @given(st.lists(st.binary(max_size=40), max_size=4))
+    def test_anyBytes(self, pieces: list[bytes]) -> None:
+        """After any bytes, the connection ends, and others are served."""
+        self.setUp()
+        raw = self.raw()
+        raw.send(b"\x05" + b"".join(pieces))
+        raw.transport.loseWriteConnection()  # type: ignore[union-attr]
+        self.settle()
+        self.assertTrue(raw.lost)
+        self.assertEqual(self.take(self.successResultOf(self.save())), PIECE + b"end")
+
+
+class MessageTests(WireCase):
+    """The encoding of the messages."""
+
+    def test_captured(self) -> None:
+        """Messages of real programs are decoded and encoded to the same bytes, however they are split."""
+        for vector in vectors.load("snapshot_rpc_captured"):
+            sent = vectors.data(vector)
+            kind: Any = SnapshotReply
+            if "request" in vector["decoded"]:
+                self.assertEqual(sent[0], 5)
+                sent, kind = sent[1:], SnapshotOptions
+            for size in (1, 10, len(sent)):
+                beginning = Beginning()
+                at, found = 0, None
+                while found is None:
+                    found = beginning.feed(sent[at : at + size], kind)
+                    at += size
+                message, rest = found
+                written = gomsgpack.encode(message)
+                self.assertEqual(written + rest, sent[:at])
+
+    def test_tooLong(self) -> None:
+        """A first message that is too long is refused."""
+        beginning = Beginning()
+        self.assertRaises(
+            BadMessage,
+            beginning.feed,
+            b"\x81\xa5Token\xdb\x00\x10\x00\x00" + bytes(MESSAGE_BYTES_MAX),
+            SnapshotOptions,
+        )

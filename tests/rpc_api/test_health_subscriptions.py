@@ -1,0 +1,247 @@
+"""Subscriptions to the health of services: all subscribers get all changes, with one shared query."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Any
+
+from google.protobuf.json_format import MessageToDict
+from hypothesis import given
+from hypothesis import strategies as st
+from twisted.internet.defer import Deferred
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import vectors
+from tests.rpc.grpc_client import Client, framed
+from txconsul.codec.gomsgpack import BadMessage
+from txconsul.door.method_registry import Answer
+from txconsul.errors import NoLeader
+from txconsul.records.catalog.nodes import CheckServiceNode, Node
+from txconsul.records.catalog.services import (
+    ConnectProxyConfig,
+    NodeService,
+    ServiceAddress,
+    ServicePort,
+    Upstream,
+    Weights,
+)
+from txconsul.records.health import HealthCheck, HealthCheckDefinition
+from txconsul.rpc_api import subscribe_events
+from txconsul.rpc_api.health_subscriptions import HealthSubscriptions, Reset
+from txconsul.rpc_api.subscribe_events import MESSAGES, changed, decode_request, registered
+
+PATH = "/subscribe.StateChangeSubscription/Subscribe"
+
+
+def instance(node: str, port: int = 80) -> CheckServiceNode:
+    """Return an instance of a service."""
+    return CheckServiceNode(node=Node(node=node), service=NodeService(id="web", service="web", port=port))
+
+
+def summary(event: bytes) -> Any:
+    """Return a short form of an event: an instance (C{a:80}), a removed one (C{-a}), or its name; several in a list."""
+    shown = MessageToDict(MESSAGES["Event"].FromString(event))
+    if "EventBatch" in shown:
+        return [_short(one) for one in shown["EventBatch"]["Events"]]
+    return _short(shown)
+
+
+def _short(event: dict[str, Any]) -> Any:
+    update = event.pop("ServiceHealth", None)
+    if update is None:
+        index = event.pop("Index", None)
+        return (*event, int(index)) if index else (*event,)
+    node = update["CheckServiceNode"]["Node"]["Node"]
+    return f"-{node}" if update.get("Op") else f"{node}:{update['CheckServiceNode']['Service']['Port']}"
+
+
+class Door:
+    """Replaces the endpoint: queries wait until the test answers them."""
+
+    def __init__(self) -> None:
+        self.answer: Answer | None = None
+        self.waiting: list[Deferred[Answer]] = []
+        self.cancelled = 0
+        self.asked: list[Any] = []
+
+    def call(self, method: str, request: Any, context: Any) -> Any:
+        """See L{txconsul.interfaces.ICaller}."""
+        assert method == "Health.ServiceNodes", method
+        self.asked.append(request)
+        if self.answer is not None and self.answer.index > request.options.min_query_index:
+            return self.answer
+        self.waiting.append(Deferred(self._cancel))
+        return self.waiting[-1]
+
+    def _cancel(self, _: object) -> None:
+        self.cancelled += 1
+
+    def change(self, index: int, *rows: CheckServiceNode) -> None:
+        """Set the current instances."""
+        self.answer = Answer(index=index, value=rows)
+        waiting, self.waiting = self.waiting, []
+        for one in waiting:
+            one.callback(self.answer)
+
+
+class SubscribingTests(SynchronousTestCase):
+    """Clients of one server."""
+
+    def setUp(self) -> None:
+        """Create two instances."""
+        self.door = Door()
+        self.door.change(5, instance("a"), instance("b"))
+        self.subscribing = HealthSubscriptions(self.door)  # type: ignore[arg-type]
+        self.client = Client(self.subscribing.methods)
+
+    def subscribe(self, **more: Any) -> int:
+        """Subscribe to the service, and return the stream's number."""
+        fields = {"Topic": 1, "NamedSubject": {"Key": "web"}, **more}
+        request: Any = MESSAGES["SubscribeRequest"]
+        return self.client.ask(PATH, framed(request(**fields).SerializeToString()))
+
+    def news(self, number: int) -> list[Any]:
+        """Return the new events of a stream."""
+        self.client.exchange()
+        return [summary(one) for one in self.client.messages(number)]
+
+    def test_changes(self) -> None:
+        """First all instances are sent, then new, changed and removed ones."""
+        number = self.subscribe()
+        self.assertEqual(self.news(number), ["a:80", "b:80", ("EndOfSnapshot", 5)])
+        self.door.change(6, instance("a"), instance("b"), instance("c"))
+        self.assertEqual(self.news(number), ["c:80"])
+        self.door.change(7, instance("a", 81), instance("c"))
+        self.assertEqual(self.news(number), [["-b", "a:81"]])
+        self.door.change(8, instance("a", 81), instance("c"))
+        self.assertEqual(self.news(number), [])
+
+    def test_shared(self) -> None:
+        """All subscribers of a service share one query, which ends with the last of them."""
+        numbers = [self.subscribe() for _ in range(5)]
+        self.assertEqual((len(self.door.waiting), len(self.subscribing)), (1, 1))
+        self.door.change(6, instance("a"))
+        for number in numbers:
+            self.assertEqual(self.news(number)[-1], "-b")
+            self.client.reset(number)
+        self.assertEqual((self.door.cancelled, len(self.subscribing)), (1, 0))
+
+    def test_slowReader(self) -> None:
+        """A slow subscriber gets the differences from its last message."""
+        self.client.taking = False
+        self.door.change(6, *(instance(f"n{number}") for number in range(2000)))
+        number = self.subscribe()
+        self.door.change(7, instance("x"))
+        self.door.change(8, instance("x"), instance("y"))
+        self.client.taking = True
+        self.client.take(number, 65_535)
+        news = self.news(number)
+        end = news.index(("EndOfSnapshot", 6))
+        self.assertEqual(end, 2000)
+        (change,) = news[end + 1 :]
+        self.assertEqual(change[-2:], ["x:80", "y:80"])
+        self.assertEqual(len(change), 2002)
+
+    def test_resuming(self) -> None:
+        """A client with the current index only gets changes; one with another index gets a new snapshot."""
+        first = self.subscribe()
+        current, outdated = self.subscribe(Index=5), self.subscribe(Index=3)
+        self.assertEqual(self.news(first)[-1], ("EndOfSnapshot", 5))
+        self.assertEqual(self.news(current), [])
+        self.assertEqual(self.news(outdated), [("NewSnapshotToFollow",), "a:80", "b:80", ("EndOfSnapshot", 5)])
+        self.door.change(6, instance("a"))
+        self.assertEqual(self.news(current), ["-b"])
+
+    def test_replaced(self) -> None:
+        """After a restored snapshot, all clients must subscribe again."""
+        number = self.subscribe()
+        self.door.change(2, instance("z"))
+        self.news(number)
+        headers = self.client.ended[number]
+        self.assertEqual((headers["grpc-status"], headers["grpc-message"]), ("10", Reset.text))
+        self.assertEqual(self.news(self.subscribe()), ["z:80", ("EndOfSnapshot", 2)])
+
+    def test_noLeader(self) -> None:
+        """Without a leader, clients get an error and use another server."""
+        self.door.answer = None
+        number = self.subscribe()
+        self.assertEqual(self.news(number), [])
+        self.door.waiting.pop().errback(NoLeader())
+        self.news(number)
+        self.assertEqual(self.client.ended[number]["grpc-status"], "14")
+        self.assertEqual(len(self.subscribing), 0)
+
+    def test_whatIsAsked(self) -> None:
+        """Each kind of subscription has its own query, also in the format of older clients."""
+        self.subscribe(Topic=2, Datacenter="dc2")
+        request: Any = MESSAGES["SubscribeRequest"]
+        self.client.ask(PATH, framed(request(Topic=1, Key="old").SerializeToString()))
+        mesh, old = self.door.asked[0], self.door.asked[-1]
+        self.assertEqual((mesh.service_name, mesh.connect, mesh.datacenter), ("web", True, "dc2"))
+        self.assertEqual((old.service_name, old.connect, old.options.allow_stale), ("old", False, True))
+
+    def test_refused(self) -> None:
+        """Other topics, and requests without a name, are refused with a reason."""
+        for fields, why in (
+            ({"Topic": 3}, "topic MeshConfig is not served"),
+            ({"Topic": 99}, "topic 99 is not served"),
+            ({"NamedSubject": {}}, "the name of a service is missing"),
+        ):
+            headers = self.client.ended[self.subscribe(**fields)]
+            self.assertEqual((headers["grpc-status"], headers["grpc-message"]), ("3", why))
+
+
+class EventTests(SynchronousTestCase):
+    """The encoding of events."""
+
+    def test_vectors(self) -> None:
+        """Every recorded message is decoded to its known content; one without a map is encoded to the same bytes."""
+        for vector in vectors.load("grpc_subscribe_captured"):
+            data, decoded = vectors.data(vector), vector["decoded"]
+            message = MESSAGES[decoded["message"].rpartition(".")[2]].FromString(data[5:])
+            self.assertEqual(MessageToDict(message), decoded["body"], vector["name"])
+            self.assertEqual(len(message.SerializeToString()), len(data) - 5, vector["name"])
+
+    def test_wholeInstance(self) -> None:
+        """All fields of an instance are transmitted: maps, lists, durations, and values without a fixed type."""
+        definition = HealthCheckDefinition(header={"a": ("b", "c"), "d": None}, interval=1_500_000_000, http="http://x")
+        upstream = Upstream(destination_name="db", config={"limits": {"max": 3, "of": [1, None, "x"]}})
+        row = CheckServiceNode(
+            node=Node(node="n", meta={"rack": "1"}, create_index=3, modify_index=4),
+            service=NodeService(
+                tags=("a", "b"),
+                weights=Weights(passing=2),
+                tagged_addresses={"wan": ServiceAddress(address="1.2.3.4", port=5)},
+                ports=(ServicePort(name="http", port=80, default=True), ServicePort(name="x", port=81)),
+                proxy=ConnectProxyConfig(upstreams=(upstream,)),
+            ),
+            checks=(HealthCheck(name="c", definition=definition),),
+        )
+        shown = MessageToDict(MESSAGES["Event"].FromString(registered(9, row)))
+        found = shown["ServiceHealth"]["CheckServiceNode"]
+        self.assertEqual(found["Node"]["RaftIndex"], {"CreateIndex": "3", "ModifyIndex": "4"})
+        self.assertEqual(found["Service"]["TaggedAddresses"], {"wan": {"Address": "1.2.3.4", "Port": 5}})
+        self.assertEqual(found["Service"]["Weights"], {"Passing": 2})
+        ports = [{"Name": "http", "Port": 80, "Default": True}, {"Name": "x", "Port": 81}]
+        self.assertEqual(found["Service"]["Ports"], ports)
+        (its_upstream,) = found["Service"]["Proxy"]["Upstreams"]
+        self.assertEqual(its_upstream["Config"], {"limits": {"max": 3.0, "of": [1.0, None, "x"]}})
+        its_definition = found["Checks"][0]["Definition"]
+        self.assertEqual(its_definition["Header"], {"a": {"Value": ["b", "c"]}, "d": {}})
+        self.assertEqual((its_definition["Interval"], its_definition["TTL"]), ("1.500s", "0s"))
+
+    def test_largeChange(self) -> None:
+        """A change that is too large for one message is split."""
+        self.patch(subscribe_events, "BATCH_BYTES_MAX", 200)
+        messages = changed(5, [instance(f"n{number}") for number in range(20)], [instance("gone")])
+        self.assertGreater(len(messages), 3)
+        flat = [
+            one for message in map(summary, messages) for one in (message if isinstance(message, list) else [message])
+        ]
+        self.assertEqual(flat, ["-gone", *(f"n{number}:80" for number in range(20))])
+
+    @given(st.binary(max_size=100))
+    def test_anyRequest(self, data: bytes) -> None:
+        """Any bytes are a request or refused."""
+        with contextlib.suppress(BadMessage):
+            decode_request(data)

@@ -1,0 +1,110 @@
+"""Long replies are encoded and decoded in steps, and have the same value afterwards."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from types import SimpleNamespace
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.codec.gomsgpack import BadMessage
+from txconsul.door.method_registry import Answer
+from txconsul.driver import finish
+from txconsul.endpoints.ui import node_rows
+from txconsul.records.catalog.nodes import CheckServiceNode, Node
+from txconsul.records.catalog.services import NodeService
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
+from txconsul.records.health import HealthCheck
+from txconsul.records.kv.keys import DirEntry
+from txconsul.records.mesh.intentions import Intention
+from txconsul.records.txn import TxnResponse, TxnResult
+from txconsul.records.ui import InstanceDump, NodeInfo, ServiceNeighbours
+from txconsul.rpc_api import config_entry_bodies, replies
+from txconsul.rpc_api.bodies import EmptyReply, LongReplyForm, RawReply, ValueReply
+from txconsul.rpc_api.endpoint import RPCEndpoint
+from txconsul.rpc_api.methods import ASKED, SERVED
+
+NAMES = [f"name-{number:030}" for number in range(4000)]
+NODE = Node(node="one")
+SERVICES = {name: NodeService(id=name, service=name) for name in NAMES[:600]}
+INSTANCES = tuple([CheckServiceNode(node=NODE, service=service) for service in SERVICES.values()])
+CROWDED = NodeInfo(node="one", services=tuple(SERVICES.values()), checks=(HealthCheck(node="one"),) * 600)
+ENTRIES = [ServiceConfigEntry(kind="service-defaults", name=name) for name in NAMES[:600]]
+
+#: Long values by the names of their methods on the wire.
+VALUES: dict[str, Any] = {
+    "Catalog.ListNodes": [Node(node=name) for name in NAMES],
+    "Catalog.ListServices": {name: ["tag"] for name in NAMES},
+    "Catalog.NodeServiceList": (NODE, SERVICES),
+    "Catalog.NodeServices": (NODE, SERVICES),
+    "Catalog.ServiceList": {name: [] for name in NAMES},
+    "ConfigEntry.List": ENTRIES,
+    "ConfigEntry.ListAll": ENTRIES,
+    "FederationState.ListMeshGateways": {"dc1": [*INSTANCES]},
+    "Health.ServiceNodes": [*INSTANCES],
+    "Intention.Match": [[Intention(source_name=name) for name in NAMES[:600]]],
+    "Internal.NodeInfo": CROWDED,
+    "Internal.ServiceTopology": ServiceNeighbours(upstreams=INSTANCES),
+    "KVS.ListKeys": [name.encode() for name in NAMES],
+    "Txn.Read": (TxnResponse(results=tuple([TxnResult(kv=DirEntry(key=name.encode())) for name in NAMES])), True),
+}
+
+
+class LongReplyTests(SynchronousTestCase):
+    """The forms of replies."""
+
+    def encoded(self, form: Any, value: Any) -> bytes:
+        """The body, of which no piece is more than a third."""
+        body: Iterator[bytes] = form.encode(Answer(7, value, 0.5, True, hidden=True), None)
+        self.assertNotIsInstance(body, bytes)
+        pieces = [*body]
+        self.assertLess(max(map(len, pieces)), sum(map(len, pieces)) / 3)
+        return b"".join(pieces)
+
+    def decoded(self, form: Any, body: bytes) -> Any:
+        """The value of a body, which takes a step for every 20 KB at least. A damaged one is refused."""
+        self.assertGreater(len([*form.reading(body)]), len(body) // 20_000)
+        self.assertRaises(BadMessage, finish, form.reading(body[:-1]))
+        self.assertRaises(BadMessage, finish, form.reading(body + b"\xc0"))
+        answer = finish(form.reading(body))
+        self.assertEqual((answer.index, answer.last_contact, answer.known_leader, answer.hidden), (7, 0.5, True, True))
+        return answer.value
+
+    def test_values(self) -> None:
+        """Lists and maps, at the top of a reply or deeper."""
+        for method, value in VALUES.items():
+            form = SERVED[method].reply
+            body = self.encoded(form, value)
+            self.assertTrue(self.decoded(form, body) == value == form.decode(body, None).value, method)
+
+    def test_uiNodes(self) -> None:
+        """One long row is split too."""
+        infos = [NodeInfo(node="first"), CROWDED, NodeInfo(node="third")]
+        rows = self.decoded(replies.NODE_DUMP, self.encoded(replies.NODE_DUMP, node_rows(infos)))
+        self.assertEqual([row.record for row in rows], infos)
+
+    def test_uiServices(self) -> None:
+        """Instances are summarized."""
+        rows = self.decoded(replies.UI_SERVICES, self.encoded(replies.SERVICE_DUMP, InstanceDump(nodes=INSTANCES)))
+        self.assertEqual([(row.name, row.record.instance_count) for row in rows], [(name, 1) for name in SERVICES])
+
+    def test_shortEntries(self) -> None:
+        """Entries that are encoded in steps may still be a short string."""
+        form = config_entry_bodies.ENTRIES
+        body = b"".join(form.encode(Answer(7, ENTRIES[:30]), None))  # type: ignore[arg-type]
+        self.assertEqual((body[0], form.decode(body, None).value), (0xDA, ENTRIES[:30]))
+
+    def test_everyMethod(self) -> None:
+        """Only replies without a list, or with one that grows with the servers or the request, have no steps."""
+        at_once = {
+            name for name, row in ASKED.items() if not isinstance(row.reply, LongReplyForm | EmptyReply | ValueReply)
+        }
+        self.assertEqual(at_once, {"ConfigEntry.Get", "ConfigEntry.ResolveServiceConfig"})
+
+    def test_relayed(self) -> None:
+        """A long reply of another server is passed on in pieces."""
+        body = bytes(range(256)) * 1000
+        door: Any = SimpleNamespace(call=lambda method, request, context: RawReply(memoryview(body)))  # type: ignore[arg-type]
+        pieces = [*RPCEndpoint(door).serve("KVS.List", b"\x80")]  # type: ignore[misc]
+        self.assertEqual((len(pieces), {*map(type, pieces)}, b"".join(pieces)), (4, {bytes}, body))

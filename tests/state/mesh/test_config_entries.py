@@ -1,0 +1,226 @@
+"""Commands for configuration entries, and changes that conflict with other entries."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.state.driving import Driven
+from txconsul.codec.config_entry import entry_from
+from txconsul.errors import InvalidRequest
+from txconsul.records.catalog.services import NodeService, ServiceConnect
+from txconsul.records.command import Command
+from txconsul.records.config_entry.requests import ConfigEntryRequest
+
+
+class EntriesTestCase(SynchronousTestCase):
+    """A state with entries in the users' format."""
+
+    def setUp(self) -> None:
+        self.it = Driven()
+        self.entries = self.it.store.config_entries
+
+    def change(self, op: str, kind: str, name: str = "", modify_index: int = 0, **fields: Any) -> Any:
+        """Apply a command, and return its result."""
+        said = {"Kind": kind, **({"Name": name} if name else {}), **fields}
+        entry = replace(entry_from(said).normalized(), modify_index=modify_index)
+        return self.it.apply(Command.CONFIG_ENTRY, ConfigEntryRequest(op=op, entry=entry))
+
+    def put(self, kind: str, name: str = "", **fields: Any) -> None:
+        """Write an entry, which must be accepted."""
+        self.assertIs(self.change("upsert", kind, name, **fields), True)
+
+    def refused(self, text: str, kind: str, name: str = "", op: str = "upsert", **fields: Any) -> None:
+        """Check that a change is refused with this text, and changes nothing."""
+        before = dict(self.it.store.tables.config_entries.rows)
+        result = self.change(op, kind, name, **fields)
+        self.assertIsInstance(result, InvalidRequest)
+        self.assertEqual(str(result), text)
+        self.assertEqual(self.it.store.tables.config_entries.rows, before)
+
+
+class WrittenTests(EntriesTestCase):
+    """Commands."""
+
+    def test_upsert(self) -> None:
+        """An entry keeps its CreateIndex; kinds and names ignore case."""
+        self.put("service-defaults", "Web", Protocol="http")
+        first = self.it.index
+        self.put("service-defaults", "web", Protocol="grpc")
+        found: Any = self.entries.get("service-defaults", "WEB")
+        self.assertEqual((found.create_index, found.modify_index, found.protocol), (first, self.it.index, "grpc"))
+        self.assertEqual(self.entries.index, self.it.index)
+
+    def test_comparing(self) -> None:
+        """A comparison with 0 is for a missing entry; the result is whether the comparison succeeded."""
+        self.assertIs(self.change("upsert-cas", "service-defaults", "web", modify_index=7), False)
+        self.assertIs(self.change("upsert-cas", "service-defaults", "web"), True)
+        written = self.it.index
+        self.assertIs(self.change("upsert-cas", "service-defaults", "web"), False)
+        self.assertIs(self.change("delete-cas", "service-defaults", "web", modify_index=written + 9), False)
+        self.assertEqual(self.entries.index, written)
+        self.assertIs(self.change("delete-cas", "service-defaults", "web", modify_index=written), True)
+        self.assertEqual((self.entries.list(), self.entries.index), ((), self.it.index))
+
+    def test_delete(self) -> None:
+        """Deleting a missing entry has no effect."""
+        self.put("mesh")
+        written = self.it.index
+        self.assertIsNone(self.change("delete", "service-defaults", "web"))
+        self.assertEqual(self.entries.index, written)
+        self.assertIsNone(self.change("delete", "mesh"))
+        self.assertEqual(self.entries.index, self.it.index)
+
+    def test_listed(self) -> None:
+        """Entries are listed by kind and name."""
+        for name in ("b", "a"):
+            self.put("service-defaults", name)
+        self.put("mesh")
+        self.assertEqual([entry.entry_name for entry in self.entries.list()], ["mesh", "a", "b"])
+        self.assertEqual([entry.entry_name for entry in self.entries.list("service-defaults")], ["a", "b"])
+
+    def test_unknownOperation(self) -> None:
+        """An unknown operation is refused."""
+        self.refused("invalid config entry operation type: turn", "mesh", op="turn")
+
+    def test_virtualAddress(self) -> None:
+        """A service with a configuration entry has an address while there is an entry or an instance."""
+        self.it.switch_virtual_ips_on()
+        address = self.it.store.virtual_ips.of_service
+        self.put("service-resolver", "web")
+        self.assertEqual(address("web"), "240.0.0.1")
+        self.it.register("n", service=NodeService(id="web", service="web", connect=ServiceConnect(native=True)))
+        self.change("delete", "service-resolver", "web")
+        self.assertEqual(address("web"), "240.0.0.1")
+        self.put("service-defaults", "web")
+        self.it.deregister("n", service_id="web")
+        self.assertEqual(address("web"), "240.0.0.1")
+        self.change("delete", "service-defaults", "web")
+        self.assertEqual(address("web"), "")
+        self.put("service-intentions", "*", Sources=[{"Name": "a", "Action": "allow"}])
+        self.assertEqual(address("*"), "")
+
+
+class FittingTests(EntriesTestCase):
+    """Changes that conflict with other entries."""
+
+    def test_circles(self) -> None:
+        """A chain must not lead back to itself."""
+        self.put("service-resolver", "a", Redirect={"Service": "b"})
+        self.put("service-resolver", "d", Redirect={"Service": "d"})
+        self.refused(
+            "detected circular resolver redirect:"
+            " [b.default.default.dc1 -> a.default.default.dc1 -> b.default.default.dc1]",
+            "service-resolver",
+            "b",
+            Redirect={"Service": "a"},
+        )
+        self.put("proxy-defaults", Config={"protocol": "http"})
+        self.put("service-splitter", "one", Splits=[{"Weight": 50}, {"Weight": 50, "Service": "two"}])
+        self.refused(
+            "detected circular reference:"
+            " [splitter:two.default.default -> splitter:one.default.default -> splitter:two.default.default]",
+            "service-splitter",
+            "two",
+            Splits=[{"Weight": 50}, {"Weight": 50, "Service": "one"}],
+        )
+
+    def test_protocols(self) -> None:
+        """Routers and splitters need HTTP, and all services of a chain need the same protocol."""
+        needs = (
+            'discovery chain "web" uses a protocol "tcp" that does not permit advanced routing or splitting behavior'
+        )
+        splits = {"Splits": [{"Weight": 60}, {"Weight": 40, "Service": "next"}]}
+        self.refused(needs, "service-splitter", "web", **splits)
+        self.put("proxy-defaults", Config={"protocol": "http"})
+        self.put("service-splitter", "web", **splits)
+        self.refused(needs, "proxy-defaults", op="delete")
+        self.refused(
+            'discovery chain "web" uses inconsistent protocols; service "next" has "tcp" which is not "http"',
+            "service-defaults",
+            "next",
+            Protocol="tcp",
+        )
+
+    def test_subsets(self) -> None:
+        """A subset that is in use cannot be removed."""
+        self.put("service-resolver", "web", Subsets={"v1": {}})
+        self.put("service-resolver", "old", Redirect={"Service": "web", "ServiceSubset": "v1"})
+        self.refused('service "web" does not have a subset named "v1"', "service-resolver", "web", op="delete")
+
+    def test_manySplitters(self) -> None:
+        """A long row of splitters gives an error, which is the same on every server."""
+        self.put("proxy-defaults", Config={"protocol": "http"})
+        for at in range(300, -1, -1):
+            self.put("service-splitter", f"s{at}", Splits=[{"Weight": 100, "Service": f"s{at + 1}"}])
+        self.refused(
+            'discovery chain "s-1" has more than 300 splitters in a row',
+            "service-splitter",
+            "s-1",
+            Splits=[{"Weight": 100, "Service": "s0"}],
+        )
+
+    def test_permissions(self) -> None:
+        """Permissions for requests need HTTP."""
+        sources = [{"Name": "a", "Permissions": [{"Action": "allow", "HTTP": {"PathExact": "/"}}]}]
+        text = 'service "web" has protocol "tcp", which is incompatible with L7 intentions permissions'
+        self.refused(text, "service-intentions", "web", Sources=sources)
+        self.put("service-defaults", "web", Protocol="http")
+        self.put("service-intentions", "web", Sources=sources)
+        self.refused(text, "service-defaults", "web", op="delete")
+
+    def test_permissive(self) -> None:
+        """The mesh entry determines whether permissive mutual TLS is allowed; services that already have it keep it."""
+        text = (
+            "cannot set MutualTLSMode=permissive"
+            " because AllowEnablingPermissiveMutualTLS=false in the mesh config entry"
+        )
+        self.refused(text, "service-defaults", "web", MutualTLSMode="permissive")
+        self.put("mesh", AllowEnablingPermissiveMutualTLS=True)
+        self.put("service-defaults", "web", MutualTLSMode="permissive")
+        self.put("mesh")
+        self.put("service-defaults", "web", MutualTLSMode="permissive", Protocol="http")
+        self.refused(text, "service-defaults", "api", MutualTLSMode="permissive")
+
+    def test_exported(self) -> None:
+        """An exported service must be in this datacenter, and must keep its protocol and targets."""
+        services = [{"Name": "web", "Consumers": [{"Peer": "west"}]}]
+        self.put("service-resolver", "web", Redirect={"Datacenter": "dc2"})
+        abroad = 'peer exported service "web" contains cross-datacenter resolver redirect'
+        self.refused(abroad, "exported-services", "default", Services=services)
+        self.change("delete", "service-resolver", "web")
+        self.put("exported-services", "default", Services=services)
+        self.refused(abroad, "service-resolver", "web", Redirect={"Datacenter": "dc2"})
+        self.refused(
+            'peer exported service "web" uses protocol="tcp"'
+            ' and cannot introduce new discovery chain targets like "other.default.default.dc1"',
+            "service-resolver",
+            "web",
+            Redirect={"Service": "other"},
+        )
+
+    def test_exportedChain(self) -> None:
+        """Among the failover targets, only the resolver counts, unless requests are split."""
+        self.put("proxy-defaults", Config={"protocol": "http"})
+        self.put("service-resolver", "far", Failover={"*": {"Datacenters": ["dc2"]}})
+        self.put("service-splitter", "other", Splits=[{"Weight": 100, "Service": "far"}])
+        self.put("exported-services", "default", Services=[{"Name": "web", "Consumers": [{"Peer": "west"}]}])
+        self.put("service-resolver", "web", Failover={"*": {"Service": "other"}})
+        text = 'peer exported service "web" contains cross-datacenter failover'
+        self.refused(text, "service-splitter", "web", Splits=[{"Weight": 100, "Service": "far"}])
+
+    def test_exportedAll(self) -> None:
+        """Exporting all services means those with a chain, which is removed with its last entry."""
+        self.put("service-defaults", "api", Protocol="http")
+        self.put("service-splitter", "web", Splits=[{"Weight": 100, "Service": "api"}])
+        self.put("exported-services", "default", Services=[{"Name": "*", "Consumers": [{"Peer": "west"}]}])
+        self.assertIsNone(self.change("delete", "service-splitter", "web"))
+
+    def test_otherCase(self) -> None:
+        """An entry that is deleted with another case of its name is checked as if it stayed, as in Consul."""
+        self.put("service-resolver", "web", Subsets={"v1": {}})
+        self.put("service-resolver", "old", Redirect={"Service": "web", "ServiceSubset": "v1"})
+        self.assertIsNone(self.change("delete", "service-resolver", "WEB"))
+        self.assertIsNone(self.entries.get("service-resolver", "web"))

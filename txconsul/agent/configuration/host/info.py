@@ -1,0 +1,30 @@
+"""Facts about the host that the configuration depends on. Tests pass their own."""
+
+from __future__ import annotations
+
+import os
+import resource
+import socket
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from txconsul.agent.configuration.host.network_interfaces import Interface, read_interfaces
+
+
+def _descriptors() -> int:
+    """The hard limit of open files; the agent raises its soft limit to it."""
+    return resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+
+
+@dataclass(frozen=True)
+class HostInfo:
+    """
+    @ivar hostname: the default of C{node_name}; raises OSError.
+    @ivar interfaces: for address templates and for the address to advertise.
+    @ivar descriptors: limit of open files; negative: no limit.
+    """
+
+    hostname: Callable[[], str] = socket.gethostname
+    interfaces: Callable[[], Sequence[Interface]] = read_interfaces
+    descriptors: Callable[[], int] = _descriptors
+    environment: Mapping[str, str] = field(default_factory=lambda: os.environ)

@@ -1,0 +1,142 @@
+"""
+Reads the network interfaces of this machine from the Linux kernel. On other systems there are none, and
+addresses must be configured.
+
+Source: rtnetlink(7), proc(5).
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+import struct
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from txconsul.agent.configuration.host.rfc_networks import IPInterface, is_private
+
+
+@dataclass(frozen=True)
+class Interface:
+    """
+    One address of one interface.
+
+    @ivar address: with its network.
+    @ivar up: the interface is up.
+    @ivar loopback: it is a loopback interface.
+    @ivar default: the default route leads through it.
+    @ivar flags: further flags, by their names in Go.
+    """
+
+    name: str
+    address: IPInterface
+    up: bool = True
+    loopback: bool = False
+    default: bool = False
+    flags: frozenset[str] = frozenset()
+
+
+_RTM_GETLINK, _RTM_GETADDR = 18, 22
+_NLMSG_ERROR, _NLMSG_DONE = 2, 3
+_NLM_F_DUMP_REQUEST = 0x301
+_IFA_ADDRESS, _IFA_LOCAL = 1, 2
+_IFLA_IFNAME = 3
+_IFF_UP, _IFF_LOOPBACK = 0x1, 0x8
+_IFF_OTHERS = {0x2: "broadcast", 0x10: "point-to-point", 0x40: "running", 0x1000: "multicast"}
+
+
+def read_interfaces() -> list[Interface]:
+    """
+    All addresses of all interfaces, in the order of the interfaces' numbers.
+
+    @return: an empty list if the kernel does not answer.
+    """
+    try:
+        links = {}
+        for body in _dump(_RTM_GETLINK, struct.pack("=BxHiII", socket.AF_UNSPEC, 0, 0, 0, 0)):
+            _, _, index, flags, _ = struct.unpack_from("=BxHiII", body)
+            links[index] = (_attributes(body[16:]).get(_IFLA_IFNAME, b"").rstrip(b"\0").decode(), flags)
+        routes = _default_routes()
+        found = []
+        for body in _dump(_RTM_GETADDR, struct.pack("=BBBBi", socket.AF_UNSPEC, 0, 0, 0, 0)):
+            family, prefix, _, _, index = struct.unpack_from("=BBBBi", body)
+            attributes = _attributes(body[8:])
+            packed = attributes.get(_IFA_LOCAL) or attributes.get(_IFA_ADDRESS)
+            if packed is None or index not in links or family not in (socket.AF_INET, socket.AF_INET6):
+                continue
+            name, flags = links[index]
+            address = ipaddress.ip_interface((packed, prefix))
+            up, loopback = bool(flags & _IFF_UP), bool(flags & _IFF_LOOPBACK)
+            others = frozenset(word for bit, word in _IFF_OTHERS.items() if flags & bit)
+            found.append((index, Interface(name, address, up, loopback, name in routes, others)))
+    except (OSError, AttributeError, struct.error):
+        # No netlink: another system than Linux, or a sandbox.
+        return []
+    return [interface for _, interface in sorted(found, key=lambda numbered: numbered[0])]
+
+
+def private_ipv4(interfaces: Sequence[Interface]) -> list[str]:
+    """The private IPv4 addresses of the interfaces that are up; those of loopback if there is no other interface."""
+    return _addresses(interfaces, 4, private=True)
+
+
+def public_ipv6(interfaces: Sequence[Interface]) -> list[str]:
+    """The public IPv6 addresses of the interfaces that are up."""
+    return _addresses(interfaces, 6, private=False)
+
+
+def _addresses(interfaces: Sequence[Interface], version: int, *, private: bool) -> list[str]:
+    up = [interface for interface in interfaces if interface.up]
+    chosen = [interface.address for interface in up if not interface.loopback] or [one.address for one in up]
+    return [str(one.ip) for one in chosen if one.version == version and is_private(one) is private]
+
+
+def _dump(message_type: int, body: bytes) -> list[bytes]:
+    """Request a table from the kernel; the bodies of its replies."""
+    found: list[bytes] = []
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 0) as kernel:
+        kernel.settimeout(5)
+        kernel.send(struct.pack("=IHHII", 16 + len(body), message_type, _NLM_F_DUMP_REQUEST, 1, 0) + body)
+        while True:
+            data = kernel.recv(1 << 16)
+            at = 0
+            while at + 16 <= len(data):
+                length, kind, _, _, _ = struct.unpack_from("=IHHII", data, at)
+                if kind == _NLMSG_DONE:
+                    return found
+                if kind == _NLMSG_ERROR or length < 16:
+                    raise OSError("the kernel refused")
+                found.append(data[at + 16 : at + length])
+                at += (length + 3) & ~3
+
+
+def _attributes(data: bytes) -> dict[int, bytes]:
+    found, at = {}, 0
+    while at + 4 <= len(data):
+        length, kind = struct.unpack_from("=HH", data, at)
+        if length < 4:
+            break
+        found[kind] = data[at + 4 : at + length]
+        at += (length + 3) & ~3
+    return found
+
+
+def _default_routes() -> set[str]:
+    """Names of the interfaces that default routes lead through."""
+    found = set()
+    for path, destination, width in (("/proc/net/route", 1, 0), ("/proc/net/ipv6_route", 0, 1)):
+        try:
+            lines = Path(path).read_text(encoding="ascii").splitlines()
+        except OSError:
+            continue
+        for line in lines:
+            fields = line.split()
+            if len(fields) < 8 or set(fields[destination]) != {"0"}:
+                continue
+            if width:
+                if fields[1] == "00" and fields[-1] != "lo":
+                    found.add(fields[-1])
+            elif set(fields[7]) == {"0"}:
+                found.add(fields[0])
+    return found

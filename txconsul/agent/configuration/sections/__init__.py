@@ -1,0 +1,1 @@
+"""The declarations of settings, section by section."""

@@ -1,0 +1,335 @@
+"""
+Sections about one agent: its ports, log, edges and metrics.
+
+Source: Consul's "Agent configuration file reference".
+"""
+
+import math
+from collections.abc import Mapping
+from typing import Annotated, Any
+
+from txconsul.agent.configuration.merged_values import Values
+from txconsul.agent.configuration.setting_declaration import (
+    Networks,
+    Port,
+    Rate,
+    SecondOrMore,
+    SecondsByName,
+    Section,
+    ShortlyNamedSeconds,
+    Size,
+    Type,
+    computed,
+    setting,
+)
+from txconsul.agent.configuration.value_types import STRING, UINT32, Block, BlockList
+from txconsul.language.go.quote import quote
+
+#: Consul's limit for the data of one Raft command, which limits values and transactions.
+_DATA_BYTES = 512 * 1024
+#: A summary of RPC calls that is left out unless a filter names it.
+_RPC_SUMMARY = "rpc.server.call"
+
+
+#: What graphs need.
+_PROMETHEUS_PATHS = ("/api/v1/query", "/api/v1/query_range")
+_Headers = Annotated[
+    tuple[Mapping[str, str], ...], Type(BlockList(Block({"name": STRING, "value": STRING})), Values.texts)
+]
+
+
+class Ports(Section, frozen=True, kw_only=True):
+    """C{ports}: -1 where nothing listens."""
+
+    dns: Port = setting("Port for DNS.", "DNSPort", 8600, flag="dns-port")
+    http: Port = setting("Port for HTTP.", "HTTPPort", 8500, flag="http-port")
+    https: Port = setting("Port for HTTPS.", "HTTPSPort", -1, flag="https-port")
+    server: Port = setting("Port for RPC between agents and servers.", "ServerPort", 8300, flag="server-port")
+    grpc: Port = setting("Port for gRPC without TLS.", "GRPCPort", -1, dev=8502, flag="grpc-port")
+    grpc_tls: Port = setting(
+        "Port for gRPC with TLS.", "GRPCTLSPort", flag="grpc-tls-port", otherwise="`8503` on servers"
+    )
+    serf_lan: Port = setting("Port for the gossip of this datacenter.", "SerfPortLAN", 8301, flag="serf-lan-port")
+    serf_wan: Port = setting("Port for the gossip between datacenters.", "SerfPortWAN", 8302, flag="serf-wan-port")
+    proxy_min: Port = setting("", "", 20000, key="ports.proxy_min_port")
+    proxy_max: Port = setting("", "", 20255, key="ports.proxy_max_port")
+    sidecar_min: Port = setting(
+        "First port for sidecar proxies.", "ConnectSidecarMinPort", 21000, key="ports.sidecar_min_port"
+    )
+    sidecar_max: Port = setting(
+        "Last port for sidecar proxies.", "ConnectSidecarMaxPort", 21255, key="ports.sidecar_max_port"
+    )
+    expose_min: Port = setting("First port for exposed checks.", "ExposeMinPort", 21500, key="ports.expose_min_port")
+    expose_max: Port = setting("Last port for exposed checks.", "ExposeMaxPort", 21755, key="ports.expose_max_port")
+
+
+class Log(Section, frozen=True, kw_only=True):
+    """C{log_*}."""
+
+    level: str = setting(
+        "How much to log: trace, debug, info, warn or error.",
+        "LogLevel",
+        "INFO",
+        dev="DEBUG",
+        flag="log-level",
+        reload=True,
+    )
+    json: bool = setting("Write the log as JSON.", "LogJSON", flag="log-json")
+    file: str = setting("File that the log is written to.", "LogFilePath", flag="log-file")
+    rotate_duration: float = setting(
+        "Begin a new log file after this time.", "LogRotateDuration", flag="log-rotate-duration", otherwise="`24h`"
+    )
+    rotate_bytes: int = setting(
+        "Begin a new log file after this number of bytes.", "LogRotateBytes", flag="log-rotate-bytes"
+    )
+    rotate_max_files: int = setting(
+        "Number of older log files to keep; 0 keeps all, a negative number none.",
+        "LogRotateMaxFiles",
+        flag="log-rotate-max-files",
+    )
+    syslog: bool = setting("Send the log to syslog as well.", "EnableSyslog", key="enable_syslog", flag="syslog")
+    syslog_facility: str = setting(
+        "Facility of the lines in syslog: `LOCAL0` to `LOCAL7`, `DAEMON`, `USER` and others.",
+        "SyslogFacility",
+        "LOCAL0",
+        key="syslog_facility",
+    )
+
+
+class HTTP(Section, frozen=True, kw_only=True):
+    """C{http_config}."""
+
+    block_endpoints: tuple[str, ...] = setting("Path prefixes that are answered with 403.", "HTTPBlockEndpoints")
+    allow_write_from: Networks = setting(
+        "Networks (CIDR) that may send HTTP requests which change something; empty: all.",
+        "AllowWriteHTTPFrom",
+        key="http_config.allow_write_http_from",
+        flag="allow-write-http-from",
+    )
+    response_headers: Mapping[str, str] = setting("Headers that every response has.", "HTTPResponseHeaders")
+    use_cache: bool = setting("Answer requests with `?cached` from the agent's cache.", "HTTPUseCache", True)
+    max_header_bytes: int = setting(
+        "Most bytes of a request's headers; 0: the HTTP server's own limit.", "HTTPMaxHeaderBytes"
+    )
+    read_header_timeout: SecondOrMore = setting("Time to receive the headers of a request.", default="30s")
+    read_timeout: float = setting("Time to receive a whole request.", otherwise="no limit")
+    write_timeout: float = setting(
+        "Time to respond to a request; must be longer than blocking queries wait.", otherwise="no limit"
+    )
+    idle_timeout: float = setting("Time after which a connection without a request is closed.", otherwise="no limit")
+
+
+class CacheLimits(Section, frozen=True, kw_only=True):
+    """C{cache}."""
+
+    entry_fetch_rate: Rate = setting(
+        "Most fetches per second of one cache entry.", "Cache.EntryFetchRate", otherwise="no limit"
+    )
+    entry_fetch_max_burst: int = setting(
+        "Fetches of one cache entry that may exceed the rate at once.", "Cache.EntryFetchMaxBurst", 2
+    )
+
+    @staticmethod
+    def derived(values: Values) -> dict[str, Any]:
+        return {"entry_fetch_rate": values.rate("cache.entry_fetch_rate") or math.inf}
+
+
+class Limits(Section, frozen=True, kw_only=True):
+    """C{limits}. A rate is infinite where it is not limited."""
+
+    http_max_conns_per_client: int = setting(
+        "Most HTTP connections of one client address.", "HTTPMaxConnsPerClient", 200, reload=True
+    )
+    https_handshake_timeout: float = setting(
+        "Time that an HTTPS client has for the TLS handshake.", "HTTPSHandshakeTimeout", "5s"
+    )
+    kv_max_value_size: Size = setting("Most bytes of a KV value.", "KVMaxValueSize", _DATA_BYTES)
+    txn_max_req_len: Size = setting("Most bytes of a transaction.", "TxnMaxReqLen", _DATA_BYTES)
+    rpc_client_timeout: float = setting(
+        "Time that a server has to answer an agent.", "RPCClientTimeout", "60s", reload=True
+    )
+    rpc_handshake_timeout: float = setting(
+        "Time that a new RPC connection has to send its first bytes.", "RPCHandshakeTimeout", "5s"
+    )
+    rpc_max_burst: int = setting("RPC calls that may exceed `rpc_rate` at once.", "RPCMaxBurst", 1000, reload=True)
+    rpc_max_conns_per_client: int = setting(
+        "Most RPC connections of one client address.", "RPCMaxConnsPerClient", 100, reload=True
+    )
+    rpc_rate: Rate = setting(
+        "Most RPC calls per second of this agent; -1: no limit.", "RPCRateLimit", -1.0, reload=True
+    )
+    request_mode: str = setting(
+        "What a server does above its request rates: disabled, permissive (log) or enforcing (refuse).",
+        "RequestLimitsMode",
+        "disabled",
+        key="limits.request_limits.mode",
+        reload=True,
+    )
+    request_read_rate: Rate = setting(
+        "Most reads per second of a server; -1: no limit.",
+        "RequestLimitsReadRate",
+        -1.0,
+        key="limits.request_limits.read_rate",
+        reload=True,
+    )
+    request_write_rate: Rate = setting(
+        "Most writes per second of a server; -1: no limit.",
+        "RequestLimitsWriteRate",
+        -1.0,
+        key="limits.request_limits.write_rate",
+        reload=True,
+    )
+
+    @staticmethod
+    def derived(values: Values) -> dict[str, Any]:
+        key = "limits.request_limits.mode"
+        mode = values.text(key)
+        values.wrong_if(mode not in ("disabled", "enforcing", "permissive"), key, f"{key}: invalid mode: {quote(mode)}")
+        return {"request_mode": mode}
+
+
+class Telemetry(Section, frozen=True, kw_only=True):
+    """
+    C{telemetry}.
+
+    @ivar allowed_prefixes: of C{prefix_filter}, without their sign; likewise C{blocked_prefixes}.
+    """
+
+    metrics_prefix: str = setting("Prefix of all metrics.", "MetricsPrefix", "consul")
+    disable_hostname: bool = setting("Leave the host name out of the names of gauges.", "DisableHostname")
+    filter_default: bool = setting(
+        "Keep metrics that `prefix_filter` does not name.", "FilterDefault", True, reload=True
+    )
+    allowed_prefixes: tuple[str, ...] = computed("AllowedPrefixes")
+    blocked_prefixes: tuple[str, ...] = computed("BlockedPrefixes")
+    prometheus_retention_time: ShortlyNamedSeconds = setting(
+        "Serve Prometheus' format; 0 switches it off. Also the time after which unused labels are forgotten.",
+        "PrometheusOpts.Expiration",
+    )
+    statsd_address: str = setting("Address of a statsd server that gets the metrics.", "StatsdAddr")
+    statsite_address: str = setting("Address of a statsite server that gets the metrics.", "StatsiteAddr")
+    dogstatsd_addr: str = setting("Address of a DogStatsD server that gets the metrics.", "DogstatsdAddr")
+    dogstatsd_tags: tuple[str, ...] = setting("Tags of all metrics for DogStatsD.", "DogstatsdTags")
+    retry_failed_connection: bool = setting(
+        "Start although a server for metrics cannot be reached, and try again later.",
+        "RetryFailedConfiguration",
+        True,
+    )
+    enable_host_metrics: bool = setting("Add metrics of the machine.", "EnableHostMetrics")
+
+    @staticmethod
+    def derived(values: Values) -> dict[str, Any]:
+        allowed: list[str] = []
+        blocked: list[str] = []
+        for rule in values.texts("telemetry.prefix_filter"):
+            if not rule:
+                values.warnings.append("Cannot have empty filter rule in prefix_filter")
+            elif rule[0] not in "+-":
+                values.warnings.append(f"Filter rule must begin with either '+' or '-': {quote(rule)}")
+            else:
+                (allowed if rule[0] == "+" else blocked).append(rule[1:])
+        summary = f"{values.text('telemetry.metrics_prefix')}.{_RPC_SUMMARY}"
+        if summary not in allowed and summary not in blocked:
+            blocked.append(summary)
+        return {"allowed_prefixes": tuple(allowed), "blocked_prefixes": tuple(blocked)}
+
+
+class SOA(Section, frozen=True, kw_only=True):
+    """C{dns_config.soa}, in whole seconds."""
+
+    refresh: int = 3600
+    retry: int = 600
+    expire: int = 86400
+    min_ttl: int = 0
+
+
+_SOA = Annotated[SOA, Type(Block(dict.fromkeys(SOA.__struct_fields__, UINT32), whole=True))]
+
+
+class DNS(Section, frozen=True, kw_only=True):
+    """C{dns_config} and C{recursors}."""
+
+    allow_stale: bool = setting("Let any server answer DNS, not only the leader.", "DNSAllowStale", True)
+    max_stale: float = setting("How old an answer from another server than the leader may be.", "DNSMaxStale", "87600h")
+    a_record_limit: int = setting("Most A or AAAA records of an answer; 0: all.", "DNSARecordLimit", 0)
+    udp_answer_limit: int = setting("Most records of an answer by UDP.", "DNSUDPAnswerLimit", 3)
+    disable_compression: bool = setting("Do not compress names in answers.", "DNSDisableCompression")
+    enable_truncate: bool = setting("Set the TC bit in answers from which records are left out.", "DNSEnableTruncate")
+    only_passing: bool = setting("Leave out services whose checks warn.", "DNSOnlyPassing")
+    node_ttl: float = setting("Time to live of answers about nodes.", "DNSNodeTTL")
+    service_ttl: SecondsByName = setting(
+        "Time to live of answers about services, by name; `web*` stands for a prefix, `*` for all others.",
+        "DNSServiceTTL",
+    )
+    node_meta_txt: bool = setting(
+        "Add a node's metadata as TXT records.",
+        "DNSNodeMetaTXT",
+        True,
+        key="dns_config.enable_additional_node_meta_txt",
+    )
+    recursor_strategy: str = setting(
+        "Ask the recursors in `sequential` or `random` order.", "DNSRecursorStrategy", otherwise="`sequential`"
+    )
+    recursor_timeout: ShortlyNamedSeconds = setting("Time that a recursor has to answer.", "DNSRecursorTimeout", "2s")
+    recursors: tuple[str, ...] = setting(
+        "Addresses of DNS servers for all other names.", "DNSRecursors", key="recursors", flag="recursor"
+    )
+    use_cache: bool = setting("Answer DNS from the agent's cache.", "DNSUseCache")
+    cache_max_age: float = setting("How old a cached answer may be.", "DNSCacheMaxAge")
+    soa: _SOA = setting(
+        "Values of the SOA record, in seconds: `refresh`, `retry`, `expire`, `min_ttl`.",
+        otherwise="3600, 600, 86400, 0",
+    )
+
+    @staticmethod
+    def derived(values: Values) -> dict[str, Any]:
+        key = "dns_config.recursor_strategy"
+        strategy = values.text(key) or "sequential"
+        values.wrong_if(strategy not in ("sequential", "random"), key, f"{key}: invalid strategy: {quote(strategy)}")
+        silent = Values({}, {})  # Wrong ones have been noted already.
+        ttls = values.mapping("dns_config.service_ttl").items()
+        return {
+            "recursor_strategy": strategy,
+            "service_ttl": {name: silent.seconds(text, "", "") for name, text in ttls},
+            "soa": SOA(**values.mapping("dns_config.soa")),
+        }
+
+
+class UI(Section, frozen=True, kw_only=True):
+    """C{ui_config}."""
+
+    enabled: bool = setting("Serve the web interface.", "Enabled", dev=True, flag="ui")
+    dir: str = setting("Directory with a web interface of your own.", "Dir", flag="ui-dir")
+    content_path: str = setting("Path of the web interface.", "ContentPath", otherwise="`/ui/`", flag="ui-content-path")
+
+    dashboard_url_templates: Mapping[str, str] = setting(
+        "`service` is linked from a service's page. It may have `{{Service.Name}}` and `{{Datacenter}}`.",
+        "DashboardURLTemplates",
+    )
+    metrics_provider: str = setting("`prometheus` shows graphs of each service.", "MetricsProvider")
+    metrics_url: str = setting(
+        "Address of the server that has the metrics.", "MetricsProxy.BaseURL", key="ui_config.metrics_proxy.base_url"
+    )
+    metrics_paths: tuple[str, ...] = setting(
+        "Paths there that the web interface may request.",
+        "MetricsProxy.PathAllowlist",
+        key="ui_config.metrics_proxy.path_allowlist",
+        otherwise="those of Prometheus's queries",
+    )
+    metrics_headers: _Headers = setting("Headers of these requests.", key="ui_config.metrics_proxy.add_headers")
+
+    @staticmethod
+    def derived(values: Values) -> dict[str, Any]:
+        path = values.text("ui_config.content_path")
+        found: dict[str, Any] = {"content_path": f"/{path.strip('/')}/" if path else "/ui/"}
+        if values.text("ui_config.metrics_provider") == "prometheus":
+            found["metrics_paths"] = values.texts("ui_config.metrics_proxy.path_allowlist") or _PROMETHEUS_PATHS
+        return found
+
+
+class UnixSockets(Section, frozen=True, kw_only=True):
+    """C{unix_sockets}; empty where nothing is to be changed."""
+
+    user: str = setting("Name or ID of the sockets' owner.", "User")
+    group: str = setting("Name or ID of the sockets' group.", "Group")
+    mode: str = setting("Permissions of the sockets, octal.", "Mode")

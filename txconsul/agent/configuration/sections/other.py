@@ -1,0 +1,172 @@
+"""
+Settings without a field of their own in L{Configuration}: some are part of another one's value, most have no effect.
+
+Source: Consul's "Agent configuration file reference".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from msgspec.structs import replace
+
+from txconsul.agent.configuration.sections.cluster import TLSProtocol
+from txconsul.agent.configuration.sections.definitions import CHECK, SERVICE
+from txconsul.agent.configuration.setting_declaration import Group, Setting, Type, declared
+from txconsul.agent.configuration.value_types import (
+    BOOL,
+    DURATION,
+    FLOAT,
+    INT,
+    STRING,
+    STRING_MAP,
+    STRINGS,
+    Block,
+    BlockList,
+    Kind,
+)
+
+
+def _known(kind: Kind, keys: str, **options: Any) -> Iterator[Setting]:
+    """Settings that differ in nothing but their keys."""
+    for key in keys.split():
+        yield Setting(key=key, type=Type(kind), **options)
+
+
+def _token(name: str, debug: str, help: str) -> Setting:
+    return Setting(help, debug, key=f"acl.tokens.{name}", reload=True)
+
+
+_SEGMENT = Block(dict.fromkeys(("advertise", "bind", "name"), STRING) | {"port": INT, "rpc_listener": BOOL})
+_CLOUD = Block(
+    dict.fromkeys(("resource_id", "client_id", "client_secret", "hostname", "auth_url", "scada_address"), STRING),
+    whole=True,
+)
+
+_TLS_DEFAULTS = Group("tls.defaults.", reload=True, defaults={"tls_min_version": "TLSv1_2"}, unused=("use_auto_cert",))
+
+OTHER_SETTINGS: tuple[Setting, ...] = (
+    # ---- parts of other values ----
+    Setting("The agent's IPv4 address for this datacenter.", key="advertise_addr_ipv4"),
+    Setting("The agent's IPv6 address for this datacenter.", key="advertise_addr_ipv6"),
+    Setting("The agent's IPv4 address for other datacenters.", key="advertise_addr_wan_ipv4"),
+    Setting("The agent's IPv6 address for other datacenters.", key="advertise_addr_wan_ipv6"),
+    Setting("One more service.", key="service", type=Type(SERVICE), reload=True),
+    Setting("One more check.", key="check", type=Type(CHECK), reload=True),
+    Setting(
+        "Prefixes of metrics to keep (`+`) or to drop (`-`); the longest one decides.",
+        key="telemetry.prefix_filter",
+        type=Type(STRINGS),
+        reload=True,
+    ),
+    Setting(
+        "`boltdb` or `wal`, as in Consul. Both mean the same here: txconsul has a log format of its own.",
+        key="raft_logstore.backend",
+    ),
+    Setting(
+        "Accepted, but never off: log entries have checksums, which are verified whenever they are read.",
+        key="raft_logstore.verification.enabled",
+        type=Type(BOOL),
+        otherwise="`true`",
+    ),
+    Setting(
+        "Accepted, but not needed: entries are verified when they are read.",
+        key="raft_logstore.verification.interval",
+        type=Type(DURATION),
+    ),
+    _token("agent", "ACLTokens.ACLAgentToken", "Token of the agent's own requests."),
+    _token("agent_recovery", "ACLTokens.ACLAgentRecoveryToken", "Token for `/v1/agent` while no server answers."),
+    _token(
+        "config_file_service_registration",
+        "ACLTokens.ACLConfigFileRegistrationToken",
+        "Token of services and checks in files.",
+    ),
+    _token("default", "ACLTokens.ACLDefaultToken", "Token of requests that have none."),
+    _token("dns", "ACLTokens.ACLDNSToken", "Token of DNS queries."),
+    _token(
+        "initial_management", "ACLInitialManagementToken", "Token that a new cluster begins with; it may do everything."
+    ),
+    _token(
+        "replication",
+        "ACLTokens.ACLReplicationToken",
+        "Token to copy ACLs from the primary datacenter, and keys from any.",
+    ),
+    *(replace(setting, path="", debug="") for setting in declared(TLSProtocol, _TLS_DEFAULTS)),
+    # ---- without effect ----
+    *_known(BOOL, "auto_config.authorization.enabled auto_config.enabled", neutral=False),
+    *_known(BOOL, "reporting.license.enabled", neutral=False),
+    *_known(BOOL, "telemetry.disable_per_tenancy_usage_metrics", neutral=True),
+    *_known(
+        BOOL,
+        "acl.msp_disable_bootstrap audit.rpc_enabled auto_config.authorization.static.allow_reuse"
+        " dns_config.prefer_namespace raft_logstore.boltdb.no_freelist_sync",
+    ),
+    *_known(
+        STRING,
+        "auto_config.authorization.static.bound_issuer auto_config.authorization.static.jwks_ca_cert"
+        " auto_config.authorization.static.jwks_url auto_config.authorization.static.oidc_discovery_ca_cert"
+        " auto_config.authorization.static.oidc_discovery_url auto_config.intro_token auto_config.intro_token_file"
+        " license_path partition telemetry.circonus_api_app telemetry.circonus_api_token"
+        " telemetry.circonus_api_url telemetry.circonus_broker_id telemetry.circonus_broker_select_tag"
+        " telemetry.circonus_check_display_name telemetry.circonus_check_force_metric_activation"
+        " telemetry.circonus_check_id telemetry.circonus_check_instance_id telemetry.circonus_check_search_tag"
+        " telemetry.circonus_check_tags telemetry.circonus_submission_interval telemetry.circonus_submission_url"
+        " ui_config.metrics_provider_options_json",
+    ),
+    *_known(
+        DURATION,
+        "auto_config.authorization.static.clock_skew_leeway auto_config.authorization.static.expiration_leeway"
+        " auto_config.authorization.static.not_before_leeway",
+    ),
+    *_known(
+        STRINGS,
+        "auto_config.authorization.static.bound_audiences auto_config.authorization.static.claim_assertions"
+        " auto_config.authorization.static.jwt_supported_algs"
+        " auto_config.authorization.static.jwt_validation_pub_keys auto_config.dns_sans auto_config.ip_sans"
+        " auto_config.server_addresses ui_config.metrics_provider_files",
+    ),
+    *_known(
+        STRING_MAP,
+        "auto_config.authorization.static.claim_mappings auto_config.authorization.static.list_claim_mappings",
+    ),
+    *_known(_CLOUD, "cloud"),
+    *_known(BlockList(Block({"accessor_id": STRING, "secret_id": STRING})), "acl.tokens.managed_service_provider"),
+    *_known(BOOL, "disable_anonymous_signature", debug="DisableAnonymousSignature", dev=True, neutral=True),
+    *_known(STRINGS, "experiments", debug="Experiments"),
+    *_known(STRINGS, "primary_gateways", debug="PrimaryGateways", flag="primary-gateway"),
+    *_known(DURATION, "primary_gateways_interval", debug="PrimaryGatewaysInterval", default="30s"),
+    *_known(BOOL, "read_replica", debug="ReadReplica", neutral=False, flag="read-replica"),
+    *_known(STRING, "segment", debug="SegmentName", flag="segment"),
+    *_known(BlockList(_SEGMENT), "segments", debug="Segments"),
+    # ---- not for users ----
+    *_known(DURATION, "ae_interval", debug="AEInterval", default="1m", fixed=True),
+    *_known(DURATION, "check_deregister_interval_min", debug="CheckDeregisterIntervalMin", default="1m", fixed=True),
+    *_known(DURATION, "check_reap_interval", debug="CheckReapInterval", default="30s", fixed=True),
+    *_known(
+        INT, "consul.coordinate.update_batch_size", debug="ConsulCoordinateUpdateBatchSize", default=128, fixed=True
+    ),
+    *_known(
+        INT, "consul.coordinate.update_max_batches", debug="ConsulCoordinateUpdateMaxBatches", default=5, fixed=True
+    ),
+    *_known(
+        DURATION,
+        "consul.server.health_interval",
+        debug="ConsulServerHealthInterval",
+        default="2s",
+        dev="10ms",
+        fixed=True,
+    ),
+    *_known(INT, "segment_limit", debug="SegmentLimit", default=64, neutral=64),
+    *_known(INT, "segment_name_limit", debug="SegmentNameLimit", default=64, fixed=True),
+    *_known(DURATION, "sync_coordinate_interval_min", debug="SyncCoordinateIntervalMin", default="15s", fixed=True),
+    *_known(FLOAT, "sync_coordinate_rate_target", debug="SyncCoordinateRateTarget", default=64.0, fixed=True),
+    *_known(STRING, "build_date revision version version_metadata version_prerelease", fixed=True),
+    *_known(DURATION, "connect.test_ca_leaf_root_change_spread", fixed=True),
+    *_known(BOOL, "peering.test_allow_peer_registrations", fixed=True),
+    *_known(
+        DURATION,
+        "license_poll_base_time license_poll_max_time license_update_base_time license_update_max_time",
+        fixed=True,
+    ),
+)

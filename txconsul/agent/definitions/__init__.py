@@ -1,0 +1,1 @@
+"""Definitions of services and checks, as records and with their sidecars."""

@@ -1,0 +1,79 @@
+"""
+Convert service and check definitions between the format of configuration files and records.
+
+Configuration keys are the attributes of the records, with a few exceptions below. Keys without a field are ignored.
+
+Source: Consul's service and health check configuration references.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, TypeVar
+
+from txconsul.language.duration import format_duration, parse_duration
+from txconsul.records.agent import CheckDefinition
+from txconsul.records.base import Record
+from txconsul.records.catalog.services import CheckType, Weights
+from txconsul.records.field_declarations import Kind, Shape, fields_of
+
+R = TypeVar("R", bound=Record)
+
+#: The default size of a check's output for definitions in files, whatever C{check_output_max_size} is.
+OUTPUT_SIZE_MAX = 4096
+
+#: Keys that differ from the attribute.
+_KEYS: dict[type[Record], dict[str, str]] = {
+    CheckType: {"check_id": "id", "h2_ping": "h2ping", "h2_ping_use_tls": "h2ping_use_tls", "script_args": "args"},
+    CheckDefinition: {"h2_ping": "h2ping", "h2_ping_use_tls": "h2ping_use_tls", "script_args": "args"},
+}
+
+
+def from_configuration(record: type[R], values: Mapping[str, Any]) -> R:
+    """Convert the definition of a file, which passed the checks of the configuration parser."""
+    keys = _KEYS.get(record, {})
+    found = {}
+    for field in fields_of(record):
+        value = values.get(keys.get(field.attribute, field.attribute))
+        if value is not None:
+            found[field.attribute] = (
+                parse_duration(value) if field.duration_input and isinstance(value, str) else _in(field.shape, value)
+            )
+    if issubclass(record, CheckType):
+        found.setdefault("output_max_size", OUTPUT_SIZE_MAX)
+        found.setdefault("h2_ping_use_tls", bool(found.get("h2_ping")))
+    if record is Weights:  # if only one of them is given, the other is 1, unlike in the HTTP API
+        found = {"passing": 1, "warning": 1, **found}
+    return record(**found)
+
+
+def _in(shape: Shape, value: Any) -> Any:
+    if shape.kind is Kind.RECORD:
+        return from_configuration(shape.of, value)
+    if shape.kind is Kind.LIST:
+        return tuple([_in(shape.of, item) for item in value])
+    if shape.kind is Kind.MAP:
+        return {name: _in(shape.of, item) for name, item in value.items()}
+    return value
+
+
+def as_configured(record: Record) -> dict[str, Any]:
+    """Convert a record to the format of a file, without empty values."""
+    keys = _KEYS.get(type(record), {})
+    found = {}
+    for field in fields_of(type(record)):
+        value = getattr(record, field.attribute)
+        if value != field.default or type(record) is Weights:
+            shown = format_duration(value) if field.duration_input else _out(value)
+            found[keys.get(field.attribute, field.attribute)] = shown
+    return found
+
+
+def _out(value: Any) -> Any:
+    if isinstance(value, Record):
+        return as_configured(value)
+    if isinstance(value, tuple):
+        return [_out(item) for item in value]
+    if isinstance(value, Mapping):
+        return {name: _out(item) for name, item in value.items()}
+    return value

@@ -1,0 +1,279 @@
+"""
+Collects what C{txconsul operator doctor} judges: the state of this agent, its connections to the servers, and the
+reports of the servers themselves.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import islice
+from statistics import median_high
+from typing import Any
+
+from cryptography.x509 import Certificate
+from twisted.internet.defer import Deferred, DeferredList
+from twisted.internet.error import ConnectionDone
+from twisted.internet.protocol import Factory, Protocol
+from twisted.python.failure import Failure
+
+from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.introspection.host_info import DiskUsage
+from txconsul.agent.pools.pools import Pools
+from txconsul.agent.requests.routing import Routing
+from txconsul.door.server_context import ServerContext
+from txconsul.errors import NO_SPACE, RemoteError, Unreachable
+from txconsul.interfaces import INetwork
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import unpack_time
+from txconsul.net.dial_errors import dial_error
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.mesh.ca import CARoot
+from txconsul.records.operator.doctor import (
+    MESH_ROOT,
+    AgentReport,
+    CertificateLife,
+    ClosedPort,
+    Examination,
+    SilentServer,
+)
+from txconsul.records.raft.log import Suffrage
+from txconsul.rpc.dialer import Dialer, Peer
+from txconsul.rpc.server_port_protocols import FirstByte
+from txconsul.serf.messages import Status
+from txconsul.serf.server_members import ServerParts, server_of
+from txconsul.swim.messages import State
+
+#: Seconds for a connection to a port.
+CONNECT_SECONDS = 3.0
+#: Seconds for a server's report. It tries connections of its own meanwhile.
+REPORT_SECONDS = 2 * CONNECT_SECONDS
+#: Older syncs say nothing of the disk now.
+_SYNC_AGE_SECONDS = 600.0
+#: Servers of this release of txconsul report. The gossip of Consul's own servers, and of older ones, names no release.
+_REPORTS_SINCE = (0, 1, 0)
+#: The most refused registrations in a report.
+_REFUSED_MAX = 100
+
+#: Certificates with their purposes.
+Certificates = Callable[[], Iterator[tuple[str, Certificate]]]
+
+
+class _Closing(Protocol):
+    """Closes a connection as soon as it is made."""
+
+    def connectionMade(self) -> None:
+        """See L{Protocol}."""
+        transport: Any = self.transport
+        transport.loseConnection()
+
+
+class Examiner:
+    """Reports of this agent, and of all servers of its datacenter."""
+
+    def __init__(
+        self,
+        configuration: Configuration,
+        network: INetwork,
+        dialer: Dialer,
+        pools: Pools,
+        routing: Routing,
+        context: ServerContext,
+        wall_ns: Callable[[], int],
+        *,
+        certificates: Certificates,
+        refused: Mapping[str, str],
+        syncs: Callable[[float], Sequence[float]],
+        disk_usage: DiskUsage,
+    ) -> None:
+        """
+        @param certificates: those of this agent that nothing renews by itself.
+        @param refused: see L{AgentReport}.
+        @param syncs: how long each sync of the Raft log took that ended in so many last seconds.
+        """
+        self._configuration = configuration
+        self._network = network
+        self._dialer = dialer
+        self._pools = pools
+        self._routing = routing
+        self._context = context
+        self._wall_ns = wall_ns
+        self._certificates = certificates
+        self._refused = refused
+        self._syncs = syncs
+        self._disk_usage = disk_usage
+
+    # ---- this agent ----
+
+    def report(self) -> Deferred[AgentReport]:
+        """Try the ports of all servers, then describe this agent."""
+        return Deferred.fromCoroutine(self._report())
+
+    async def _report(self) -> AgentReport:
+        closed = await self._closed_ports()
+        space = await self._disk_usage.measure() or {"free": 0, "total": 0}
+        context, configuration = self._context, self._configuration
+        group = context.consensus.configuration.servers
+        syncs = self._syncs(_SYNC_AGE_SECONDS)
+        own = next((server for server in self._servers() if server.name == configuration.node_name), None)
+        return AgentReport(
+            node=configuration.node_name,
+            address=own.address if own is not None else "",
+            time=self._wall_ns(),
+            leader=context.consensus.leader_address,
+            voters=tuple([server.address for server in group if server.suffrage == Suffrage.VOTER]),
+            syncs=len(syncs),
+            sync_time=int(median_high(syncs) * SECOND) if syncs else 0,
+            disk_full=context.consensus.obstacle == NO_SPACE,
+            disk_free=space["free"],
+            disk_total=space["total"],
+            certificates=tuple([_life(name, one) for name, one in self._certificates()] + self._authority()),
+            closed=tuple(closed),
+            unanswered=self._unanswered(),
+            refused=dict(islice(self._refused.items(), _REFUSED_MAX)),
+        )
+
+    def _authority(self) -> list[CertificateLife]:
+        """The root certificate of the service mesh, which only the leader reports."""
+        context = self._context
+        return _active_root(context.store.tables.ca_roots.rows.values()) if context.status.is_leader else []
+
+    def _unanswered(self) -> dict[str, int]:
+        """Living members that do not answer pings by UDP."""
+        pool = self._pools.lan.core.swim
+        found = {}
+        for name, pings in pool.unanswered.items():
+            member = pool.members.get(name)
+            if member is not None and member.state is State.ALIVE:
+                found[name] = pings
+        return found
+
+    async def _closed_ports(self) -> list[ClosedPort]:
+        tried = []
+        for server in self._servers():
+            if server.name == self._configuration.node_name or server.status is not Status.ALIVE:
+                continue
+            peer = Peer(server.short_name, server.address, server.datacenter)
+            host = server.host.replace(":", "\\:")
+            gossip = f"[{server.host}]" if ":" in server.host else server.host
+            factory = Factory.forProtocol(_Closing)
+            factory.noisy = False
+            tried += [
+                self._try(server, server.address, "server RPC", self._dialer.dial(peer, FirstByte.RPC, _Closing())),
+                self._try(
+                    server,
+                    f"{gossip}:{server.lan_join_port}",
+                    "gossip",
+                    self._network.connect(f"tcp:host={host}:port={server.lan_join_port}", factory),
+                ),
+            ]
+        return [port for _, port in await DeferredList(tried) if port is not None]
+
+    def _try(self, server: ServerParts, address: str, purpose: str, connecting: Deferred[Any]) -> Deferred[Any]:
+        """@return: fires with a L{ClosedPort}, or with None if the port is open."""
+
+        def failed(reason: Failure) -> ClosedPort | None:
+            if reason.check(ConnectionDone):
+                return None
+            return ClosedPort(node=server.short_name, address=address, purpose=purpose, error=_words(reason, address))
+
+        connecting.addTimeout(CONNECT_SECONDS, self._network.clock, _no_answer(CONNECT_SECONDS))
+        return connecting.addCallbacks(lambda _: None, failed)
+
+    def _servers(self) -> list[ServerParts]:
+        """The servers of this datacenter that have not left."""
+        known = [server_of(member) for member in self._pools.lan.core.members if member.status is not Status.LEFT]
+        return [one for one in known if one is not None and one.datacenter == self._configuration.datacenter]
+
+    # ---- all servers ----
+
+    def examine(self, token: str) -> Deferred[Examination]:
+        """Collect the reports of this agent and of all servers. @param token: for the requests to them."""
+        return Deferred.fromCoroutine(self._examine(token))
+
+    async def _examine(self, token: str) -> Examination:
+        others = sorted(self._servers(), key=lambda server: server.name)
+        others = [one for one in others if one.name != self._configuration.node_name]
+        clocks: dict[str, int] = {self._configuration.node_name: 0}
+        asked = [self._ask(server, token, clocks) for server in others]
+        own = await self.report()
+        answers = [answer for _, answer in await DeferredList(asked)]
+        return Examination(
+            reports=(own, *[one for one in answers if isinstance(one, AgentReport)]),
+            silent=tuple([one for one in answers if isinstance(one, SilentServer)]),
+            clocks=clocks,
+        )
+
+    def _ask(self, server: ServerParts, token: str, clocks: dict[str, int]) -> Deferred[Any]:
+        """@return: fires with the server's report, or with a L{SilentServer}."""
+        clock, forwarder = self._network.clock, self._routing.forwarder
+        request = DCSpecificRequest(datacenter=server.datacenter)
+
+        def answered(report: AgentReport) -> AgentReport:
+            clocks[report.node] = report.time - self._wall_ns()
+            return report
+
+        def failed(reason: Failure) -> SilentServer:
+            alive = server.status is Status.ALIVE
+            error = _words(reason, server.address)
+            return SilentServer(node=server.short_name, address=server.address, alive=alive, error=error)
+
+        if server.release < _REPORTS_SINCE:
+            asking = Deferred.fromCoroutine(self._ask_consul(server, token))
+        else:
+            asking = forwarder.ask(server, "Operator.AgentReport", request, token).addCallback(answered)
+        return asking.addTimeout(REPORT_SECONDS, clock, _no_answer(REPORT_SECONDS)).addErrback(failed)
+
+    async def _ask_consul(self, server: ServerParts, token: str) -> AgentReport:
+        """Consul's own servers have no such report, but other methods have a part of it."""
+        forwarder, request = self._routing.forwarder, DCSpecificRequest(datacenter=server.datacenter)
+        leader = await forwarder.ask(server, "Status.Leader", request)
+        voters = await self._routing.peers(server)
+        certificates = []
+        if leader == server.address:
+            with suppress(RemoteError):  # the service mesh is not enabled
+                answer = await forwarder.ask(server, "ConnectCA.Roots", request, token)
+                certificates = _active_root(answer.value.roots)
+        return AgentReport(
+            node=server.short_name,
+            address=server.address,
+            leader=leader,
+            voters=tuple(voters),
+            certificates=tuple(certificates),
+            partial=True,
+        )
+
+
+def _active_root(roots: Iterable[CARoot]) -> list[CertificateLife]:
+    """The root certificate of the service mesh that signs; empty if there is none."""
+    return [
+        CertificateLife(
+            name=MESH_ROOT,
+            begins=unpack_time(root.not_before) // SECOND,
+            ends=unpack_time(root.not_after) // SECOND,
+        )
+        for root in roots
+        if root.active
+    ]
+
+
+def _life(name: str, certificate: Certificate) -> CertificateLife:
+    return CertificateLife(
+        name=name,
+        begins=int(certificate.not_valid_before_utc.timestamp()),
+        ends=int(certificate.not_valid_after_utc.timestamp()),
+    )
+
+
+def _no_answer(seconds: float) -> Callable[[Any, float], Any]:
+    """For C{Deferred.addTimeout}: the error says how long the other side was silent."""
+
+    def expired(_: Any, __: float) -> Failure:
+        return Failure(Unreachable(f"no answer within {seconds:g} s"))
+
+    return expired
+
+
+def _words(reason: Failure, address: str) -> str:
+    text = dial_error(reason, f"tcp {address}") or reason.getErrorMessage()
+    return text.rpartition(f"dial tcp {address}: ")[2].removeprefix("failed to get conn: ")

@@ -1,0 +1,344 @@
+"""
+The agent's services and checks, and which of them the catalog may not have yet.
+
+This module does no I/O: callers pass the time, and read the outputs. L{txconsul.agent.local.antientropy} finds the
+differences from the catalog.
+
+Source: Consul's documentation of anti-entropy and of checks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, ItemsView, Iterable, Iterator, MutableMapping, ValuesView
+from contextlib import contextmanager
+from random import Random
+from typing import TypeVar
+
+import msgspec
+
+from txconsul.records.catalog.services import NodeService
+from txconsul.records.health import CRITICAL, HealthCheck
+
+#: The key for watches on everything; C{""} is the node and its own checks.
+EVERYTHING = "*\0"
+#: The prefix of tagged addresses that the servers add: virtual IPs.
+SERVERS_ADDRESSES = "consul-"
+
+
+class LocalService(msgspec.Struct, eq=False):
+    """
+    A service of this agent.
+
+    @ivar configured: it is from a file, not from the HTTP API.
+    @ivar in_sync: the catalog has it in this form, as far as is known.
+    @ivar deleted: it was removed here, but not yet from the catalog.
+    @ivar only_in_catalog: it is deleted because a comparison found it in the catalog, and not here.
+    """
+
+    service: NodeService
+    token: str = ""
+    configured: bool = False
+    deleted: bool = False
+    in_sync: bool = False
+    only_in_catalog: bool = False
+
+
+class LocalCheck(msgspec.Struct, eq=False):
+    """
+    A check of this agent; C{configured}, C{in_sync}, C{deleted} and C{only_in_catalog} are as for a service.
+
+    @ivar critical_since: the time when it became critical; None in another state.
+    @ivar deferred_until: the time when a new output is sent to the catalog, if only the output has changed; None if the
+        catalog has it.
+    @ivar registered: the check as it was registered, which is sent to the catalog first; None after that.
+    """
+
+    check: HealthCheck
+    token: str = ""
+    configured: bool = False
+    deleted: bool = False
+    in_sync: bool = False
+    critical_since: float | None = None
+    deferred_until: float | None = None
+    registered: HealthCheck | None = None
+    only_in_catalog: bool = False
+
+
+def with_servers_addresses(service: NodeService, known: NodeService) -> NodeService:
+    """Return the service with the addresses that the servers have assigned to it, which C{known} has."""
+    addresses = service.tagged_addresses or {}
+    theirs = {
+        name: address
+        for name, address in (known.tagged_addresses or {}).items()
+        if name.startswith(SERVERS_ADDRESSES) and addresses.get(name) != address
+    }
+    return msgspec.structs.replace(service, tagged_addresses={**addresses, **theirs}) if theirs else service
+
+
+E = TypeVar("E", LocalService, LocalCheck)
+
+
+class Entries(MutableMapping[str, E]):
+    """Entries by their ID, with indexes so that no request has to search all of them."""
+
+    def __init__(self, owner_of: Callable[[E], str]) -> None:
+        """@param owner_of: returns the ID of the service that an entry belongs to."""
+        self._owner_of: Callable[[E], str] = owner_of
+        self._entries: dict[str, E] = {}
+        self._by_lower_id: dict[str, dict[str, E]] = {}
+        self._by_owner: dict[str, dict[str, E]] = {}
+
+    def __getitem__(self, id: str) -> E:
+        return self._entries[id]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._entries)
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def __setitem__(self, id: str, entry: E) -> None:
+        before = self._entries.get(id)
+        if before is not None and self._owner_of(before) != self._owner_of(entry):
+            _discard(self._by_owner, self._owner_of(before), id)
+        self._entries[id] = entry
+        self._by_lower_id.setdefault(id.lower(), {})[id] = entry
+        self._by_owner.setdefault(self._owner_of(entry), {})[id] = entry
+
+    def __delitem__(self, id: str) -> None:
+        _discard(self._by_owner, self._owner_of(self._entries.pop(id)), id)
+        _discard(self._by_lower_id, id.lower(), id)
+
+    # These are much faster than the inherited ones, and anti-entropy calls them for every entry.
+
+    def get(self, id: str) -> E | None:  # type: ignore[override]
+        """Return an entry, or None."""
+        return self._entries.get(id)
+
+    def items(self) -> ItemsView[str, E]:
+        """Return the IDs with their entries."""
+        return self._entries.items()
+
+    def values(self) -> ValuesView[E]:
+        """Return the entries."""
+        return self._entries.values()
+
+    def copy(self) -> dict[str, E]:
+        """Return the entries by their ID, without the indexes."""
+        return self._entries.copy()
+
+    def in_any_case(self, id: str) -> Iterable[E]:
+        """Return the entries whose ID is this one in any letter case."""
+        return self._by_lower_id.get(id.lower(), {}).values()
+
+    def owned_by(self, service_id: str) -> Iterable[E]:
+        """Return the entries that belong to a service."""
+        return self._by_owner.get(service_id, {}).values()
+
+
+def _discard(index: dict[str, dict[str, E]], key: str, id: str) -> None:
+    del index[key][id]
+    if not index[key]:
+        del index[key]
+
+
+class LocalState:
+    """
+    @param output_interval: maximum seconds before a check's new output is sent (Consul's C{check_update_interval}); 0
+        for immediately.
+    @ivar discard_output: store no output of checks.
+    @ivar services: by id, including those that still have to be removed from the catalog; likewise C{checks}.
+    @ivar node_in_sync: the catalog has the node's own addresses and metadata.
+    """
+
+    def __init__(self, output_interval: float, discard_output: bool, rng: Random) -> None:
+        self._output_interval = output_interval
+        self.discard_output = discard_output
+        self._rng = rng
+        self._watchers: dict[str, set[Callable[[], object]]] = {}
+        self._held: dict[str, None] | None = None
+        self.services: Entries[LocalService] = Entries(lambda entry: "")
+        self.checks: Entries[LocalCheck] = Entries(lambda entry: entry.check.service_id)
+        self.node_in_sync = False
+        self._sends_at_once = False
+
+    # ---- reading ----
+
+    def service(self, id: str) -> NodeService | None:
+        """Return a service of this agent, or None."""
+        found = self.services.get(id)
+        return None if found is None or found.deleted else found.service
+
+    def check(self, id: str) -> HealthCheck | None:
+        """Return a check of this agent, or None."""
+        found = self.checks.get(id)
+        return None if found is None or found.deleted else found.check
+
+    def living_services(self) -> dict[str, NodeService]:
+        """Return all services of this agent, by id."""
+        return {id: entry.service for id, entry in self.services.items() if not entry.deleted}
+
+    def living_checks(self) -> dict[str, HealthCheck]:
+        """Return all checks of this agent, by id."""
+        return {id: entry.check for id, entry in self.checks.items() if not entry.deleted}
+
+    def checks_of(self, service_id: str) -> Iterator[HealthCheck]:
+        """Yield the checks of one service; those of the node if the id is empty."""
+        return (entry.check for entry in self.checks.owned_by(service_id) if not entry.deleted)
+
+    # ---- changing ----
+
+    def add_service(self, service: NodeService, token: str = "", configured: bool = False) -> None:
+        """Add or replace a service. An identical one is not sent to the catalog again."""
+        before = self.services.get(service.id)
+        entry = self.services[service.id] = LocalService(service, token, configured)
+        if before is not None and not before.deleted and before.token == token:
+            # Programs such as Nomad repeat registrations, without the addresses from the servers.
+            same = with_servers_addresses(service, before.service)
+            if before.service == same:
+                entry.service, entry.in_sync = same, before.in_sync
+        self._notify(service.id)
+
+    def remove_service(self, id: str) -> None:
+        """Remove a service, but not its checks."""
+        found = self.services.get(id)
+        if found is not None and not found.deleted:
+            found.deleted, found.in_sync = True, False
+            self._notify(id)
+
+    def add_check(self, check: HealthCheck, now: float, token: str = "", configured: bool = False) -> None:
+        """Add or replace a check. An identical one is not sent to the catalog again."""
+        if self.discard_output and check.output:
+            check = msgspec.structs.replace(check, output="")
+        before = self.checks.get(check.check_id)
+        entry = self.checks[check.check_id] = LocalCheck(check, token, configured)
+        if before is not None and not before.deleted and before.token == token and before.check == check:
+            entry.in_sync, entry.deferred_until = before.in_sync, before.deferred_until
+        if (
+            self._sends_at_once and not entry.in_sync and check.type != "alias"
+        ):  # an alias of a local service has its result immediately
+            entry.registered = check
+        if check.status == CRITICAL:
+            since = None if before is None or before.deleted else before.critical_since
+            entry.critical_since = now if since is None else since
+        self._notify(check.service_id)
+
+    def remove_check(self, id: str) -> None:
+        """Remove a check."""
+        found = self.checks.get(id)
+        if found is not None and not found.deleted:
+            found.deleted, found.in_sync, found.deferred_until = True, False, None
+            self._notify(found.check.service_id)
+
+    def update_check(self, id: str, status: str, output: str, now: float) -> None:
+        """
+        Set the state of a check. If only the output has changed, it is sent to the catalog later, which saves writes.
+        """
+        found = self.checks.get(id)
+        if found is None or found.deleted:
+            return
+        if self.discard_output:
+            output = ""
+        if status != CRITICAL:
+            found.critical_since = None
+        elif found.critical_since is None:
+            found.critical_since = now
+        if found.in_sync:
+            found.registered = None
+        self._set_result(found, status, output, now)
+
+    def _set_result(self, found: LocalCheck, status: str, output: str, now: float) -> None:
+        check = found.check
+        if check.status == status and check.output == output:
+            return
+        found.check = msgspec.structs.replace(check, status=status, output=output)
+        if check.status == status and self._output_interval > 0:
+            if found.deferred_until is None and found.in_sync:
+                interval = self._output_interval
+                found.deferred_until = now + interval / 2 + self._rng.random() * interval
+            self._notify(check.service_id)
+            return
+        found.in_sync, found.deferred_until = False, None
+        self._notify(check.service_id)
+
+    # ---- synchronization ----
+
+    def set_sending(self, at_once: bool) -> None:
+        """
+        Set whether changes are sent to the catalog immediately. If so, a check is first sent in its registered state,
+        even if its first result is already known. Consul does the same, since results wait while the catalog is
+        updated.
+        """
+        self._sends_at_once = at_once
+        if not at_once:
+            for entry in self.checks.values():
+                entry.registered = None
+
+    def check_synced(self, entry: LocalCheck, sent: HealthCheck, now: float) -> None:
+        """The catalog has received a check in this state. Later changes still have to be sent."""
+        if entry.deleted:
+            return
+        latest, entry.check = entry.check, sent
+        entry.in_sync, entry.deferred_until = True, None
+        self._set_result(entry, latest.status, latest.output, now)
+
+    # ---- time ----
+
+    def next_deadline(self) -> float | None:
+        """Return the time when the next delayed output must be sent, or None."""
+        return min(
+            (entry.deferred_until for entry in self.checks.values() if entry.deferred_until is not None), default=None
+        )
+
+    def wake(self, now: float) -> None:
+        """Mark the delayed outputs that are due."""
+        for entry in self.checks.values():
+            if entry.deferred_until is not None and entry.deferred_until <= now:
+                entry.deferred_until, entry.in_sync = None, False
+
+    # ---- watching ----
+
+    def watch(self, service_id: str, woken: Callable[[], object]) -> Callable[[], None]:
+        """
+        Call C{woken} for every change of a service and its checks; of the node's checks with C{""}, of everything with
+        L{EVERYTHING}.
+
+        @return: a function that ends the watch.
+        """
+        self._watchers.setdefault(service_id, set()).add(woken)
+
+        def stop() -> None:
+            watching = self._watchers.get(service_id)
+            if watching is not None:
+                watching.discard(woken)
+                if not watching:
+                    del self._watchers[service_id]
+
+        return stop
+
+    def wake_watchers(self) -> None:
+        """Wake all watches, for example when the agent stops."""
+        for watching in list(self._watchers.values()):
+            for entry in list(watching):
+                entry()
+
+    @contextmanager
+    def at_once(self) -> Iterator[None]:
+        """Combine several changes, such as those of a reload, to one for watches."""
+        if self._held is not None:
+            yield
+            return
+        self._held = {}
+        try:
+            yield
+        finally:
+            held, self._held = self._held, None
+            for service_id in held:
+                self._notify(service_id)
+
+    def _notify(self, service_id: str) -> None:
+        if self._held is not None:
+            self._held[service_id] = None
+            return
+        for entry in (*self._watchers.get(service_id, ()), *self._watchers.get(EVERYTHING, ())):
+            entry()

@@ -1,0 +1,93 @@
+"""Write log lines in a thread, so that a hanging disk or a full pipe does not stop the agent."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from threading import Condition, Thread
+from typing import Protocol
+
+#: The maximum number of characters that wait for a destination. Further lines are dropped.
+QUEUED_MAX = 4 * 1024 * 1024
+#: Maximum seconds for which L{LogThread.flush} waits.
+FLUSH_SECONDS = 0.01
+#: Maximum seconds for which a process that ends waits for its last lines.
+CLOSE_SECONDS = 5.0
+
+
+class Out(Protocol):
+    """
+    The destination of log lines: standard output, a file, or a L{LogFile<txconsul.agent.logs.file.LogFile>}.
+    """
+
+    def write(self, text: str, /) -> object:
+        """Write a line."""
+
+    def flush(self) -> object:
+        """Flush the buffer."""
+
+
+class LogThread:
+    """An L{Out} that passes its lines to another one, in order. Any thread may use it."""
+
+    def __init__(self, out: Out, describe_loss: Callable[[int], str]) -> None:
+        """@param describe_loss: returns a line that says how many lines were dropped."""
+        self._out = out
+        self._describe_loss = describe_loss
+        self._changed = Condition()
+        self._queued: list[str] = []
+        self._size = self._dropped = 0
+        self._writing = self._is_slow = self._closed = False
+        self._thread = Thread(target=self._serve, name="log", daemon=True)
+        self._thread.start()
+
+    def write(self, text: str, /) -> None:
+        """Queue a line."""
+        with self._changed:
+            if self._size >= QUEUED_MAX:
+                self._dropped += 1
+                return
+            self._queued.append(text)
+            self._size += len(text)
+            self._changed.notify_all()
+
+    def flush(self) -> None:
+        """Wait briefly until all lines are written. After one timeout, do not wait until the thread has caught up."""
+        with self._changed:
+            if not self._is_slow:
+                self._is_slow = not self._changed.wait_for(self._is_idle, FLUSH_SECONDS)
+
+    def close(self) -> None:
+        """Write the last lines, and end the thread."""
+        with self._changed:
+            self._closed = True
+            self._changed.notify_all()
+        self._thread.join(CLOSE_SECONDS)
+
+    def _is_idle(self) -> bool:
+        return not (self._queued or self._writing)
+
+    def _serve(self) -> None:
+        unreported = 0
+        while True:
+            with self._changed:
+                self._writing = False
+                self._is_slow = self._is_slow and bool(self._queued)
+                self._changed.notify_all()
+                self._changed.wait_for(lambda: self._queued or self._closed)
+                if not self._queued:
+                    return
+                lines, unreported = self._queued, unreported + self._dropped
+                self._queued, self._size, self._dropped, self._writing = [], 0, 0, True
+            unreported += sum(not self._put(line) for line in lines)
+            if unreported and self._put(self._describe_loss(unreported)):
+                unreported = 0
+            with suppress(OSError, ValueError):
+                self._out.flush()
+
+    def _put(self, line: str) -> bool:
+        try:
+            self._out.write(line)
+        except (OSError, ValueError):  # the disk is full, or the pipe is closed
+            return False
+        return True

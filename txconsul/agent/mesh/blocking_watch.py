@@ -1,0 +1,87 @@
+"""Keep the result of a blocking query up to date."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
+from twisted.logger import Logger
+
+from txconsul.agent.timers import in_background
+from txconsul.door.method_registry import Answer
+from txconsul.errors import PermissionDenied, TxconsulError
+
+#: Pause in seconds after a failed query, or after a response without a change.
+PAUSE_SECONDS = 5.0
+
+#: Sends the query with a minimum index; 0 for the current data.
+Ask = Callable[[int], Any]
+
+
+class BlockingWatch:
+    """
+    The result of one query, which is repeated after every kind of failure.
+
+    @ivar value: the latest result; None before the first response, and while the token has no permission.
+    @ivar error: why the latest attempt failed; None if it did not.
+    """
+
+    _log = Logger("txconsul.agent")
+
+    def __init__(self, ask: Ask, changed: Callable[[], object], clock: IReactorTime) -> None:
+        """@param changed: called when the value has changed, and when the query starts or ceases to fail."""
+        self.value: Any = None
+        self.error: TxconsulError | None = None
+        self._ask = ask
+        self._changed = changed
+        self._clock = clock
+        self._is_stopped = False
+        self._asking: Deferred[None] = in_background(
+            self._go_on(), self._log, "A query for a proxy's configuration stopped"
+        )
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether the query has neither a result nor an error yet."""
+        return self.value is None and self.error is None
+
+    def stop(self) -> None:
+        """Stop the query."""
+        self._is_stopped = True
+        self._asking.cancel()
+
+    async def _go_on(self) -> None:
+        index = 0
+        while not self._is_stopped:
+            try:
+                answer: Answer = await maybeDeferred(self._ask, index)
+            except Exception as error:
+                if self._is_stopped:
+                    raise CancelledError() from None
+                self._failed(error)
+                if self.value is None:
+                    index = 0  # the next response must not wait for a change
+                await deferLater(self._clock, PAUSE_SECONDS)
+                continue
+            is_new, index = answer.index != index, answer.index
+            if self.error is not None or answer.value != self.value:
+                self.value, self.error = answer.value, None
+                self._changed()
+            elif not is_new:
+                await deferLater(self._clock, PAUSE_SECONDS)
+
+    def _failed(self, error: Exception) -> None:
+        """Keep the first error of an outage, so that it is reported once. A refusal is not part of an outage."""
+        is_refusal = isinstance(error, PermissionDenied)
+        if self.error is not None and is_refusal == isinstance(self.error, PermissionDenied):
+            return
+        if not isinstance(error, TxconsulError):
+            self._log.failure("A query for a proxy's configuration failed")
+            error = TxconsulError(repr(error))
+        self.error = error
+        if is_refusal:
+            self.value = None
+        self._changed()

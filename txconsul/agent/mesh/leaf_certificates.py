@@ -1,0 +1,346 @@
+"""
+Hold the leaf certificates of mesh services, and the agent's own. They are requested when a client needs one, and
+renewed while they are in use.
+
+Certificates expire by the wall clock, while timers use a monotonic clock. The wall clock may be set, and the machine
+may be suspended. So both clocks are compared before a certificate is returned, and at intervals.
+
+Private keys are created here. Only clients of this agent get them.
+
+L{txconsul.connect.leaf_renewal} determines the time of renewal.
+
+Source: Consul's documentation of C{/v1/agent/connect/ca/leaf}.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from ipaddress import IPv4Address, IPv6Address
+from itertools import islice
+from random import Random
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
+from twisted.internet.task import LoopingCall, deferLater
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from txconsul.agent.timers import cancel, in_background
+from txconsul.connect import signing
+from txconsul.connect.certificate_parsing import authority_key_id, read_certificate
+from txconsul.connect.leaf_renewal import Leaf, RequestLeaf
+from txconsul.connect.spiffe import AgentID, ServiceID, SpiffeID
+from txconsul.door.method_registry import Answer, CacheStatus
+from txconsul.driver import Driver
+from txconsul.endpoints.mesh.ca import SigningTooOften
+from txconsul.errors import TxconsulError
+from txconsul.interfaces import ICaller
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import unpack_time
+from txconsul.leader.mesh.concurrency_limit import ConcurrencyLimit
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.mesh.certificate_requests import CASignRequest, IndexedCARoots, IssuedCert
+from txconsul.records.query import Context, QueryOptions
+from txconsul.storage.disk_thread import Worker
+
+#: A service's certificate is renewed for this long after its last use.
+KEPT_SECONDS = 72 * 3600.0
+#: Maximum number of certificates: more than an agent has services. Beyond it, the least recently used is dropped.
+HELD_MAX = 4096
+#: Certificates that are requested at the same time. The default rate limit of the CA lets this many wait.
+REQUESTS_MAX = 16
+#: Seconds before a failed query for the CA's roots is repeated.
+ROOTS_PAUSE_SECONDS = 5.0
+#: Maximum duration of one blocking query for the roots, in seconds.
+ROOTS_SECONDS = 600
+#: Seconds between two comparisons of the clocks, and the smallest difference that counts.
+CLOCK_LOOK_SECONDS, CLOCK_SET_SECONDS = 30.0, 1.0
+
+
+class SigningContext(NamedTuple):
+    """
+    What is needed to request certificates.
+
+    @ivar worker: creates keys and signing requests in a thread.
+    @ivar entropy: returns this many random bytes.
+    @ivar now: returns the wall clock time, in seconds since 1970.
+    """
+
+    worker: Worker
+    entropy: Callable[[int], bytes]
+    rng: Random
+    now: Callable[[], float]
+    clock: IReactorTime
+
+
+class Subject(NamedTuple):
+    """
+    The subject of a certificate: a service, or if that is empty, the agent of C{node}.
+
+    @ivar names: additional DNS names; C{addresses}: additional IP addresses.
+    @ivar token: for the request.
+    """
+
+    service: str = ""
+    node: str = ""
+    names: tuple[str, ...] = ()
+    addresses: tuple[IPv4Address | IPv6Address, ...] = ()
+    token: str = ""
+
+    def id(self, trust: str, datacenter: str) -> SpiffeID:
+        """Return its SPIFFE ID in a trust domain."""
+        if self.service:
+            return ServiceID(trust, datacenter, self.service)
+        return AgentID(trust, datacenter, self.node)
+
+
+class _Held:
+    """
+    One certificate.
+
+    @ivar issued: the certificate with its private key; None before it is issued.
+    @ivar waiting: blocking queries, with their minimum index and timeout.
+    @ivar changed: the callbacks of permanent users, for each change.
+    """
+
+    def __init__(self, life: Leaf) -> None:
+        self.life = life
+        self.driver: Driver
+        self.issued: IssuedCert | None = None
+        self.issued_at = 0.0
+        self.asked_at = 0.0
+        self.waiting: dict[Deferred[Answer], tuple[int, IDelayedCall]] = {}
+        self.changed: Callable[[IssuedCert, IndexedCARoots], object] | None = None
+
+    @property
+    def idle(self) -> bool:
+        """Whether it has no blocking query and no permanent user."""
+        return not self.waiting and self.changed is None
+
+
+class LeafCertificates(Service):
+    """All leaf certificates of an agent. The first of them starts the query for the CA's roots."""
+
+    _log = Logger("txconsul.agent")
+
+    def __init__(self, datacenter: str, cache: ICaller, making: SigningContext, *, wait: float) -> None:
+        """
+        @param cache: handles the queries.
+        @param wait: the default duration of blocking queries, in seconds.
+        """
+        self._datacenter = datacenter
+        self._cache = cache
+        self._making = making
+        self._clock = making.clock
+        self._wait = wait
+        self._held: dict[Subject, _Held] = {}
+        self._requesting = ConcurrencyLimit(REQUESTS_MAX, making.clock)
+        self._roots = IndexedCARoots()
+        self._watching: Deferred[None] | None = None
+        self._ahead = self._time_of_day()
+        self._looking = LoopingCall(self._follow_time_of_day)
+        self._looking.clock = making.clock
+
+    def stopService(self) -> None:
+        """Stop all requests, and answer blocking queries with the current certificates."""
+        super().stopService()
+        if self._looking.running:
+            self._looking.stop()
+        cancel(self._watching)
+        for held in self._held.values():
+            held.driver.stop()
+            for done in list(held.waiting):
+                if held.life.valid(self._clock.seconds()):
+                    self._give(held, done)
+                else:
+                    done.cancel()
+
+    def _time_of_day(self) -> float:
+        """Return the difference between the wall clock and the monotonic clock, in seconds."""
+        return self._making.now() - self._clock.seconds()
+
+    def _follow_time_of_day(self) -> None:
+        ahead = self._time_of_day()
+        set_by = ahead - self._ahead
+        if abs(set_by) >= CLOCK_SET_SECONDS:
+            self._ahead = ahead
+            for held in self._held.values():
+                held.life.moved(-set_by)
+                held.driver.schedule_drain()
+
+    # ---- queries ----
+
+    def get(self, subject: Subject, min_index: int = 0, seconds: float = 0.0) -> Answer | Deferred[Answer]:
+        """
+        Return a certificate with its private key: L{IssuedCert}.
+
+        @param min_index: wait for a certificate with a larger index; 0 for the current one.
+        @param seconds: the maximum duration, after which the current certificate is returned; 0 for the default.
+        @return: the answer includes whether it was cached. It fails if no certificate can be issued.
+        """
+        self._follow_time_of_day()
+        now = self._clock.seconds()
+        held = self._holding(subject)
+        self._held[subject] = self._held.pop(subject)  # move it to the end, as the most recently used
+        held.asked_at = now
+        valid = held.life.valid(now)
+        if valid and min_index and held.issued is not None and held.issued.modify_index > min_index:
+            return _answer(held.issued, CacheStatus(True, now - held.issued_at))
+        if not min_index or not valid:
+            held.life.want(now)
+            held.driver.schedule_drain()
+            if held.issued is not None and held.life.good(now):
+                return _answer(held.issued)
+        done: Deferred[Answer] = Deferred(partial(self._gone, held))
+        timer = self._clock.callLater(seconds or self._wait, self._time_up, held, done)
+        held.waiting[done] = (min_index, timer)
+        return done
+
+    def of_service(self, name: str, token: str, min_index: int, seconds: float) -> Answer | Deferred[Answer]:
+        """See L{txconsul.door.agent_context.Leaves}."""
+        return self.get(Subject(service=name, token=token), min_index, seconds)
+
+    def keep(
+        self, subject: Subject, issued: IssuedCert, changed: Callable[[IssuedCert, IndexedCARoots], object]
+    ) -> None:
+        """
+        Renew a certificate that was issued in another way, without a time limit.
+
+        @param changed: called with each new certificate, and when the trusted roots have changed.
+        """
+        held = self._holding(subject)
+        held.changed = changed
+        self._take(held, issued)
+
+    def _gone(self, held: _Held, done: Deferred[Answer]) -> None:
+        _, timer = held.waiting.pop(done)
+        cancel(timer)
+
+    def _time_up(self, held: _Held, done: Deferred[Answer]) -> None:
+        self._follow_time_of_day()
+        if held.life.valid(self._clock.seconds()):
+            self._give(held, done)
+        else:
+            held.waiting.pop(done)
+            done.errback(TxconsulError("no certificate was issued in time"))
+
+    def _give(self, held: _Held, done: Deferred[Answer]) -> None:
+        assert held.issued is not None
+        self._gone(held, done)
+        done.callback(_answer(held.issued))
+
+    # ---- held certificates ----
+
+    def _holding(self, subject: Subject) -> _Held:
+        held = self._held.get(subject)
+        if held is None:
+            held = self._held[subject] = _Held(Leaf(self._making.rng))
+            held.driver = Driver(held.life, self._clock, {RequestLeaf: lambda _: self._ask(subject, held)})
+            if not self._looking.running:
+                self._looking.start(CLOCK_LOOK_SECONDS, now=False)
+            if self._watching is None:
+                self._watching = in_background(self._watch(), self._log, "The query for the CA's roots stopped")
+            if len(self._held) > HELD_MAX:
+                for oldest in islice(
+                    (candidate for candidate, other in self._held.items() if other.idle and candidate != subject), 1
+                ):
+                    self._drop(oldest)
+        return held
+
+    def _drop(self, subject: Subject) -> None:
+        self._held.pop(subject).driver.stop()
+
+    def _ask(self, subject: Subject, held: _Held) -> None:
+        """Request a new certificate. If the old one was not used for long, drop it instead."""
+        if held.idle and self._clock.seconds() - held.asked_at > KEPT_SECONDS:
+            self._drop(subject)
+            return
+        request = Deferred.fromCoroutine(self._sign(subject)).addCallback(partial(self._take, held))
+        request.addErrback(self._not_signed, subject, held)
+
+    async def _sign(self, subject: Subject) -> IssuedCert:
+        context = Context(token=subject.token)
+        request = DCSpecificRequest(datacenter=self._datacenter, options=QueryOptions(use_cache=True))
+        async with self._requesting:
+            roots: Answer = await maybeDeferred(self._cache.call, "ConnectCA.Roots", request, context)
+            id = subject.id(roots.value.trust_domain, self._datacenter)
+            csr, pem = await self._making.worker.run(_key_and_request, id, subject, self._making.entropy)
+            signing_request = CASignRequest(csr=csr, datacenter=self._datacenter)
+            issued: IssuedCert = await maybeDeferred(self._cache.call, "ConnectCA.Sign", signing_request, context)
+        return replace(issued, private_key_pem=pem)
+
+    def _take(self, held: _Held, issued: IssuedCert) -> None:
+        """Store a new certificate."""
+        self._follow_time_of_day()
+        clock = self._clock.seconds()
+        begins, ends = (
+            unpack_time(moment) / SECOND - self._ahead for moment in (issued.valid_after, issued.valid_before)
+        )
+        held.life.signed(authority_key_id(read_certificate(issued.cert_pem)), begins, ends, clock)
+        held.driver.schedule_drain()
+        held.issued, held.issued_at = issued, clock
+        for done, (min_index, _) in list(held.waiting.items()):
+            if issued.modify_index > min_index:
+                self._give(held, done)
+        self._notify(held)
+
+    def _not_signed(self, reason: Failure, subject: Subject, held: _Held) -> None:
+        """Report the error to waiting clients, unless the old certificate is still valid."""
+        self._follow_time_of_day()
+        now, error = self._clock.seconds(), reason.value
+        held.life.failed(now, busy=isinstance(error, SigningTooOften))
+        held.driver.schedule_drain()
+        valid = held.life.valid(now)
+        self._log.debug("Cannot get a leaf certificate: {error}", error=error)
+        if held.issued is None and self._held.get(subject) is held:
+            self._drop(subject)  # the next query requests it again, also if it comes from a client that gets this error
+        for done, (min_index, _) in list(held.waiting.items()):
+            if not valid:
+                self._gone(held, done)
+                done.errback(error)
+            elif not min_index:
+                self._give(held, done)
+
+    def _notify(self, held: _Held) -> None:
+        if held.changed is not None and held.issued is not None and self._roots.roots:
+            held.changed(held.issued, self._roots)
+
+    # ---- the CA ----
+
+    async def _watch(self) -> None:
+        """Keep the CA's current root up to date, while the agent runs."""
+        while True:
+            options = QueryOptions(
+                use_cache=True, min_query_index=self._roots.index, max_query_time=ROOTS_SECONDS * SECOND
+            )
+            request = DCSpecificRequest(datacenter=self._datacenter, options=options)
+            try:
+                answer: Answer = await maybeDeferred(self._cache.call, "ConnectCA.Roots", request, Context())
+            except TxconsulError as error:
+                self._log.debug("Cannot get the CA's roots: {error}", error=error)
+                await deferLater(self._clock, ROOTS_PAUSE_SECONDS)
+                continue
+            found: Any = replace(answer.value, index=answer.index)
+            changed, self._roots = found.roots != self._roots.roots, found
+            if answer.index <= options.min_query_index and not changed:  # avoid a busy loop
+                await deferLater(self._clock, ROOTS_PAUSE_SECONDS)
+            if changed:
+                signer = next((root.signing_key_id for root in found.roots if root.active), "")
+                for held in self._held.values():
+                    held.life.root(signer, self._clock.seconds())
+                    held.driver.schedule_drain()
+                    self._notify(held)
+
+
+def _key_and_request(id: SpiffeID, subject: Subject, entropy: Callable[[int], bytes]) -> tuple[str, str]:
+    """Create a private key. @return: the signing request for it, and the key, both as PEM."""
+    key, pem = signing.new_key("ec", 256, entropy)
+    return signing.new_request(id, key, subject.names, subject.addresses), pem
+
+
+def _answer(issued: IssuedCert, cached: CacheStatus = CacheStatus(False, 0.0)) -> Answer:  # noqa: B008  # it is immutable
+    return Answer(issued.modify_index, issued, cached=cached)

@@ -1,0 +1,441 @@
+"""
+Collect the data for a proxy's configuration: its certificate, its intentions, and the instances of its upstreams.
+
+Only the roots, the proxy's certificate, its intentions and the C{mesh} entry are required. Any other query without a
+result costs what depends on it, such as one upstream, so that it cannot hold back a change of the intentions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
+
+from msgspec.structs import asdict, replace
+from twisted.internet.defer import maybeDeferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
+
+from txconsul.agent.mesh.blocking_watch import Ask, BlockingWatch
+from txconsul.connect.sni import name_within
+from txconsul.door.agent_context import Leaves, LocalServices
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.long_reads import Steps
+from txconsul.door.method_registry import Answer
+from txconsul.endpoints.mesh.central_config import asked_for, merged_proxy
+from txconsul.endpoints.peering import PeeringDisabled
+from txconsul.errors import PermissionDenied, TxconsulError, Unavailable
+from txconsul.interfaces import ICaller
+from txconsul.language.duration import SECOND
+from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
+from txconsul.records.catalog.services import NodeService, Upstream
+from txconsul.records.config_entry.ingress_gateway import (
+    ANY_SERVICE,
+    IngressGatewayConfigEntry,
+    IngressListener,
+    IngressService,
+    IngressServiceConfig,
+)
+from txconsul.records.config_entry.mesh import MeshConfigEntry
+from txconsul.records.config_entry.requests import ConfigEntryQuery
+from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry, ServiceResolverSubset
+from txconsul.records.mesh.certificate_requests import IssuedCert
+from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryChainRequest, DiscoveryTarget
+from txconsul.records.mesh.gateway_service import GatewayService
+from txconsul.records.mesh.intentions import IntentionMatchEntry, IntentionQueryMatch, IntentionQueryRequest
+from txconsul.records.mesh.service_config import ServiceConfigResponse
+from txconsul.records.peering import PeerTrust
+from txconsul.records.query import Context, QueryOptions
+from txconsul.xds.config_snapshot import (
+    ConfigSnapshot,
+    IngressPort,
+    LinkedService,
+    PeeredService,
+    UpstreamTarget,
+)
+from txconsul.xds.proxy_config import upstream_settings
+from txconsul.xds.resources import is_served
+from txconsul.xds.unsupported_listeners import asks_for_tls
+
+T = TypeVar("T")
+
+#: Maximum duration of one blocking query, in seconds.
+_WAIT_SECONDS = 600
+#: The beginning of a server's error for an unknown method.
+_UNKNOWN = "rpc: can't find"
+
+
+class ProxySources(NamedTuple):
+    """
+    The parts of the agent that a proxy's data comes from.
+
+    @ivar door: handles the queries, with a cache.
+    @ivar authorizer: returns the permissions of a token; see L{txconsul.door.authorizer.TokenResolver}.
+    @ivar default_allow: whether services may connect to each other if no intention applies.
+    """
+
+    local: LocalServices
+    leaves: Leaves
+    door: ICaller
+    datacenter: str
+    default_allow: bool
+    clock: IReactorTime
+    authorizer: Callable[[str], Authorizer]
+
+
+class ProxyState:
+    """
+    The data of one proxy. Each query is repeated as a blocking query, for as long as its result is used.
+
+    @ivar was_pending: whether a query had neither a result nor an error when the latest snapshot used it.
+    """
+
+    def __init__(self, token: str, sources: ProxySources, changed: Callable[[], object]) -> None:
+        """
+        @param token: for the queries.
+        @param changed: called when a result has changed, or a query has failed.
+        """
+        self.was_pending = False
+        self._token = token
+        self._context = Context(token=token, source="proxy")
+        self._sources = sources
+        self._changed = changed
+        self._authorizer: Authorizer
+        self._watches: dict[Hashable, BlockingWatch] = {}
+        #: The queries that the latest snapshot used, with their names for the log.
+        self._used: dict[Hashable, str] = {}
+        #: The latest result of the query for the central configuration, by the service's name.
+        self._defaults: dict[str, ServiceConfigResponse] = {}
+        self._kinds: dict[str, Callable[[ConfigSnapshot], Steps[ConfigSnapshot]]] = {
+            "connect-proxy": self._sidecar,
+            "ingress-gateway": self._ingress,
+            "mesh-gateway": self._mesh,
+            "terminating-gateway": self._terminating,
+        }
+
+    def serves(self, kind: str) -> bool:
+        """Whether this is a kind of proxy."""
+        return kind in self._kinds
+
+    def snapshot(self, service: NodeService, authorizer: Authorizer, *, merge: bool) -> Steps[ConfigSnapshot | None]:
+        """
+        Return the data for a registration, and start the queries for it; None while required data is missing.
+
+        @param authorizer: the present permissions of the token.
+        @param merge: whether config entries must be merged into the registration.
+        @raise PermissionDenied: the token may not read required data.
+        """
+        self._used, self._authorizer, self.was_pending = {}, authorizer, False
+        required = self._required(service)
+        merged = self._merged(service) if merge else service
+        if required is None:
+            return None
+        yield None
+        required = replace(required, service=merged or service, lacks_defaults=merged is None)
+        snapshot = yield from self._kinds[service.kind](required)
+        for key in self._watches.keys() - self._used.keys():
+            self._watches.pop(key).stop()
+            yield None
+        return snapshot
+
+    def failures(self) -> dict[str, str]:
+        """The errors of the queries for the latest snapshot, by the names of the queries."""
+        watches = {name: self._watches[key] for key, name in self._used.items()}
+        return {name: str(watch.error) for name, watch in watches.items() if watch.error is not None}
+
+    def stop_waiting(self) -> None:
+        """Count the pending queries as failed. They go on."""
+        for key in self._used:
+            if self._watches[key].is_pending:
+                self._watches[key].error = Unavailable("no response yet")
+
+    def stopping(self) -> Steps[None]:
+        """Stop all queries."""
+        self._used = {}
+        while self._watches:
+            self._watches.popitem()[1].stop()
+            yield None
+
+    def _known(self, name: str, ask: Ask, request: Hashable = None) -> Any:
+        """
+        Return the result of a query, which is started if needed; None if there is none.
+
+        @param request: tells apart the queries with one name.
+        """
+        key = name, request
+        self._used[key] = name
+        watch = self._watches.get(key)
+        if watch is None:
+            watch = self._watches[key] = BlockingWatch(ask, self._changed, self._sources.clock)
+        self.was_pending |= watch.is_pending
+        return watch.value
+
+    def _read(self, method: str, request: Any, index: int) -> Any:
+        options = QueryOptions(
+            use_cache=True,
+            min_query_index=index,
+            max_query_time=_WAIT_SECONDS * SECOND,
+            filter=request.options.filter,
+        )
+        return self._sources.door.call(method, replace(request, options=options), self._context)
+
+    # ---- kinds of proxies ----
+
+    def _required(self, service: NodeService) -> ConfigSnapshot | None:
+        """Return a snapshot with only the required data."""
+        name = service_name_of(service)
+        roots, mesh = self._roots(), self._entry(MeshConfigEntry.KIND, "mesh")
+        leaf = self._leaf(name) if service.kind in ("connect-proxy", "ingress-gateway") else IssuedCert()
+        intentions = self._intentions(name) if service.kind == "connect-proxy" else [()]
+        for key in self._used:
+            error = self._watches[key].error
+            if isinstance(error, PermissionDenied):
+                raise error
+        if roots is None or mesh is None or leaf is None or intentions is None:
+            return None
+        return ConfigSnapshot(
+            service=service,
+            roots=roots,
+            default_allow=self._sources.default_allow,
+            datacenter=self._sources.datacenter,
+            leaf=leaf,
+            mesh=mesh[0] or MeshConfigEntry(),
+            intentions=tuple(intentions[0]),
+        )
+
+    def _merged(self, service: NodeService) -> NodeService | None:
+        """
+        Return a registration with its central configuration; None while that is unknown.
+
+        The agent merges its registrations too, but with their own tokens, which may have been deleted since.
+        """
+        request = replace(asked_for(service.service, service.kind, service.proxy), datacenter=self._sources.datacenter)
+        ask = partial(self._read, "ConfigEntry.ResolveServiceConfig", request)
+        defaults = self._known(f"the defaults of {request.name}", ask, request) or self._defaults.get(request.name)
+        if defaults is None:
+            return None
+        self._defaults = {request.name: defaults}  # other upstreams need a new query, which must not close a listener
+        return replace(service, proxy=merged_proxy(service.proxy, defaults))
+
+    def _sidecar(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
+        proxy = required.service.proxy
+        upstreams = [
+            upstream if upstream.mesh_gateway.mode else replace(upstream, mesh_gateway=proxy.mesh_gateway)
+            for upstream in proxy.upstreams or ()
+            if is_served(upstream)
+        ]
+        reached = yield from _available(self._reached(each) for each in upstreams if not each.destination_peer)
+        peered = yield from _available(self._peered(each) for each in upstreams if each.destination_peer)
+        return replace(required, reached=reached, peers=self._peers(), peered=peered)
+
+    def _ingress(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
+        service = required.service
+        (stored,) = self._entry(IngressGatewayConfigEntry.KIND, service.service) or (None,)
+        entry: IngressGatewayConfigEntry = stored or IngressGatewayConfigEntry()
+        ports = []
+        for listener in entry.listeners or ():
+            ports.append((yield from self._entrance(service, entry, listener)))
+        reached = tuple([reached for port in ports for _, reached in port.services])
+        return replace(required, entrances=tuple(ports), reached=reached)
+
+    def _terminating(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
+        links = self._links(required.service)
+        # The agent keeps a certificate until it expires, also if the token has lost its permission.
+        permitted = [link for link in links if self._authorizer.may("write", "service", link.service.name)]
+        refused = {link.service.name for link in links} - {link.service.name for link in permitted}
+        linked = yield from _available(map(self._linked, permitted))
+        return replace(required, linked=linked, refused=tuple(sorted(refused)))
+
+    def _mesh(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
+        here = self._sources.datacenter
+        names = self._known(
+            "the list of services", partial(self._read, "Catalog.ListServices", DCSpecificRequest(datacenter=here))
+        )
+        request = ConfigEntryQuery(datacenter=here, kind=ServiceResolverConfigEntry.KIND)
+        resolvers = self._known("the list of resolvers", partial(self._read, "ConfigEntry.List", request))
+        subsets = {resolver.name: resolver.subsets or {} for resolver in resolvers or ()}
+        behind = {}
+        for name in sorted(names or ()):
+            for subset, chosen in {"": ServiceResolverSubset(), **subsets.get(name, {})}.items():
+                if instances := self._instances(name, chosen, here):
+                    behind[name_within(required.roots.trust_domain, here, name, subset)] = instances
+                yield None
+        return replace(required, behind=behind, gateways=self._gateways(), peers=self._peers())
+
+    # ---- parts ----
+
+    def _leaf(self, name: str) -> Any:
+        leaves, token = self._sources.leaves, self._token
+        return self._known(f"the certificate of {name}", lambda i: leaves.of_service(name, token, i, _WAIT_SECONDS))
+
+    def _roots(self) -> Any:
+        request = DCSpecificRequest(datacenter=self._sources.datacenter)
+        return self._known("the CA's roots", partial(self._read, "ConnectCA.Roots", request))
+
+    def _intentions(self, name: str) -> Any:
+        """Return a list that contains the list of intentions."""
+        match = IntentionQueryMatch(entries=(IntentionMatchEntry(name=name),), type="destination")
+        request = IntentionQueryRequest(datacenter=self._sources.datacenter, match=match)
+        return self._known(f"the intentions of {name}", partial(self._read, "Intention.Match", request))
+
+    def _entry(self, kind: str, name: str) -> Any:
+        """Return a tuple with the entry, or with None if it does not exist."""
+        request = ConfigEntryQuery(datacenter=self._sources.datacenter, kind=kind, name=name)
+
+        async def ask(index: int) -> Answer:
+            answer: Answer = await maybeDeferred(self._read, "ConfigEntry.Get", request, index)
+            return replace(answer, value=(answer.value,))
+
+        return self._known(f"the {kind} entry {name}", ask)
+
+    def _peers(self) -> tuple[PeerTrust, ...]:
+        """
+        Return all cluster peers. There are none if peering is disabled, or if the server is Consul's, which does not
+        support this query.
+        """
+        request, clock = DCSpecificRequest(datacenter=self._sources.datacenter), self._sources.clock
+        are_none = False
+
+        async def ask(index: int) -> Answer:
+            nonlocal are_none
+            if are_none:  # Consul's servers log an error for each such request
+                await deferLater(clock, _WAIT_SECONDS)
+            try:
+                answer: Answer = await maybeDeferred(self._read, "Peering.Trusted", request, index)
+            except TxconsulError as error:
+                if _UNKNOWN in str(error) or PeeringDisabled.text in str(error):
+                    are_none = True
+                    return Answer(0, [])
+                raise
+            return answer
+
+        return tuple(self._known("the cluster peers", ask) or ())
+
+    def _peered(self, upstream: Upstream) -> PeeredService:
+        """Return the service of a peer."""
+        name, peer_name = upstream.destination_name, upstream.destination_peer
+        request = ServiceSpecificRequest(
+            datacenter=self._sources.datacenter, service_name=name, peer_name=peer_name, connect=True
+        )
+        ask = partial(self._read, "Health.ServiceNodes", request)
+        instances = self._known(f"the instances of {name} of the peer {peer_name}", ask, request)
+        trust = next((peer for peer in self._peers() if peer.name.lower() == peer_name.lower()), PeerTrust())
+        return PeeredService(upstream=upstream, instances=instances or (), trust=trust)
+
+    def _gateways(self) -> Any:
+        """Return the mesh gateways of all datacenters, by datacenter."""
+        request = DCSpecificRequest(datacenter=self._sources.datacenter)
+        return self._known("the mesh gateways", partial(self._read, "FederationState.ListMeshGateways", request)) or {}
+
+    def _links(self, gateway: NodeService) -> list[GatewayService]:
+        request = ServiceSpecificRequest(datacenter=self._sources.datacenter, service_name=gateway.service)
+        ask = partial(self._read, "Catalog.GatewayServices", request)
+        return self._known(f"the services of {gateway.service}", ask) or []
+
+    def _chain(self, upstream: Upstream) -> CompiledDiscoveryChain | None:
+        datacenter, config = self._sources.datacenter, upstream_settings(upstream.config)
+        request = DiscoveryChainRequest(
+            datacenter=datacenter,
+            name=upstream.destination_name,
+            evaluate_in_datacenter=upstream.datacenter or datacenter,
+            override_protocol=config.protocol,
+            override_connect_timeout=config.connect_timeout,
+            override_mesh_gateway=upstream.mesh_gateway,
+        )
+        ask = partial(self._read, "DiscoveryChain.Get", request)
+        result = self._known(f"the discovery chain of {upstream.destination_name}", ask, request)
+        return None if result is None else result[0]
+
+    def _reached(self, upstream: Upstream) -> UpstreamTarget | None:
+        """Return an upstream; None without its discovery chain. Targets whose instances are unknown have none."""
+        chain = self._chain(upstream)
+        if chain is None:
+            return None
+        peered: dict[str, PeeredService] = {}
+        instances: dict[str, Any] = {}
+        for id, target in (chain.targets or {}).items():
+            if target.peer:
+                peered[id] = self._peered(Upstream(destination_name=target.service, destination_peer=target.peer))
+                # A service that the peer does not export has no metadata, and cannot be verified.
+                instances[id] = peered[id].instances if peered[id].meta else ()
+            else:
+                instances[id] = self._way_to(target)
+        return UpstreamTarget(upstream=upstream, chain=chain, instances=instances, peered=peered)
+
+    def _way_to(self, target: DiscoveryTarget) -> Any:
+        """Return the instances themselves, or the gateways to another datacenter."""
+        here, mode = self._sources.datacenter, target.mesh_gateway.mode
+        if target.datacenter == here or mode not in ("local", "remote"):
+            return self._instances(target.service, target.subset, target.datacenter)
+        return self._gateways().get(here if mode == "local" else target.datacenter, ())
+
+    def _instances(self, name: str, subset: ServiceResolverSubset, datacenter: str, *, connect: bool = True) -> Any:
+        request = ServiceSpecificRequest(
+            datacenter=datacenter,
+            service_name=name,
+            connect=connect,
+            must_be_passing=subset.only_passing,
+            options=QueryOptions(filter=subset.filter),
+        )
+        ask = partial(self._read, "Health.ServiceNodes", request)
+        return self._known(f"the instances of {name} in {datacenter}", ask, request) or ()
+
+    def _entrance(
+        self, gateway: NodeService, entry: IngressGatewayConfigEntry, listener: IngressListener
+    ) -> Steps[IngressPort]:
+        """Return the services behind one port."""
+        services = listener.services or ()
+        if any(service.name == ANY_SERVICE for service in services):
+            all_names = [link.service.name for link in self._links(gateway) if link.port == listener.port]
+            named = {service.name: service for service in services}
+            services = tuple([named.get(name) or replace(named[ANY_SERVICE], name=name) for name in all_names])
+        targets = []
+        for service in services:
+            limits = _limits(service, entry.defaults or IngressServiceConfig())
+            reached = self._reached(
+                Upstream(destination_name=service.name, local_bind_port=listener.port, config=limits)
+            )
+            if reached is not None:
+                targets.append((service, reached))
+            yield None
+        return IngressPort(listener=listener, services=tuple(targets), is_secure=asks_for_tls(entry.tls, listener))
+
+    def _linked(self, link: GatewayService) -> LinkedService | None:
+        """Return one service behind a terminating gateway; None without the data that protects it."""
+        name, here = link.service.name, self._sources.datacenter
+        leaf, intentions = self._leaf(name), self._intentions(name)
+        chain, entry = self._chain(Upstream(destination_name=name)), self._entry(ServiceResolverConfigEntry.KIND, name)
+        if leaf is None or intentions is None or chain is None or entry is None:
+            return None
+        resolver: ServiceResolverConfigEntry = entry[0] or ServiceResolverConfigEntry()
+        subsets = {"": ServiceResolverSubset(), **(resolver.subsets or {})}
+        return LinkedService(
+            link=link,
+            leaf=leaf,
+            intentions=tuple(intentions[0]),
+            protocol=chain.protocol,
+            resolver=resolver,
+            instances={key: self._instances(name, subset, here, connect=False) for key, subset in subsets.items()},
+        )
+
+
+def service_name_of(proxy: NodeService) -> str:
+    """Return the service that a proxy stands for: the destination of a sidecar, or the gateway itself."""
+    return proxy.proxy.destination_service_name if proxy.kind == "connect-proxy" else proxy.service
+
+
+def _available(results: Iterable[T | None]) -> Steps[tuple[T, ...]]:
+    available = []
+    for result in results:
+        if result is not None:
+            available.append(result)
+        yield None
+    return tuple(available)
+
+
+def _limits(service: IngressService, defaults: IngressServiceConfig) -> dict[str, Any]:
+    """Convert the limits to the format of an upstream's configuration."""
+    names = ("max_connections", "max_pending_requests", "max_concurrent_requests")
+    limits = {name: getattr(service, name) or getattr(defaults, name) or None for name in names}
+    watched = service.passive_health_check or defaults.passive_health_check
+    return {"limits": limits, "passive_health_check": None if watched is None else asdict(watched)}

@@ -1,0 +1,170 @@
+"""
+The xDS server for Envoy: gRPC on C{ports.grpc}, and with TLS on C{ports.grpc_tls}.
+
+Source: Envoy's "xDS REST and gRPC protocol"; Consul's documentation of its gRPC port.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Callable
+from math import inf
+from typing import Any
+
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.protocol import Factory
+from twisted.logger import Logger
+
+from txconsul.agent.mesh.proxy_state import ProxySources
+from txconsul.agent.mesh.xds_stream import UpdateRate, XDSStream
+from txconsul.errors import BadRequest, TxconsulError
+from txconsul.grpc.metrics import GRPCMetrics
+from txconsul.grpc.server import DEFAULT_KEEPALIVE, GRPCServer, Keepalive, Stream
+from txconsul.metrics.metrics import Metrics
+from txconsul.net.throttled_log import ThrottledLog
+from txconsul.xds.delta import Deltas
+from txconsul.xds.envoy_protobuf import read
+from txconsul.xds.resources import Configuration
+
+#: The method by which Envoy subscribes to all types of resources.
+_STREAM = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources"
+#: Maximum size of a request. It lists the resources that Envoy already has.
+_REQUEST_BYTES_MAX = 4 << 20
+#: Envoy's latest reasons for rejections are remembered, so that each is logged once.
+_REJECTIONS_KEPT = 32
+#: Characters that are logged from each end of a long reason.
+_REASON_END_CHARACTERS = 500
+_PEM = re.compile(r"-----BEGIN[^-]*-----[^-]*")
+
+
+class XDSServer(Factory):
+    """
+    The protocol factory of the port.
+
+    @ivar rate: limits the updates of all proxies.
+    @ivar grpc: the server, for ports with TLS.
+    """
+
+    noisy = False
+
+    def __init__(
+        self,
+        sources: ProxySources,
+        clock: IReactorTime,
+        metrics: Metrics,
+        *,
+        updates_per_second: float = inf,
+        keepalive: Keepalive = DEFAULT_KEEPALIVE,
+    ) -> None:
+        self.rate = UpdateRate(updates_per_second, clock)
+        self._sources = sources
+        self.grpc = GRPCServer(
+            clock, {}, ThrottledLog(clock), {_STREAM: self._converse}, keepalive, GRPCMetrics(metrics, "external")
+        )
+        self._metrics = _XDSMetrics(metrics, clock.seconds)
+
+    def buildProtocol(self, addr: Any) -> Any:
+        """See L{Factory}."""
+        return self.grpc.protocol(addr)
+
+    def close(self) -> None:
+        """Close all connections. The proxies keep their configuration, and reconnect."""
+        self.grpc.close()
+
+    def _converse(self, stream: Stream) -> _Envoy:
+        return _Envoy(stream, self._sources, self.rate, self._metrics)
+
+
+class _XDSMetrics:
+    """
+    The metrics of the xDS server.
+
+    @ivar streams: the connected proxies; C{without_token}: those of them that have sent no token.
+    @ivar started: how long a proxy waits for its first configuration.
+    """
+
+    def __init__(self, metrics: Metrics, seconds: Callable[[], float]) -> None:
+        self.seconds = seconds
+        self.streams = metrics.level("xds.server.streams", version="v3")
+        self.without_token = metrics.level("xds.server.streamsUnauthenticated")
+        self.started = metrics.sample("xds.server.streamStart")
+
+
+def _loggable(reason: str) -> str:
+    """Envoy's reason for a rejection may quote the whole resource, with its private key, before the problem."""
+    reason = _PEM.sub("", reason)
+    if len(reason) > 2 * _REASON_END_CHARACTERS:
+        return f"{reason[:_REASON_END_CHARACTERS]} ... {reason[-_REASON_END_CHARACTERS:]}"
+    return reason
+
+
+class _Envoy:
+    """One connected Envoy; see L{txconsul.grpc.framing.Conversation}."""
+
+    message_bytes_max = _REQUEST_BYTES_MAX
+    _log = Logger("txconsul.agent")
+
+    def __init__(self, stream: Stream, sources: ProxySources, rate: UpdateRate, metrics: _XDSMetrics) -> None:
+        self._metrics = metrics
+        self._began: float | None = metrics.seconds()
+        self._has_token = "x-consul-token" in stream.metadata
+        metrics.streams.value += 1
+        metrics.without_token.value += not self._has_token
+        self._stream = stream
+        self._rate = rate
+        self._sources = sources
+        self._deltas = Deltas()
+        self._following: XDSStream | None = None
+        self._id = ""
+        self._rejections: deque[str] = deque(maxlen=_REJECTIONS_KEPT)
+
+    def received(self, message: bytes) -> None:
+        """Handle the next message."""
+        request = read("DeltaDiscoveryRequest", message)
+        problem = _loggable(self._deltas.requested(request))
+        if problem and problem not in self._rejections:
+            self._rejections.append(problem)
+            self._log.warn("Envoy rejected its configuration proxy={id}: {error}", id=self._id, error=problem)
+        if self._following is None:
+            self._id = request.node.id
+            if not self._id:
+                raise BadRequest("the first request must name the proxy: node.id")
+            token = self._stream.metadata.get("x-consul-token", "")
+            self._following = XDSStream(
+                self._id,
+                token,
+                self._sources,
+                self._rate,
+                self._send,
+                self._refused,
+                self._deltas.has_earlier_listeners,
+            )
+            self._log.info("Envoy connected proxy={id}", id=self._id)
+        self._stream.wake()
+
+    def _refused(self, error: TxconsulError) -> None:
+        self._log.warn("Envoy gets no configuration proxy={id}: {error}", id=self._id, error=error)
+        self._stream.fail(error)
+
+    def _send(self, config: Configuration) -> None:
+        if self._began is not None:
+            self._metrics.started.add((self._metrics.seconds() - self._began) * 1000)
+            self._began = None
+        self._deltas.change(config.resources, config.authorizing)
+        self._stream.wake()
+
+    def next(self) -> bytes | None:
+        """Return the next message to send."""
+        return self._deltas.next()
+
+    def finished(self) -> None:
+        """Envoy has ended its stream."""
+        self._stream.end()
+
+    def stop(self) -> None:
+        """The connection was lost."""
+        self._metrics.streams.value -= 1
+        self._metrics.without_token.value -= not self._has_token
+        if self._following is not None:
+            self._following.stop()

@@ -1,0 +1,1 @@
+"""Routes below C{/v1/acl}."""

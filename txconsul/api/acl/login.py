@@ -1,0 +1,47 @@
+"""
+C{/v1/acl/}: login and logout.
+
+Source: Consul's documentation of the ACL HTTP API.
+"""
+
+from __future__ import annotations
+
+from twisted.internet.defer import Deferred
+
+from txconsul.api.acl.tokens import NO_TOKEN, body_of
+from txconsul.api.request_dispatch import API
+from txconsul.api.route_definition import Action, Call, Route, datacenter, done, render_value
+from txconsul.errors import TxconsulError
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.records.acl.requests import (
+    ACLLoginParams,
+    ACLLoginRequest,
+    ACLLogoutRequest,
+)
+
+
+class NoToken(TxconsulError):
+    """A logout without a token."""
+
+    status = 401
+    text = "Supplied token does not exist"
+
+
+def _login(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    auth = body_of(ACLLoginParams, "Failed to decode request body", request.body)
+    record = ACLLoginRequest(datacenter=datacenter(api, call.target), auth=auth)
+    return done(api, api.door.call("ACL.Login", record, NO_TOKEN), call, render_value)
+
+
+def _logout(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    if not call.context.token:
+        raise NoToken()
+    record = ACLLogoutRequest(datacenter=datacenter(api, call.target), token=call.context.token)
+    return done(api, api.door.call("ACL.Logout", record, NO_TOKEN), call, render_value)
+
+
+ROUTES = [
+    Route(b"/v1/acl/login", {"POST": Action(_login)}),
+    Route(b"/v1/acl/logout", {"POST": Action(_logout)}),
+]

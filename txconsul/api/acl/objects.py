@@ -1,0 +1,123 @@
+"""
+C{/v1/acl/}: policies, roles, binding rules and auth methods, by one implementation.
+
+Source: Consul's documentation of the ACL HTTP API.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+from urllib.parse import unquote_plus
+
+from msgspec.structs import replace
+
+from txconsul.api.acl.tokens import HASH, body_of, deletes, found_or
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target
+from txconsul.api.route_definition import Call, Prepare, Route, asks, datacenter, named, options_of, reads, text
+from txconsul.endpoints.acl.objects import AUTH_METHOD, BINDING_RULE, POLICY, ROLE, ACLObject
+from txconsul.errors import BadRequest
+from txconsul.http.request import Request
+from txconsul.language.duration import MILLISECOND, SECOND
+from txconsul.records.acl import requests as acl_requests
+from txconsul.records.acl.objects import ACLAuthMethod
+from txconsul.records.base import Record
+
+
+def _check_leeways(method: ACLAuthMethod) -> None:
+    """@raise BadRequest: a leeway is so small that it must be meant in seconds."""
+    for field, value in (method.config or {}).items():
+        if field.lower().endswith("leeway") and type(value) is int and 0 < value < MILLISECOND:
+            converted = f"{value} seconds are {value * SECOND}"
+            raise BadRequest(f"AuthMethod decoding failed: {field} is a number of nanoseconds: {converted}")
+
+
+def _where(kind: ACLObject, api: API, target: Target) -> str:
+    """The datacenter of a write. Global objects are written in the primary one, whatever the request names."""
+    return api.settings.datacenter if kind.is_global else datacenter(api, target)
+
+
+def _sets(kind: ACLObject, request_type: type[Record], creates: bool = False) -> Callable[[API, Call, Request], Any]:
+    """Makes the request that writes an object. @param creates: the path has no ID."""
+    attribute = "id" if kind.key.endswith("_id") else "name"
+    what = f"{kind.name} {'ID' if attribute == 'id' else 'Name'}"
+
+    def build(api: API, call: Call, request: Request) -> Any:
+        record: Any = body_of(kind.record, f"{kind.name} decoding failed", request.body, HASH if kind.is_global else ())
+        given, wanted = getattr(record, attribute), text(call.path_suffix)
+        if given not in ("", wanted) and (wanted or attribute == "id"):
+            if creates and kind is POLICY:
+                raise BadRequest("Cannot specify the ID when creating a new policy")
+            raise BadRequest(f"{what} in URL and payload do not match")
+        if kind is AUTH_METHOD:
+            _check_leeways(record)
+        field = kind.words.replace(" ", "_")
+        record = replace(record, **{attribute: wanted or given})
+        return request_type(datacenter=_where(kind, api, call.target), **{field: record})
+
+    return build
+
+
+def _routes(kind: ACLObject, path: bytes, plural: bytes, sets: type[Record], **filters: str) -> list[Route]:
+    """
+    The routes of one kind.
+
+    @param sets: the request that writes an object.
+    @param filters: the query parameters that select objects of a list, by the fields of its request.
+    """
+    get_request, list_request, delete_request = kind.requests
+    method, render = f"ACL.{kind.name}", found_or(kind.words)
+    missing = f"{kind.words} {'ID' if kind.key.endswith('_id') else 'name'}"
+
+    def read_one(api: API, target: Target, rest: bytes) -> Any:
+        key, options = named(rest, missing), options_of(api, target)
+        return get_request(datacenter=datacenter(api, target), options=options, **{kind.key: key})
+
+    def by_name(api: API, target: Target, rest: bytes) -> Any:
+        name, options = named(rest, f"{kind.words} Name"), options_of(api, target)
+        if kind is POLICY:  # Consul decodes these names twice
+            name = unquote_plus(name)
+        return get_request(
+            datacenter=datacenter(api, target), options=options, **{kind.key.replace("_id", "_name"): name}
+        )
+
+    def read_all(api: API, target: Target, rest: bytes) -> Any:
+        selected = {field: target.get(parameter) for field, parameter in filters.items()}
+        return list_request(datacenter=datacenter(api, target), options=options_of(api, target), **selected)
+
+    def delete(api: API, call: Call) -> Any:
+        return delete_request(datacenter=_where(kind, api, call.target), **{kind.key: named(call.path_suffix, missing)})
+
+    def reading(prepare: Prepare) -> dict[str, Any]:
+        return {"GET": reads(f"{method}Read", prepare, render, meta_on_error=True)}
+
+    routes = [
+        Route(plural, {"GET": reads(f"{method}List", read_all, meta_on_error=True)}),
+        Route(path, {"PUT": asks(f"{method}Set", _sets(kind, sets, creates=True))}),
+        Route(
+            path + b"/",
+            {
+                **reading(read_one),
+                "PUT": asks(f"{method}Set", _sets(kind, sets)),
+                "DELETE": deletes(f"{method}Delete", kind.words, delete),
+            },
+        ),
+    ]
+    if kind.by_name is not None:
+        routes.append(Route(path + b"/name/", reading(by_name)))
+    return routes
+
+
+ROUTES = [
+    *_routes(POLICY, b"/v1/acl/policy", b"/v1/acl/policies", acl_requests.ACLPolicySetRequest),
+    *_routes(ROLE, b"/v1/acl/role", b"/v1/acl/roles", acl_requests.ACLRoleSetRequest, policy="policy"),
+    *_routes(
+        BINDING_RULE,
+        b"/v1/acl/binding-rule",
+        b"/v1/acl/binding-rules",
+        acl_requests.ACLBindingRuleSetRequest,
+        auth_method="authmethod",
+    ),
+    *_routes(AUTH_METHOD, b"/v1/acl/auth-method", b"/v1/acl/auth-methods", acl_requests.ACLAuthMethodSetRequest),
+]

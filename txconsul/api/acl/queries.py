@@ -1,0 +1,108 @@
+"""
+C{/v1/acl/} and C{/v1/internal/acl/}: authorization, templated policies, and the state of replication.
+
+Source: Consul's documentation of the ACL HTTP API.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.internet.defer import Deferred
+
+from txconsul.api.acl.tokens import NO_TOKEN
+from txconsul.api.request_dispatch import API
+from txconsul.api.responses import json_value
+from txconsul.api.route_definition import (
+    Action,
+    Call,
+    Route,
+    asks,
+    datacenter,
+    done,
+    named,
+    of_datacenter,
+    render_value,
+)
+from txconsul.codec import json
+from txconsul.errors import BadRequest
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.records.acl.builtin_policies import Template, schema
+from txconsul.records.acl.objects import ACLTemplatedPolicyVariables
+from txconsul.records.acl.requests import (
+    ACLAuthorizationRequest,
+    ACLTemplatedPolicyRequest,
+    RemoteACLAuthorizationRequest,
+)
+from txconsul.records.query import QueryOptions
+
+#: Questions that one request may ask.
+QUESTIONS_MAX = 64
+
+
+def _authorize(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    try:
+        given = json.parse(request.body)
+        if given is not None and not isinstance(given, list):
+            raise json.BadJSON("json: cannot unmarshal a value that is no array")
+        asked = tuple([json.from_json(ACLAuthorizationRequest, item) for item in given or ()])
+    except json.BadJSON as error:
+        raise BadRequest(f"Failed to decode request body: {error}") from None
+    if len(asked) > QUESTIONS_MAX:
+        raise BadRequest(f"Refusing to process more than {QUESTIONS_MAX} authorizations at once")
+    if not asked:
+        return json_value(api.settings, [], call.pretty)
+    where = datacenter(api, call.target)
+    record = RemoteACLAuthorizationRequest(datacenter=where, requests=asked, options=QueryOptions(allow_stale=True))
+    return done(api, api.door.call("ACL.Authorize", record, call.context), call, render_value)
+
+
+def _replication(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    return done(api, api.door.call("ACL.ReplicationStatus", call.prepared, NO_TOKEN), call, render_value)
+
+
+# ---- templates ----
+
+
+def _shown(name: str, template: Template) -> dict[str, Any]:
+    return {
+        "TemplateName": name,
+        "Schema": schema(template),
+        "Template": template.rules,
+        "Description": template.description,
+    }
+
+
+def _render_templates(api: API, call: Call, found: dict[str, Template]) -> Response:
+    return json_value(api.settings, {name: _shown(name, template) for name, template in found.items()}, call.pretty)
+
+
+def _template(api: API, call: Call, request: Request) -> ACLTemplatedPolicyRequest:
+    return ACLTemplatedPolicyRequest(name=named(call.path_suffix, "templated policy Name"))
+
+
+def _render_template(api: API, call: Call, found: dict[str, Template]) -> Response:
+    ((name, template),) = found.items()
+    return json_value(api.settings, _shown(name, template), call.pretty)
+
+
+def _preview(api: API, call: Call, request: Request) -> ACLTemplatedPolicyRequest:
+    name = named(call.path_suffix, "templated policy Name")
+    try:
+        variables = json.decode(ACLTemplatedPolicyVariables, request.body)
+    except json.BadJSON as error:
+        raise BadRequest(f"Failed to decode request body: {error}") from None
+    return ACLTemplatedPolicyRequest(name=name, variables=variables)
+
+
+ROUTES = [
+    Route(b"/v1/acl/replication", {"GET": Action(_replication, of_datacenter)}),
+    Route(
+        b"/v1/acl/templated-policies",
+        {"GET": asks("ACL.TemplatedPolicies", lambda *_: ACLTemplatedPolicyRequest(), _render_templates)},
+    ),
+    Route(b"/v1/acl/templated-policy/name/", {"GET": asks("ACL.TemplatedPolicies", _template, _render_template)}),
+    Route(b"/v1/acl/templated-policy/preview/", {"POST": asks("ACL.TemplatedPolicyPreview", _preview)}),
+    Route(b"/v1/internal/acl/authorize", {"POST": Action(_authorize)}),
+]

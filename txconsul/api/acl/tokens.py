@@ -1,0 +1,242 @@
+"""
+C{/v1/acl/}: bootstrap and tokens, and what all ACL routes share.
+
+Source: Consul's documentation of the ACL HTTP API.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
+
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target
+from txconsul.api.responses import gzip_meta_head, json_value, meta_head, plain
+from txconsul.api.route_definition import (
+    Action,
+    Call,
+    R,
+    Route,
+    asks,
+    datacenter,
+    done,
+    named,
+    options_of,
+    read_body,
+    reads,
+    render_true,
+    render_value,
+    text,
+)
+from txconsul.codec import json
+from txconsul.door.method_registry import Answer
+from txconsul.endpoints.acl.tokens import BOOTSTRAP_REFUSED
+from txconsul.errors import BadRequest, NotFound, PermissionDenied, TxconsulError
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.records.acl.objects import ACLToken
+from txconsul.records.acl.requests import (
+    BY_ACCESSOR,
+    BY_SECRET,
+    ACLInitialTokenBootstrapRequest,
+    ACLTokenDeleteRequest,
+    ACLTokenGetRequest,
+    ACLTokenListRequest,
+    ACLTokenSetRequest,
+)
+from txconsul.records.base import Record
+from txconsul.records.query import Context
+
+#: The context of requests whose token has no effect.
+NO_TOKEN = Context()
+_CLONE = "/clone"
+
+
+# ---- what all have in common ----
+
+
+def body_of(record: type[R], what: str, body: bytes, ignored: tuple[str, ...] = ()) -> R:
+    """
+    A request's body as a record.
+
+    @param what: the beginning of errors.
+    @param ignored: names of fields, in lower case, that are ignored.
+    @raise BadRequest: the body is not valid.
+    """
+
+    def change(given: Any) -> Any:
+        if not isinstance(given, dict):
+            return given
+        return {name: value for name, value in given.items() if name.lower() not in ignored}
+
+    return read_body(record, body, what, change, explains_namespaces=True)
+
+
+def _not_found(api: API, call: Call, answer: Answer, missing: str) -> Response:
+    message = f"Requested {missing} does not exist: ACL not found"
+    return plain(api.settings, 404, message, gzip_meta_head(call, answer))
+
+
+def found_or(missing: str) -> Callable[[API, Call, Answer], Response]:
+    """The value as JSON. @param missing: names it in the error if there is none."""
+
+    def render(api: API, call: Call, answer: Answer) -> Response:
+        if answer.value is None:
+            return _not_found(api, call, answer, missing)
+        return render_value(api, call, answer)
+
+    return render
+
+
+def deletes(method: str, what: str, build: Callable[[API, Call], Any]) -> Action:
+    """A DELETE. @param what: names the object in the error if there is none."""
+
+    def refused(reason: Failure) -> Any:
+        if "ACL not found" in str(reason.value):
+            raise NotFound(f"Cannot find {what} to delete")
+        return reason
+
+    def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+        try:
+            answer = api.door.call(method, build(api, call), call.context)
+        except TxconsulError:
+            refused(Failure()).raiseException()
+        if type(answer) is Deferred:
+            answer.addErrback(refused)
+        return done(api, answer, call, render_true)
+
+    return Action(serve)
+
+
+# ---- the first token ----
+
+
+def _bootstrap(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    secret = ""
+    if request.body:
+        secret = body_of(_BootstrapBody, "Request decoding failed", request.body).bootstrap_secret
+    record = ACLInitialTokenBootstrapRequest(datacenter=api.settings.datacenter, bootstrap_secret=secret)
+
+    def refused(reason: Failure) -> Any:
+        if BOOTSTRAP_REFUSED in str(reason.value):
+            raise PermissionDenied(f"Permission denied: {reason.value}")
+        return reason
+
+    made = api.door.call("ACL.BootstrapTokens", record, NO_TOKEN)
+    return done(api, made.addErrback(refused), call, _render_bootstrap)
+
+
+class _BootstrapBody(Record, frozen=True):
+    bootstrap_secret: str = ""
+
+
+def _render_bootstrap(api: API, call: Call, token: ACLToken) -> Response:
+    return json_value(api.settings, {"ID": token.secret_id, **json.to_json(ACLToken)(token)}, call.pretty)
+
+
+# ---- tokens ----
+
+
+def _token(api: API, target: Target, rest: bytes) -> ACLTokenGetRequest:
+    return ACLTokenGetRequest(
+        datacenter=datacenter(api, target),
+        token_id=named(rest, "token AccessorID"),
+        token_id_type=BY_ACCESSOR,
+        expanded=target.has("expanded"),
+        options=options_of(api, target),
+    )
+
+
+def _render_token(api: API, call: Call, answer: Answer) -> Response:
+    found = answer.value
+    if found.token is None:
+        return _not_found(api, call, answer, "token")
+    shown = json.to_json(ACLToken)(found.token)
+    if getattr(call.prepared, "expanded", False):
+        shown |= {
+            "ExpandedPolicies": found.expanded_policies,
+            "ExpandedRoles": found.expanded_roles,
+            "NamespaceDefaultPolicyIDs": found.namespace_default_policy_ids,
+            "NamespaceDefaultRoleIDs": found.namespace_default_role_ids,
+            "AgentACLDefaultPolicy": found.agent_acl_default_policy,
+            "AgentACLDownPolicy": found.agent_acl_down_policy,
+            "ResolvedByAgent": found.resolved_by_agent,
+        }
+    return json_value(api.settings, shown, call.pretty, meta_head(answer))
+
+
+def _self(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    """The token of the request."""
+    target = call.target
+    record = ACLTokenGetRequest(
+        datacenter=datacenter(api, target),
+        token_id=call.context.token,
+        token_id_type=BY_SECRET,
+        options=options_of(api, target),
+    )
+    return done(api, api.door.call("ACL.TokenRead", record, NO_TOKEN), call, _render_token)
+
+
+def _tokens(api: API, target: Target, rest: bytes) -> ACLTokenListRequest:
+    return ACLTokenListRequest(
+        datacenter=datacenter(api, target),
+        include_global=True,
+        include_local=True,
+        policy=target.get("policy"),
+        role=target.get("role"),
+        auth_method=target.get("authmethod"),
+        service_name=target.get("servicename"),
+        options=options_of(api, target),
+    )
+
+
+#: Fields of a body that are ignored: the server calculates them.
+HASH = ("hash",)
+
+
+def _token_body(request: Request) -> ACLToken:
+    return body_of(ACLToken, "Token decoding failed", request.body, HASH)
+
+
+def _create_token(api: API, call: Call, request: Request) -> ACLTokenSetRequest:
+    return ACLTokenSetRequest(datacenter=api.settings.datacenter, acl_token=_token_body(request), create=True)
+
+
+def _set_token(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    accessor, token = text(call.path_suffix), _token_body(request)
+    if accessor.endswith(_CLONE):
+        token = replace(token, accessor_id=accessor.removesuffix(_CLONE))
+        method, create = "ACL.TokenClone", True
+    else:
+        if token.accessor_id not in ("", accessor):
+            raise BadRequest("Token Accessor ID in URL and payload do not match")
+        token, method, create = replace(token, accessor_id=accessor), "ACL.TokenSet", False
+    record = ACLTokenSetRequest(
+        datacenter=api.settings.datacenter, acl_token=token, create=create, token=call.context.token
+    )
+    return done(api, api.door.call(method, record, call.context), call, render_value)
+
+
+def _delete_token(api: API, call: Call) -> ACLTokenDeleteRequest:
+    accessor = named(call.path_suffix, "token AccessorID")
+    return ACLTokenDeleteRequest(datacenter=api.settings.datacenter, token_id=accessor, token=call.context.token)
+
+
+ROUTES = [
+    Route(b"/v1/acl/bootstrap", {"PUT": Action(_bootstrap)}),
+    Route(b"/v1/acl/tokens", {"GET": reads("ACL.TokenList", _tokens, meta_on_error=True)}),
+    Route(b"/v1/acl/token", {"PUT": asks("ACL.TokenSet", _create_token)}),
+    Route(b"/v1/acl/token/self", {"GET": Action(_self, meta_on_error=True)}),
+    Route(
+        b"/v1/acl/token/",
+        {
+            "GET": reads("ACL.TokenRead", _token, _render_token, meta_on_error=True),
+            "PUT": Action(_set_token),
+            "DELETE": deletes("ACL.TokenDelete", "token", _delete_token),
+        },
+    ),
+]

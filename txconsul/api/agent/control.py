@@ -1,0 +1,120 @@
+"""
+C{/v1/agent/}: the agent itself.
+
+Source: Consul's documentation of the agent HTTP API.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from twisted.internet.defer import Deferred
+
+from txconsul.api.agent import prometheus
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target
+from txconsul.api.responses import JSON, UI_DISABLED
+from txconsul.api.route_definition import (
+    IGNORED,
+    PARTITION,
+    Action,
+    Call,
+    Prepare,
+    Route,
+    Tenancy,
+    done,
+    of_nothing,
+    reads,
+    render_value,
+)
+from txconsul.errors import BadRequest, InvalidRequest
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.metrics.metrics import Exposed
+from txconsul.records.catalog.requests import DCSpecificRequest, MembersRequest, MonitorRequest, ProfileRequest
+from txconsul.records.query import QueryOptions
+
+#: The segment that stands for all of them.
+_ALL_SEGMENTS = "_all"
+
+
+def _members(api: API, target: Target, rest: bytes) -> MembersRequest:
+    wan = target.get("wan") != ""
+    if target.get("segment") not in ("", _ALL_SEGMENTS):
+        if wan:
+            raise BadRequest("Cannot provide a segment with wan=true")
+        PARTITION.check_query(target)
+        raise InvalidRequest("Network segments are not supported in this version of Consul")
+    return MembersRequest(wan=wan, options=QueryOptions(filter=target.get("filter")))
+
+
+def _monitor(api: API, target: Target, rest: bytes) -> MonitorRequest:
+    return MonitorRequest(level=target.get("loglevel") or "INFO", json=target.has("logjson"))
+
+
+def _streamed(api: API, call: Call, pieces: Iterator[Any]) -> Response:
+    """A response that ends when the client closes it. Like Consul's, it has no content type."""
+    return Response(200, api.settings.common_head, pieces)
+
+
+def _gets(method: str, prepare: Prepare = of_nothing, tenancy: Tenancy = IGNORED) -> dict[str, Action]:
+    return {"GET": reads(method, prepare, tenancy=tenancy, uses_cache_control=False)}
+
+
+def _metrics(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    context = call.context
+    if prometheus.is_wanted(call.target.get("format"), (request.header(b"accept") or b"").decode("latin-1")):
+        answer = api.door.call("Agent.ExposedMetrics", DCSpecificRequest(), context)
+        return done(api, answer, call, _render_prometheus)
+    return done(api, api.door.call("Agent.Metrics", DCSpecificRequest(), context), call, render_value)
+
+
+def _render_prometheus(api: API, call: Call, exposed: list[Exposed]) -> Response:
+    if not api.settings.prometheus:  # Consul says so in a header alone
+        why = b"X-Consul-Reason: Prometheus is not enabled since its retention time is not positive\r\n"
+        return Response(200, api.settings.common_head + why + JSON, b"")
+    return Response(200, api.settings.common_head + prometheus.CONTENT_TYPE, prometheus.render(exposed))
+
+
+def _index(api: API, call: Call, request: Request) -> Response:
+    """The root, where the web UI is disabled."""
+    return Response(200, api.settings.index_head + b"Content-Type: text/plain; charset=utf-8\r\n", UI_DISABLED)
+
+
+def _profile(api: API, target: Target, rest: bytes) -> ProfileRequest:
+    seconds = target.get("seconds")
+    if seconds and not (seconds.isascii() and seconds.isdigit()):
+        raise BadRequest(f"seconds: not a number: {seconds}")
+    name = rest.decode("utf-8", "replace")
+    return ProfileRequest(name=name, seconds=int(seconds or 0), as_text=target.get("debug") not in ("", "0"))
+
+
+def _profiled(api: API, call: Call, profile: bytes) -> Response:
+    asked = call.prepared
+    is_text = asked.as_text or asked.name in ("", "cmdline", "symbol")
+    kind = b"text/plain; charset=utf-8" if is_text else b"application/octet-stream"
+    head = b"Content-Type: %b\r\nX-Content-Type-Options: nosniff\r\n" % kind
+    if not is_text:
+        head += b'Content-Disposition: attachment; filename="%b"\r\n' % asked.name.encode()
+    return Response(200, api.settings.common_head + head, profile)
+
+
+_PROFILES = reads("Agent.Profile", _profile, _profiled, IGNORED, uses_cache_control=False)
+
+
+ROUTES = [
+    Route(b"/", {"*": Action(_index, tenancy=IGNORED)}),
+    Route(b"/debug/pprof/", {"*": _PROFILES}),
+    Route(b"/v1/agent/members", _gets("Agent.Members", _members, PARTITION)),
+    Route(b"/v1/agent/self", _gets("Agent.Self")),
+    Route(b"/v1/agent/version", _gets("Agent.Version")),
+    Route(b"/v1/agent/host", _gets("Agent.Host")),
+    Route(
+        b"/v1/agent/monitor", {"GET": reads("Agent.Monitor", _monitor, _streamed, IGNORED, uses_cache_control=False)}
+    ),
+    Route(
+        b"/v1/agent/metrics/stream", {"GET": reads("Agent.MetricsStream", of_nothing, _streamed, IGNORED, False, False)}
+    ),
+    Route(b"/v1/agent/metrics", {"GET": Action(_metrics, tenancy=IGNORED)}),
+]

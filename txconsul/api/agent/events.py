@@ -1,0 +1,66 @@
+"""
+C{/v1/event/}: user events.
+
+Source: Consul's documentation of the event HTTP API.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.python.failure import Failure
+
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target, read_wait
+from txconsul.api.responses import HIDDEN, json_value
+from txconsul.api.route_definition import IGNORED, Call, Route, asks, datacenter, named, reads
+from txconsul.door.method_registry import Answer
+from txconsul.errors import InvalidRequest, PermissionDenied
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.records.event import EventListRequest, FireRequest, UserEvent
+from txconsul.records.query import QueryOptions
+
+
+def _fire(api: API, call: Call, request: Request) -> FireRequest:
+    name, target = named(call.path_suffix, "name"), call.target
+    event = UserEvent(
+        name=name,
+        payload=request.body or None,
+        node_filter=target.get("node"),
+        service_filter=target.get("service"),
+        tag_filter=target.get("tag"),
+    )
+    return FireRequest(to=datacenter(api, target), event=event, token=call.context.token)
+
+
+_ASK_FIRE = asks("Event.Fire", _fire, tenancy=IGNORED)
+
+
+def _serve_fire(api: API, call: Call, request: Request) -> Deferred[Response]:
+    answered: Deferred[Any] = maybeDeferred(_ASK_FIRE.serve, api, call, request)
+    return answered.addErrback(_refused)
+
+
+def _refused(failure: Failure) -> Failure:
+    """An unknown token has another status here than elsewhere, as in Consul."""
+    unknown = failure.check(PermissionDenied) and PermissionDenied.text not in str(failure.value)
+    return Failure(InvalidRequest(str(failure.value))) if unknown else failure
+
+
+def _list(api: API, target: Target, rest: bytes) -> EventListRequest:
+    wait, index = read_wait(target)
+    return EventListRequest(name=target.get("name"), options=QueryOptions(min_query_index=index, max_query_time=wait))
+
+
+def _render_list(api: API, call: Call, answer: Answer) -> Response:
+    """The agent's own events have only an index, and no other headers."""
+    head = b"X-Consul-Index: %d\r\n" % answer.index
+    return json_value(api.settings, answer.value, call.pretty, head + HIDDEN if answer.hidden else head)
+
+
+ROUTES = [
+    Route(b"/v1/event/fire/", {"PUT": _ASK_FIRE._replace(serve=_serve_fire)}),
+    Route(b"/v1/event/list", {"GET": reads("Event.List", _list, _render_list, IGNORED, uses_cache_control=False)}),
+]

@@ -1,0 +1,35 @@
+"""
+C{/v1/agent/}: join and leave the gossip pools.
+
+Source: Consul's documentation of the agent HTTP API.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from txconsul.api.request_dispatch import API
+from txconsul.api.route_definition import IGNORED, PARTITION, Action, Call, Route, Tenancy, asks, render_nothing, text
+from txconsul.http.request import Request
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.member import ForceLeaveRequest, JoinRequest
+
+
+def _join(api: API, call: Call, request: Request) -> JoinRequest:
+    return JoinRequest(address=text(call.path_suffix), wan=call.target.get("wan") != "")
+
+
+def _force_leave(api: API, call: Call, request: Request) -> ForceLeaveRequest:
+    return ForceLeaveRequest(node=text(call.path_suffix), wan=call.target.has("wan"), prune=call.target.has("prune"))
+
+
+def _puts(method: str, build: Callable[[API, Call, Request], Any], tenancy: Tenancy = PARTITION) -> dict[str, Action]:
+    return {"PUT": asks(method, build, render_nothing, tenancy=tenancy)}
+
+
+ROUTES = [
+    Route(b"/v1/agent/join/", _puts("Agent.Join", _join)),
+    Route(b"/v1/agent/leave", _puts("Agent.Leave", lambda api, call, request: DCSpecificRequest(), IGNORED)),
+    Route(b"/v1/agent/force-leave/", _puts("Agent.ForceLeave", _force_leave)),
+]

@@ -1,0 +1,275 @@
+"""
+C{/v1/agent/}: the services and checks of the agent.
+
+Source: Consul's documentation of the agent HTTP API, services and checks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+
+from txconsul.api.field_aliases import service_definition, standing_check
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target, read_wait
+from txconsul.api.responses import json_value, shown_head
+from txconsul.api.route_definition import (
+    IGNORED,
+    Action,
+    Call,
+    Route,
+    asks,
+    done,
+    named,
+    read_body,
+    render_nothing,
+    render_value,
+    text,
+)
+from txconsul.codec.json import BadJSON, parse
+from txconsul.door.method_registry import LocalAnswer
+from txconsul.endpoints.agent.services import Verdict
+from txconsul.errors import BadRequest, InvalidRequest
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.language.go.strconv import parse_bool
+from txconsul.records.agent import (
+    AgentService,
+    CheckDefinition,
+    CheckUpdate,
+    LocalRequest,
+    MaintenanceRequest,
+    RegisterCheckRequest,
+    RegisterServiceRequest,
+    TokenRequest,
+    UpdateCheckRequest,
+)
+from txconsul.records.catalog.services import ServiceDefinition
+from txconsul.records.health import CRITICAL, PASSING, WARNING, HealthCheck
+from txconsul.records.query import QueryOptions
+
+# ---- registrations ----
+
+
+def _register_service(api: API, call: Call, request: Request) -> RegisterServiceRequest:
+    definition = read_body(ServiceDefinition, request.body, change=service_definition)
+    replace = call.target.query.get("replace-existing-checks", ["false"])
+    token = call.context.token
+    return RegisterServiceRequest(
+        definition=definition,
+        replace_existing_checks=replace[0] in ("", "true"),
+        token=token,
+    )
+
+
+def _register_check(api: API, call: Call, request: Request) -> RegisterCheckRequest:
+    definition = read_body(CheckDefinition, request.body, change=standing_check)
+    return RegisterCheckRequest(definition=definition, token=call.context.token)
+
+
+# ---- other requests ----
+
+
+def _listed(api: API, target: Target, rest: bytes) -> LocalRequest:
+    return LocalRequest(options=QueryOptions(filter=target.get("filter")))
+
+
+def _one(api: API, target: Target, rest: bytes) -> LocalRequest:
+    wait, index = read_wait(target)
+    return LocalRequest(
+        options=QueryOptions(max_query_time=wait, min_query_index=index), id=text(rest), hash=target.get("hash")
+    )
+
+
+def _named(api: API, call: Call, request: Request) -> LocalRequest:
+    return LocalRequest(id=text(call.path_suffix))
+
+
+def _sets_status(status: str) -> Callable[[API, Call, Request], UpdateCheckRequest]:
+    def build(api: API, call: Call, request: Request) -> UpdateCheckRequest:
+        output = call.target.get("note") or _note(request.body)
+        return UpdateCheckRequest(check_id=text(call.path_suffix), status=status, output=output)
+
+    return build
+
+
+def _note(body: bytes) -> str:
+    """
+    The output of a TTL check from the body, if there is no C{?note}. Consul ignores bodies here. Of a JSON object, only
+    C{Output} counts, as for C{check/update}: some clients send an empty object with every request.
+
+    @raise BadRequest: C{Output} is not a text.
+    """
+    output = body.decode("utf-8", "replace").strip()
+    if not output.startswith("{"):
+        return "" if output == "null" else output
+    try:
+        parse(body)
+    except BadJSON:
+        return output
+    return read_body(CheckUpdate, body, change=_only_output).output
+
+
+def _only_output(body: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in body.items() if name.lower() == "output"}
+
+
+def _update(api: API, call: Call, request: Request) -> UpdateCheckRequest:
+    body = read_body(CheckUpdate, request.body)
+    if body.status not in (PASSING, WARNING, CRITICAL):
+        raise BadRequest(f"Invalid check status: '{body.status}'")
+    return UpdateCheckRequest(check_id=text(call.path_suffix), status=body.status, output=body.output)
+
+
+def _enable(target: Target) -> bool:
+    if "enable" not in target.query:
+        raise BadRequest("Missing value for enable")
+    given = target.get("enable")
+    try:
+        return parse_bool(given)
+    except ValueError:
+        raise BadRequest(f'Invalid value for enable: "{given}"') from None
+
+
+def _service_maintenance(api: API, call: Call, request: Request) -> MaintenanceRequest:
+    named(call.path_suffix, "service ID")
+    return _maintenance(api, call, request)
+
+
+def _maintenance(api: API, call: Call, request: Request) -> MaintenanceRequest:
+    return MaintenanceRequest(
+        service_id=text(call.path_suffix),
+        enable=_enable(call.target),
+        reason=call.target.get("reason"),
+        token=call.context.token,
+    )
+
+
+# ---- answers ----
+
+
+def _render_checks(api: API, call: Call, found: LocalAnswer) -> Response:
+    """Checks, whose lists are never null."""
+    shown = {
+        id: msgspec.structs.replace(service, service_tags=()) if service.service_tags is None else service
+        for id, service in found.value.items()
+    }
+    return json_value(api.settings, shown, call.pretty, shown_head(found))
+
+
+def _render_service(api: API, call: Call, found: AgentService) -> Response:
+    head = f"X-Consul-Contenthash: {found.content_hash}\r\n".encode()
+    return json_value(api.settings, found, call.pretty, head)
+
+
+#: The agent does not return definitions of checks here: all fields are empty.
+_NO_DEFINITION = {
+    "HTTP": "",
+    "Header": None,
+    "Method": "",
+    "Body": "",
+    "TLSServerName": "",
+    "TLSSkipVerify": False,
+    "TCP": "",
+    "TCPUseTLS": False,
+    "UDP": "",
+    "GRPC": "",
+    "OSService": "",
+    "GRPCUseTLS": False,
+    "Interval": "0s",
+    "Timeout": "0s",
+    "DeregisterCriticalServiceAfter": "0s",
+}
+
+
+def _shown_check(check: HealthCheck) -> dict[str, Any]:
+    return {
+        "Node": check.node,
+        "CheckID": check.check_id,
+        "Name": check.name,
+        "Status": check.status,
+        "Notes": check.notes,
+        "Output": check.output,
+        "ServiceID": check.service_id,
+        "ServiceName": check.service_name,
+        "ServiceTags": check.service_tags,
+        "Type": "",
+        "ExposedPort": 0,
+        "Definition": _NO_DEFINITION,
+        "CreateIndex": 0,
+        "ModifyIndex": 0,
+    }
+
+
+_STATUSES = {PASSING: 200, WARNING: 429}
+_NOT_WELL = 503
+_NO_SERVICE = 404
+
+
+def _health(method: str, missing: str, single: bool) -> dict[str, Action]:
+    """The health as HTTP status, as JSON or as one word."""
+
+    def serve(api: API, call: Call, request: Request) -> Any:
+        if not call.path_suffix:
+            raise InvalidRequest(missing)
+        record = LocalRequest(id=text(call.path_suffix))
+        word = call.target.get("format") == "text" or (request.header(b"accept") or b"").startswith(b"text/plain")
+
+        def render(api: API, call: Call, verdict: Verdict) -> Response:
+            status = _STATUSES.get(verdict.status, _NOT_WELL) if verdict.found else _NO_SERVICE
+            reason = verdict.status.encode("utf-8", "replace").translate(None, b"\r\n")
+            head = b"X-Consul-Reason: %b\r\n" % reason
+            if word:
+                data = verdict.status.encode("utf-8", "replace")
+                return Response(status, api.settings.common_head + head + b"Content-Type: text/plain\r\n", data)
+            shown = [
+                {
+                    "AggregatedStatus": instance.aggregated_status,
+                    "Service": instance.service,
+                    "Checks": None if instance.checks is None else [_shown_check(check) for check in instance.checks],
+                }
+                for instance in verdict.health
+            ]
+            answer = json_value(api.settings, shown[0] if single else shown, call.pretty, head)
+            answer.status = status
+            return answer
+
+        return done(api, api.door.call(method, record, call.context), call, render)
+
+    return {"GET": Action(serve)}
+
+
+def _puts(method: str, build: Callable[[API, Call, Request], Any]) -> dict[str, Action]:
+    return {"PUT": asks(method, build, render_nothing)}
+
+
+def _gets(method: str, prepare: Any, render: Any) -> dict[str, Action]:
+    return {"GET": asks(method, lambda api, call, request: call.prepared, render, prepare)}
+
+
+def _token(api: API, call: Call, request: Request) -> TokenRequest:
+    """Consul decodes the body only after it has checked the token; for permitted requests that makes no difference."""
+    return TokenRequest(name=text(call.path_suffix), token=read_body(TokenRequest, request.body).token)
+
+
+ROUTES = [
+    Route(b"/v1/agent/token/", {"PUT": asks("Agent.Token", _token, render_nothing, tenancy=IGNORED)}),
+    Route(b"/v1/agent/reload", _puts("Agent.Reload", _named)),
+    Route(b"/v1/agent/services", _gets("Agent.Services", _listed, render_value)),
+    Route(b"/v1/agent/checks", _gets("Agent.Checks", _listed, _render_checks)),
+    Route(b"/v1/agent/service/", _gets("Agent.Service", _one, _render_service)),
+    Route(b"/v1/agent/health/service/id/", _health("Agent.ServiceHealth", "Missing serviceID", True)),
+    Route(b"/v1/agent/health/service/name/", _health("Agent.ServicesHealth", "Missing service Name", False)),
+    Route(b"/v1/agent/service/register", _puts("Agent.RegisterService", _register_service)),
+    Route(b"/v1/agent/service/deregister/", _puts("Agent.DeregisterService", _named)),
+    Route(b"/v1/agent/service/maintenance/", _puts("Agent.Maintenance", _service_maintenance)),
+    Route(b"/v1/agent/maintenance", _puts("Agent.Maintenance", _maintenance)),
+    Route(b"/v1/agent/check/register", _puts("Agent.RegisterCheck", _register_check)),
+    Route(b"/v1/agent/check/deregister/", _puts("Agent.DeregisterCheck", _named)),
+    Route(b"/v1/agent/check/pass/", _puts("Agent.UpdateCheck", _sets_status(PASSING))),
+    Route(b"/v1/agent/check/warn/", _puts("Agent.UpdateCheck", _sets_status(WARNING))),
+    Route(b"/v1/agent/check/fail/", _puts("Agent.UpdateCheck", _sets_status(CRITICAL))),
+    Route(b"/v1/agent/check/update/", _puts("Agent.UpdateCheck", _update)),
+]

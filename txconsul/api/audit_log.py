@@ -1,0 +1,288 @@
+"""
+Audit events: who asked the HTTP API for what, and what came of it.
+
+Each request has an event when it begins and one when its response is complete. No event has a secret: tokens are named
+by their accessor IDs, and neither bodies nor headers with tokens are in it.
+
+Source: "Audit logging" of Consul Enterprise's documentation, for the shape of the events.
+"""
+
+from __future__ import annotations
+
+import re
+import zlib
+from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
+from functools import lru_cache
+from json import dumps
+from typing import Any
+
+from msgspec import Struct
+from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
+
+from txconsul.api.request_dispatch import API, TARGET_BYTES_KEPT, TARGETS_KEPT
+from txconsul.api.request_log import HIDDEN, shown_target, without_tokens
+from txconsul.api.request_target import BadQuery, Target, parse_query
+from txconsul.api.route_definition import datacenter
+from txconsul.codec import json
+from txconsul.door.authorizer import Authorizer, TokenUnresolved
+from txconsul.errors import NotCaughtUp, NotYetWritten, TxconsulError
+from txconsul.http.request import Request, RequestUnreadable
+from txconsul.http.response import Response
+from txconsul.http.streaming import close
+
+#: The most bytes of an error's text, and of a header.
+TEXT_BYTES_MAX = 1024
+#: The most tokens whose description is cached.
+TOKENS_KEPT = 1024
+#: zlib's code for gzip's header and trailer.
+_GZIP_WINDOW = 31
+_NANOSECONDS = 1_000_000_000
+#: Consul's secrets are UUIDs.
+_SECRET = re.compile("[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
+_ERROR_TYPE = b"Content-Type: text/plain"
+
+#: The parts of an event are encoded once, and put together here. Each optional part ends in a comma.
+_EVENT = (
+    b'{"created_at":"%b","event_type":"audit","payload":{"id":"%b","version":"1","type":"HTTPEvent","timestamp":"%b",'
+    b'%b"request":%b,%b"stage":"%b"}}\n'
+)
+_START, _COMPLETE = b"OperationStart", b"OperationComplete"
+_DISCONNECTED = b'"response":{"error":"the client has disconnected"},'
+
+#: Handles a request; see L{Application<txconsul.http.server.Application>}.
+Handle = Callable[[Request], Any]
+
+
+class _Operation(Struct, eq=False):
+    """
+    What both events of a request have, as JSON.
+
+    @ivar auth: who asks; None while that is not known, and empty without access control.
+    @ivar resolving: fires when the servers have said whose token it is; None if that is not awaited.
+    """
+
+    token: str
+    request: bytes
+    auth: bytes | None = None
+    resolving: Deferred[Any] | None = None
+
+
+class AuditLog:
+    """Makes the events of one agent's requests."""
+
+    def __init__(
+        self,
+        api: API,
+        authorizer: Callable[[str], Authorizer],
+        write: Callable[[bytes], object],
+        wall_ns: Callable[[], int],
+        new_id: Callable[[], str],
+    ) -> None:
+        """
+        @param authorizer: see L{TokenResolver<txconsul.door.authorizer.TokenResolver>}.
+        @param write: called with each event, as a line of JSON.
+        @param wall_ns: the time of day, in ns since 1970.
+        @param new_id: returns a random UUID.
+        """
+        self._api = api
+        self._authorizer = authorizer
+        self._write = write
+        self._wall_ns = wall_ns
+        self._ids = new_id()[:-12].encode()  # the rest is a number: a random one for each event would take longer
+        self._count = 0
+        self._second = -1
+        self._shown_second = b""
+        self._known_what = lru_cache(TARGETS_KEPT)(self._what)
+
+    # ---- for the HTTP server ----
+
+    def before(self, application: Handle) -> Handle:
+        """The same application, with events for its requests."""
+
+        def handle(request: Request) -> Any:
+            operation = self._begin(request)
+            answer = application(request)
+            if isinstance(answer, Deferred):
+                return answer.addBoth(self._ended, operation)
+            return self._ended(answer, operation)
+
+        return handle
+
+    def refused(self, refuse: Callable[[Request, Exception], Response]) -> Callable[[Request, Exception], Response]:
+        """The same function for refused bodies, with events for their requests."""
+        return lambda request, reason: self.before(lambda _: refuse(request, reason))(request)  # type: ignore[no-any-return]
+
+    def unreadable(
+        self, refuse: Callable[[str, RequestUnreadable], Response]
+    ) -> Callable[[str, RequestUnreadable], Response]:
+        """The same function for bytes that are no request, with one event for each response."""
+
+        def handle(client: str, error: RequestUnreadable) -> Response:
+            response = refuse(client, error)
+            operation = _Operation("", _json({"remote_addr": client}), b"")
+            self._note(operation, _COMPLETE, _outcome(response))
+            return response
+
+        return handle
+
+    # ---- events ----
+
+    def _begin(self, request: Request) -> _Operation:
+        target, headers = request.target, request.headers
+        what = self._known_what if len(target) <= TARGET_BYTES_KEPT else self._what
+        asked = what(
+            request.method,
+            target,
+            headers.get(b"user-agent", b"")[:TEXT_BYTES_MAX],
+            headers.get(b"host", b"")[:TEXT_BYTES_MAX],
+        )
+        operation = _Operation(
+            self._api.token_of(request),
+            b'{"id":"%b","remote_addr":"%b",%b' % (self._next_id(), request.client.encode(), asked),
+        )
+        self._identify(operation)
+        self._note(operation, _START)
+        return operation
+
+    def _what(self, method: bytes, target: bytes, user_agent: bytes, host: bytes) -> bytes:
+        """What a request asks for: the end of a JSON object."""
+        path, _, query = shown_target(target).encode("utf-8", "surrogateescape").partition(b"?")
+        try:
+            parameters = parse_query(target.partition(b"?")[2])
+        except BadQuery:
+            parameters = {}
+        shown = {
+            "operation": _text(method),
+            "endpoint": _text(path),
+            "query": _text(query),
+            "route": self._api.path_of(target),
+            "datacenter": datacenter(self._api, Target(b"", parameters)),
+            "user_agent": _text(user_agent),
+            "host": _text(host),
+        }
+        return _json({name: text for name, text in shown.items() if text})[1:]
+
+    def _identify(self, operation: _Operation) -> None:
+        try:
+            authorizer = self._authorizer(operation.token)
+            operation.auth = _auth(authorizer.accessor, authorizer.description)
+        except TokenUnresolved as error:
+            operation.resolving = error.known.addBoth(self._resolved, operation)
+        except (NotCaughtUp, NotYetWritten):
+            pass  # the request waits for the state, too, and its last event says who it was
+        except TxconsulError as error:
+            operation.auth = _unknown(str(error))
+
+    def _resolved(self, result: Any, operation: _Operation) -> None:
+        operation.resolving = None
+        if isinstance(result, Failure):
+            operation.auth = _unknown(result.getErrorMessage())
+        else:
+            self._identify(operation)
+
+    def _ended(self, answer: Any, operation: _Operation) -> Any:
+        """Note the outcome, now or when a stream has ended."""
+        if operation.auth is None and operation.resolving is None:
+            self._identify(operation)
+        if type(answer) is not Response:  # the only failure is that the request was cancelled
+            self._note(operation, _COMPLETE, _DISCONNECTED)
+            return answer
+        outcome = _outcome(answer)
+        if isinstance(answer.body, bytes):
+            self._note(operation, _COMPLETE, outcome)
+            return answer
+        body = _Body(answer.body, lambda: self._note(operation, _COMPLETE, outcome))
+        return Response(answer.status, answer.head, body, answer.length, answer.close)
+
+    def _note(self, operation: _Operation, stage: bytes, response: bytes = b"") -> None:
+        at, id = self._now(), self._next_id()
+        if operation.resolving is None:
+            self._emit(None, operation, stage, response, at, id)
+        else:
+            operation.resolving.addCallback(self._emit, operation, stage, response, at, id)
+
+    def _emit(self, _: None, operation: _Operation, stage: bytes, response: bytes, at: bytes, id: bytes) -> None:
+        auth, request, token = operation.auth or b"", operation.request, operation.token
+        if auth and token:  # clients also write a token where it does not belong
+            secret = token.encode("utf-8", "replace")
+            if (secret in request or secret in response) and _SECRET.fullmatch(token):
+                request, response = (part.replace(secret, HIDDEN.encode()) for part in (request, response))
+        self._write(_EVENT % (at, id, at, auth, request, response, stage))
+
+    def _next_id(self) -> bytes:
+        self._count += 1
+        return b"%b%012x" % (self._ids, self._count)
+
+    def _now(self) -> bytes:
+        second, rest = divmod(self._wall_ns(), _NANOSECONDS)
+        if second != self._second:
+            self._second = second
+            self._shown_second = datetime.fromtimestamp(second, UTC).strftime("%Y-%m-%dT%H:%M:%S").encode()
+        return b"%b.%06dZ" % (self._shown_second, rest // 1000)
+
+
+class _Body:
+    """The body of a stream. C{ended} is called once: after its last part, or when it is closed before that."""
+
+    def __init__(self, parts: Iterator[Any], ended: Callable[[], object]) -> None:
+        self._parts = parts
+        self._ended: Callable[[], object] | None = ended
+
+    def __iter__(self) -> _Body:
+        return self
+
+    def __next__(self) -> Any:
+        try:
+            return next(self._parts)
+        except StopIteration:
+            self._end()
+            raise
+
+    def close(self) -> None:
+        """Release the source of the remaining parts."""
+        self._end()
+        close(self._parts)
+
+    def _end(self) -> None:
+        ended, self._ended = self._ended, None
+        if ended is not None:
+            ended()
+
+
+@lru_cache(TOKENS_KEPT)
+def _auth(accessor: str, description: str) -> bytes:
+    """Whose token it is."""
+    return b'"auth":%b,' % _json({"accessor_id": accessor, "description": description}) if accessor else b""
+
+
+def _unknown(error: str) -> bytes:
+    return b'"auth":%b,' % _json({"error": error})
+
+
+def _outcome(response: Response) -> bytes:
+    """The status, and the text of an error."""
+    status, body = response.status, response.body
+    if status < 400 or not body or not isinstance(body, bytes) or _ERROR_TYPE not in response.head:
+        return b'"response":{"status":"%d"},' % status
+    if b"Content-Encoding:" in response.head:
+        body = zlib.decompressobj(_GZIP_WINDOW).decompress(body, TEXT_BYTES_MAX)
+    error = _text(without_tokens(body)[:TEXT_BYTES_MAX]).strip()  # before it is cut in the middle of a token
+    return b'"response":%b,' % _json({"status": str(status), "error": error})
+
+
+def _text(data: bytes) -> str:
+    return data.decode("utf-8", "backslashreplace")
+
+
+def _json(value: dict[str, str]) -> bytes:
+    """
+    A part of an event. What cannot be printed is escaped: clients control parts of the text, and must not be able to
+    send commands to a terminal.
+    """
+    data = json.encode(value)
+    if data.isascii():
+        return data
+    escaped = [one if one.isprintable() else dumps(one)[1:-1] for one in data.decode()]
+    return "".join(escaped).encode()

@@ -1,0 +1,90 @@
+"""How large the body of a request may be, and where it is stored. This is decided before the body arrives."""
+
+from __future__ import annotations
+
+import tempfile
+from typing import IO
+
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from txconsul.api.responses import failure
+from txconsul.api.settings import HTTPSettings
+from txconsul.errors import TooLarge, TxconsulError
+from txconsul.http.request import BodyTooLarge, Request
+from txconsul.http.response import Response
+
+#: The limit for paths without one of their own. Consul has none for them, and accepts what fits into its memory. This
+#: is enough for a config entry with more than a hundred thousand intentions. L{txconsul.http.parser} limits the sum of
+#: all unfinished bodies.
+BODY_BYTES_MAX = 8 << 20
+#: The limit for a snapshot archive. It is stored in a temporary file; the limit keeps a client from filling the disk.
+ARCHIVE_BYTES_MAX = 64 * 1024**3
+#: Archives up to this size are kept in memory.
+SPOOL_MEMORY_BYTES = 1 << 20
+
+_SETTINGS_PAGE = "https://developer.hashicorp.com/docs/agent/config/config-files"
+_KV = b"/v1/kv/", b"/v1/txconsul/kv/"
+_TXN = b"/v1/txn"
+_SNAPSHOT = b"/v1/snapshot"
+
+
+class Spool:
+    """A L{txconsul.http.request.BodySink} that stores a body in a temporary file."""
+
+    def __init__(self) -> None:
+        self._file: IO[bytes] = tempfile.SpooledTemporaryFile(SPOOL_MEMORY_BYTES)  # noqa: SIM115
+
+    def write(self, data: bytes) -> None:
+        """Store the next part."""
+        self._file.write(data)
+
+    def abandon(self) -> None:
+        """Delete the file: the rest of the body will not arrive."""
+        self._file.close()
+
+    def file(self) -> IO[bytes]:
+        """The whole body, positioned at its start. The caller must close it."""
+        self._file.seek(0)
+        return self._file
+
+
+class Bodies:
+    """Decides about bodies for L{txconsul.http.server.HTTPFactory}."""
+
+    _log = Logger("txconsul.http")
+
+    def __init__(self, settings: HTTPSettings) -> None:
+        self._settings = settings
+
+    def take(self, request: Request) -> tuple[int, Spool | None]:
+        """The maximum size of the body in bytes, and the sink that stores it; None to keep it in memory."""
+        path = _path(request)
+        if path.startswith(_KV):
+            return self._settings.kv_max_value_size, None
+        if path == _TXN:
+            return self._settings.txn_max_req_len, None
+        if path == _SNAPSHOT:
+            return ARCHIVE_BYTES_MAX, Spool() if request.method == b"PUT" else None
+        return BODY_BYTES_MAX, None
+
+    def refused(self, request: Request, reason: Exception) -> Response:
+        """The response to a request whose body was refused."""
+        if isinstance(reason, TooLarge):
+            return failure(self._settings, self._too_large(request, reason))
+        if isinstance(reason, TxconsulError):
+            return failure(self._settings, reason)
+        self._log.failure("Failed to store a request body", Failure(reason))
+        return failure(self._settings, TxconsulError())
+
+    def _too_large(self, request: Request, reason: TooLarge) -> TooLarge:
+        """The error, with the setting that raises its limit, if there is one."""
+        path = _path(request)
+        setting = "kv_max_value_size" if path.startswith(_KV) else "txn_max_req_len" if path == _TXN else ""
+        if not setting or not isinstance(reason, BodyTooLarge):
+            return reason
+        return TooLarge(f"{reason}. See {_SETTINGS_PAGE}#{setting}.")
+
+
+def _path(request: Request) -> bytes:
+    return request.target.partition(b"?")[0]

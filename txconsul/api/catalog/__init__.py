@@ -1,0 +1,1 @@
+"""Routes for the catalog, health, coordinates and prepared queries."""

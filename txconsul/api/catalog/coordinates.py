@@ -1,0 +1,111 @@
+"""
+C{/v1/coordinate/}.
+
+Source: Consul's documentation of the coordinate HTTP API.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+import msgspec
+
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target
+from txconsul.api.responses import empty, gzip_meta_head, json_value, meta_head
+from txconsul.api.route_definition import (
+    BOTH,
+    IGNORED,
+    PARTITION,
+    Call,
+    Prepare,
+    Route,
+    asks,
+    datacenter,
+    of_datacenter,
+    of_nothing,
+    options_of,
+    read_body,
+    reads,
+    render_nothing,
+    text,
+)
+from txconsul.door.method_registry import Answer
+from txconsul.errors import TxconsulError
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.records.catalog.coordinates import Coordinate, CoordinateUpdateRequest
+from txconsul.records.catalog.requests import NodeSpecificRequest
+
+
+class CoordinatesDisabled(TxconsulError):
+    """C{disable_coordinates} is set."""
+
+    status = 401
+    text = "Coordinate support disabled"
+
+
+def _if_enabled(prepare: Prepare) -> Prepare:
+    """The same function, for agents with coordinates."""
+
+    def checked(api: API, target: Target, rest: bytes) -> Any:
+        if not api.settings.coordinates:
+            raise CoordinatesDisabled()
+        return prepare(api, target, rest)
+
+    return checked
+
+
+def _of_node(api: API, target: Target, rest: bytes) -> NodeSpecificRequest:
+    return NodeSpecificRequest(options=options_of(api, target), datacenter=datacenter(api, target), node=text(rest))
+
+
+def _update(api: API, call: Call, request: Request) -> CoordinateUpdateRequest:
+    record = read_body(CoordinateUpdateRequest, request.body)
+    target = call.target
+    asked = target.get("datacenter") or target.get("dc") or record.datacenter or api.settings.datacenter
+    return msgspec.structs.replace(record, datacenter=asked, token="")
+
+
+def _of_segment(target: Target, found: Iterable[Coordinate]) -> list[Coordinate]:
+    """The coordinates of the segment in C{?segment}, which may be empty; all without that parameter."""
+    if not target.has("segment"):
+        return list(found)
+    segment = target.get("segment")
+    return [entry for entry in found if entry.segment == segment]
+
+
+def _render_all(api: API, call: Call, answer: Answer) -> Response:
+    return json_value(api.settings, _of_segment(call.target, answer.value), call.pretty, meta_head(answer))
+
+
+def _render_node(api: API, call: Call, answer: Answer) -> Response:
+    """The coordinates of a node; status 404 if it has none, as in Consul."""
+    found = _of_segment(call.target, answer.value)
+    if not found:
+        return empty(api.settings, 404, gzip_meta_head(call, answer))
+    return json_value(api.settings, found, call.pretty, meta_head(answer))
+
+
+ROUTES = [
+    Route(
+        b"/v1/coordinate/datacenters",
+        {
+            "GET": reads(
+                "Coordinate.ListDatacenters", _if_enabled(of_nothing), tenancy=IGNORED, uses_cache_control=False
+            )
+        },
+    ),
+    Route(
+        b"/v1/coordinate/nodes",
+        {"GET": reads("Coordinate.ListNodes", _if_enabled(of_datacenter), _render_all, PARTITION, True)},
+    ),
+    Route(
+        b"/v1/coordinate/node/", {"GET": reads("Coordinate.Node", _if_enabled(_of_node), _render_node, PARTITION, True)}
+    ),
+    Route(
+        b"/v1/coordinate/update",
+        {"PUT": asks("Coordinate.Update", _update, render_nothing, _if_enabled(of_nothing), tenancy=BOTH)},
+    ),
+]

@@ -1,0 +1,254 @@
+"""
+C{/v1/query}: prepared queries.
+
+Source: Consul's documentation of the prepared query HTTP API.
+"""
+
+from __future__ import annotations
+
+from ipaddress import ip_address
+from typing import Any, NamedTuple
+
+from msgspec import Raw
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
+
+from txconsul.api.catalog.service_instance_cache import RenderedInstances
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target, with_cache_control
+from txconsul.api.responses import JSON, body, consistency, consistency_head, json_value, meta_head
+from txconsul.api.route_definition import (
+    IGNORED,
+    Action,
+    Call,
+    Route,
+    asks,
+    datacenter,
+    done,
+    of_datacenter,
+    options_of,
+    read_body,
+    reads,
+    render_id,
+    render_nothing,
+    text,
+)
+from txconsul.api.wan_addresses import is_far, reached
+from txconsul.codec import json
+from txconsul.door.method_registry import Answer
+from txconsul.errors import InvalidRequest, MethodNotAllowed, NotFound
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.language.duration import SECOND
+from txconsul.language.go.strconv import atoi, parse_bool
+from txconsul.records.catalog.prepared_queries import (
+    PreparedQuery,
+    PreparedQueryExecuteRequest,
+    PreparedQueryRequest,
+    PreparedQuerySpecificRequest,
+)
+from txconsul.records.query import QuerySource
+
+_EXECUTE, _EXPLAIN = b"/execute", b"/explain"
+
+
+# ---- all queries ----
+
+
+def _render_queries(api: API, call: Call, answer: Answer) -> Response:
+    head = meta_head(answer) + consistency_head(call.prepared.options, answer)
+    return json_value(api.settings, answer.value, call.pretty, head)
+
+
+def _create(api: API, call: Call, request: Request) -> PreparedQueryRequest:
+    query = read_body(PreparedQuery, request.body)
+    return PreparedQueryRequest(datacenter=datacenter(api, call.target), op="create", query=query)
+
+
+# ---- one query ----
+
+
+class _Asked(NamedTuple):
+    """What is asked about one query; C{record} has C{options}."""
+
+    method: str
+    record: Any
+
+
+def _one(api: API, target: Target, rest: bytes) -> _Asked:
+    """The end of the path says what is asked; the rest is an ID or a name."""
+    if target.path.endswith(_EXECUTE):
+        return _Asked("PreparedQuery.Execute", _execute(api, target, rest.removesuffix(_EXECUTE)))
+    if target.path.endswith(_EXPLAIN):
+        return _Asked("PreparedQuery.Explain", _explain(api, target, rest.removesuffix(_EXPLAIN)))
+    options = options_of(api, target)
+    return _Asked(
+        "PreparedQuery.Get",
+        PreparedQuerySpecificRequest(datacenter=datacenter(api, target), query_id=text(rest), options=options),
+    )
+
+
+def _explain(api: API, target: Target, name: bytes) -> PreparedQueryExecuteRequest:
+    where = datacenter(api, target)
+    node, agent = target.get("near"), api.settings.node_name
+    record = PreparedQueryExecuteRequest(
+        agent=QuerySource(datacenter=api.settings.datacenter, node=agent),
+        datacenter=where,
+        query_id_or_name=text(name),
+        source=QuerySource(datacenter=where, node=agent if node == "_agent" else node),
+        options=options_of(api, target),
+    )
+    if limit := target.get("limit"):
+        try:
+            record = replace(record, limit=atoi(limit))
+        except ValueError as error:
+            raise InvalidRequest(f"Bad limit: {error}") from None
+    return record
+
+
+def _execute(api: API, target: Target, name: bytes) -> PreparedQueryExecuteRequest:
+    record = _explain(api, target, name)
+    connect = target.get("connect")
+    if not connect:
+        return record
+    try:
+        return replace(record, connect=parse_bool(connect))
+    except ValueError as error:
+        raise InvalidRequest(f"Error parsing 'connect' value: {error}") from None
+
+
+def _serve_one(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    method, record = call.prepared
+    if call.control:
+        record = replace(record, options=with_cache_control(record.options, call.control))
+    if method != "PreparedQuery.Execute":
+        return done(api, api.door.call(method, record, call.context), call, _RENDER[method])
+    if record.options.use_cache:  # one answer for all who ask: it is near none of them
+        answer = api.cache.call(method, record, call.context)
+        if isinstance(answer, Deferred):
+            answer.addErrback(_not_found_in_cache)
+        return done(api, answer, call, _render_executed)
+    record = replace(record, source=replace(record.source, ip=_asker(request)))
+    return done(api, api.door.call(method, record, call.context), call, _render_executed)
+
+
+def _not_found_in_cache(failure: Failure) -> Failure:
+    """For cached answers, Consul returns status 500 also if the query does not exist."""
+    if failure.check(NotFound):
+        raise InvalidRequest(str(failure.value))
+    return failure
+
+
+def _asker(request: Request) -> str:
+    """The client's address, as the first proxy has seen it; empty if it is unknown."""
+    forwarded = request.header(b"x-forwarded-for")
+    if forwarded:
+        try:
+            return str(ip_address(forwarded.decode("latin-1").partition(",")[0].strip()))
+        except ValueError:
+            pass
+    return request.client.rpartition(":")[0].strip("[]")
+
+
+def _render_one(api: API, call: Call, answer: Answer) -> Response:
+    head = meta_head(answer) + consistency_head(call.prepared.record.options, answer)
+    return json_value(api.settings, answer.value, call.pretty, head)
+
+
+def _known(call: Call, answer: Answer, **changed: Any) -> tuple[bytes, Any]:
+    """The headers with the freshness of an answer, and its value, which has that, too."""
+    options = call.prepared.record.options
+    value = replace(
+        answer.value,
+        index=answer.index,
+        last_contact=int(answer.last_contact * SECOND),
+        known_leader=answer.known_leader,
+        results_filtered_by_acls=answer.hidden,
+        consistency_level=consistency(options, answer),
+        **changed,
+    )
+    return meta_head(replace(answer, index=answer.index or 1)) + consistency_head(options, answer), value
+
+
+def _render_explained(api: API, call: Call, answer: Answer) -> Response:
+    head, value = _known(call, answer)
+    return json_value(api.settings, value, call.pretty, head)
+
+
+_rendered = RenderedInstances()
+#: An answer with more instances is written as the client takes it.
+WHOLE_INSTANCES_MAX = 50
+
+
+def _render_executed(api: API, call: Call, answer: Answer) -> Response:
+    """The answer. Its order differs each time, so only the JSON of single instances is cached."""
+    head, shown = _known(call, answer, nodes=None)
+    if len(answer.value.nodes or ()) > WHOLE_INSTANCES_MAX:
+        far = is_far(api.settings, answer.value.datacenter)
+        made = (Raw(_rendered((reached(node) if far else node,))[0]) for node in answer.value.nodes)
+        return json_value(api.settings, replace(shown, nodes=made), call.pretty, head)
+    before, name, after = json.encode(shown).partition(b'"Nodes":null')
+    assert name
+    instances = answer.value.nodes or ()
+    if is_far(api.settings, answer.value.datacenter):
+        instances = map(reached, instances)
+    nodes = _rendered(instances) or [b""]
+    nodes[0] = before + b'"Nodes":[' + nodes[0]
+    nodes[-1] += b"]" + after
+    data = b",".join(nodes)
+    return Response(200, api.settings.common_head + head + JSON, body(api.settings, data, call.pretty))
+
+
+_RENDER: dict[str, Any] = {
+    "PreparedQuery.Get": _render_one,
+    "PreparedQuery.Execute": _render_executed,
+    "PreparedQuery.Explain": _render_explained,
+}
+
+
+def _update(api: API, call: Call, request: Request) -> PreparedQueryRequest:
+    query = read_body(PreparedQuery, request.body) if request.body else PreparedQuery()
+    return _write(api, call, request, "update", query)
+
+
+def _delete(api: API, call: Call, request: Request) -> PreparedQueryRequest:
+    return _write(api, call, request, "delete", PreparedQuery())
+
+
+def _write(api: API, call: Call, request: Request, op: str, query: PreparedQuery) -> PreparedQueryRequest:
+    """The ID is that of the path, whatever the body has."""
+    if call.target.path.endswith((_EXECUTE, _EXPLAIN)):
+        raise MethodNotAllowed(request.method.decode("latin-1"), ("GET",))
+    query = replace(query, id=text(call.path_suffix))
+    return PreparedQueryRequest(datacenter=datacenter(api, call.target), op=op, query=query)
+
+
+def _other(api: API, call: Call, request: Request) -> Response:
+    """C{OPTIONS}, which has a body here, and methods that are not allowed."""
+    runs = call.target.path.endswith((_EXECUTE, _EXPLAIN))
+    allowed = ("GET",) if runs else ("GET", "PUT", "DELETE")
+    if request.method != b"OPTIONS":
+        raise MethodNotAllowed(request.method.decode("latin-1"), allowed)
+    head = b"Allow: OPTIONS,%b\r\n" % ",".join(allowed).encode()
+    return json_value(api.settings, {}, call.pretty, head)
+
+
+ROUTES = [
+    Route(
+        b"/v1/query",
+        {
+            "GET": reads("PreparedQuery.List", of_datacenter, _render_queries, IGNORED, meta_on_error=True),
+            "POST": asks("PreparedQuery.Apply", _create, render_id, tenancy=IGNORED),
+        },
+    ),
+    Route(
+        b"/v1/query/",
+        {
+            "GET": Action(_serve_one, _one, IGNORED, meta_on_error=True),
+            "PUT": asks("PreparedQuery.Apply", _update, render_nothing, tenancy=IGNORED),
+            "DELETE": asks("PreparedQuery.Apply", _delete, render_nothing, tenancy=IGNORED),
+            "*": Action(_other, tenancy=IGNORED),
+        },
+    ),
+]

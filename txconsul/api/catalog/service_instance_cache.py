@@ -1,0 +1,41 @@
+"""
+A cache of service instances as JSON. Responses that return the same instances in a different order each time can reuse
+it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from txconsul.codec import json
+from txconsul.records.catalog.nodes import CheckServiceNode
+
+#: Cached instances; the oldest are dropped first. Each takes about one KB.
+INSTANCES_KEPT = 4096
+
+
+class RenderedInstances:
+    """Renders instances, and caches the result by object identity, since records are immutable."""
+
+    def __init__(self, instances_kept: int = INSTANCES_KEPT) -> None:
+        #: The instance is stored with its JSON, so that no other object can get its identity.
+        self._kept: dict[int, tuple[CheckServiceNode, bytes]] = {}
+        self._instances_kept = instances_kept
+
+    def __len__(self) -> int:
+        return len(self._kept)
+
+    def __call__(self, instances: Iterable[CheckServiceNode]) -> list[bytes]:
+        """The JSON of each instance. A list of checks that is empty becomes null."""
+        find = self._kept.get
+        return [
+            found[1] if (found := find(id(instance))) is not None else self._render(instance) for instance in instances
+        ]
+
+    def _render(self, instance: CheckServiceNode) -> bytes:
+        if len(self._kept) >= self._instances_kept:
+            del self._kept[next(iter(self._kept))]
+        shown = {"Node": instance.node, "Service": instance.service, "Checks": instance.checks or None}
+        data = json.encode(shown)
+        self._kept[id(instance)] = (instance, data)
+        return data

@@ -1,0 +1,109 @@
+"""
+Counts requests by endpoint and client, for C{txconsul top}.
+
+L{RequestCounting} stands in front of the API only while a client follows the counts. Otherwise requests take no longer.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from msgspec import Struct
+
+from txconsul.http.request import Request
+from txconsul.language.duration import SECOND
+from txconsul.records.operator.doctor import RequestCount, RequestCounts
+
+#: Pairs of endpoint and client that are counted apart. Further clients are counted together.
+PAIRS_MAX = 10_000
+OTHER_CLIENTS = "others"
+_METHODS = frozenset({b"GET", b"HEAD", b"PUT", b"POST", b"DELETE", b"OPTIONS"})
+
+
+class _Count(Struct):
+    """Requests, blocking queries that wait, and seconds of CPU time."""
+
+    requests: int = 0
+    blocking: int = 0
+    seconds: float = 0.0
+
+
+class RequestCounting:
+    """Counts the requests to an L{Application<txconsul.http.server.Application>}."""
+
+    def __init__(
+        self,
+        path_of: Callable[[bytes], str],
+        thread_seconds: Callable[[], float] = time.thread_time,
+        process_seconds: Callable[[], float] = time.process_time,
+    ) -> None:
+        """
+        @param path_of: returns the path of the route for a request's target.
+        @param thread_seconds: CPU time of this thread; C{process_seconds}: of the process.
+        """
+        self._path_of = path_of
+        self._thread_seconds = thread_seconds
+        self._process_seconds = process_seconds
+        self._began = process_seconds()
+        self._counts: dict[tuple[str, str], _Count] = {}
+
+    def before(self, application: Callable[[Request], Any]) -> Callable[[Request], Any]:
+        """The same application, whose requests are counted."""
+
+        def handle(request: Request) -> Any:
+            began = self._thread_seconds()
+            try:
+                return application(request)
+            finally:
+                count = self._count_of(request)
+                count.requests += 1
+                count.seconds += self._thread_seconds() - began
+
+        return handle
+
+    def _count_of(self, request: Request) -> _Count:
+        method = request.method.decode() if request.method in _METHODS else "other"
+        endpoint = f"{method} {self._path_of(request.target)}"
+        client = request.client if request.client == "unix" else request.client.rpartition(":")[0].strip("[]")
+        if (endpoint, client) not in self._counts and len(self._counts) >= PAIRS_MAX:
+            client = OTHER_CLIENTS
+        return self._counts.setdefault((endpoint, client), _Count())
+
+    def result(self, seconds: int, waiting: Iterable[Request]) -> RequestCounts:
+        """
+        What was counted.
+
+        @param seconds: how long.
+        @param waiting: the requests that have no response yet.
+        """
+        for request in waiting:
+            if is_blocking(request.target):
+                self._count_of(request).blocking += 1
+        return RequestCounts(
+            seconds=seconds,
+            cpu_time=int((self._process_seconds() - self._began) * SECOND),
+            requests=tuple(
+                [
+                    RequestCount(
+                        endpoint=endpoint,
+                        client=client,
+                        requests=count.requests,
+                        blocking=count.blocking,
+                        cpu_time=int(count.seconds * SECOND),
+                    )
+                    for (endpoint, client), count in self._counts.items()
+                ]
+            ),
+        )
+
+
+def is_blocking(target: bytes) -> bool:
+    """
+    Whether a target has an index or hash to wait for.
+
+    >>> is_blocking(b"/v1/kv/a?wait=10s&index=7"), is_blocking(b"/v1/kv/index=7")
+    (True, False)
+    """
+    return any(part.startswith((b"index=", b"hash=")) for part in target.partition(b"?")[2].split(b"&"))

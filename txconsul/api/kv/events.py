@@ -1,0 +1,155 @@
+"""
+C{/v1/txconsul/kv/events}: the events of keys, as Server-Sent Events or by long poll. Consul has no such path.
+
+A stream asks for the next events only when the client has read the last ones, so nothing is kept for slow clients.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from functools import lru_cache
+from typing import Any
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
+
+from txconsul.api.kv.extensions import WRITE, call_extension
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target, read_wait
+from txconsul.api.route_definition import Action, Call, Route, datacenter, done
+from txconsul.endpoints.kv.events import EventsDisabled
+from txconsul.errors import BadRequest, NotYetUpgraded, TooManyRequests, TxconsulError
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.language.duration import SECOND
+from txconsul.language.go.strconv import parse_decimal_uint
+from txconsul.records.kv.events import KVEvents
+from txconsul.records.kv.keys import KeyRequest
+from txconsul.records.query import Context, QueryOptions
+
+_METHOD = "KVS.Events"
+_LINES = b"Content-Type: application/x-ndjson\r\n"
+#: Without the last header, nginx holds events back until its buffer is full.
+_STREAM = b"Content-Type: text/event-stream\r\nCache-Control: no-cache\r\nX-Accel-Buffering: no\r\n"
+#: The longest silence in a stream, in nanoseconds. By default, nginx closes a connection after 60 seconds of it.
+SILENCE_MAX = 30 * SECOND
+_LINE = re.compile(rb'^(\{"Index":([0-9]+).*)$', re.MULTILINE)
+#: The last answers are kept as parts of a stream, because many clients get the same.
+_KEPT = 8
+
+
+def _index(text: str, name: str) -> int:
+    try:
+        return parse_decimal_uint(text) if text else 0
+    except ValueError:
+        raise BadRequest(f"{name}: expected an index, got {text[:20]!r}") from None
+
+
+def _prepare(api: API, target: Target, rest: bytes) -> KeyRequest:
+    wait, _ = read_wait(target)
+    options = QueryOptions(
+        allow_stale=True, min_query_index=_index(target.get("from"), "from"), max_query_time=max(wait, 0)
+    )
+    prefix = target.get("prefix").encode("utf-8", "surrogateescape")
+    return KeyRequest(datacenter=datacenter(api, target), key=prefix, options=options)
+
+
+def _serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    if b"text/event-stream" not in (request.header(b"accept") or b""):
+        return done(api, _ask(api, call.prepared, call.context), call, _render)
+    asked: KeyRequest = call.prepared
+    seen = request.header(b"last-event-id")
+    if seen:  # a browser that connects again
+        asked = _after(asked, _index(seen.decode("latin-1"), "Last-Event-ID"))
+    asked = replace(
+        asked, options=replace(asked.options, max_query_time=min(asked.options.max_query_time, SILENCE_MAX))
+    )
+    # The first answer comes at once, so that the client learns now whether there will be a stream.
+    first = replace(asked, options=replace(asked.options, max_query_time=1))
+
+    def begin(api: API, call: Call, found: KVEvents) -> Response:
+        return Response(200, api.settings.common_head + _STREAM, _Stream(api, call.context, asked, found))
+
+    try:
+        response = done(api, _ask(api, first, call.context), call, begin)
+    except TxconsulError:
+        return _end_if_temporary(Failure(), api)
+    return response.addErrback(_end_if_temporary, api) if isinstance(response, Deferred) else response
+
+
+def _end_if_temporary(reason: Failure, api: API) -> Response:
+    """
+    For an error that may pass, return a stream that ends at once, with the error as a comment. A browser then connects
+    again; after any other status it gives up. Other errors are raised.
+    """
+    error = reason.value
+    if not isinstance(error, TxconsulError) or _is_permanent(error):
+        reason.raiseException()
+    comment = " ".join(str(error).split()).encode("utf-8", "backslashreplace")
+    return Response(200, api.settings.common_head + _STREAM, b": %b\n\n" % comment)
+
+
+def _is_permanent(error: TxconsulError) -> bool:
+    """Whether the client or an operator has to change something. Errors of other servers have only their text."""
+    if error.status < 500:
+        return not isinstance(error, TooManyRequests)
+    return isinstance(error, NotYetUpgraded) or EventsDisabled.text in str(error)
+
+
+def _ask(api: API, asked: KeyRequest, context: Context) -> Any:
+    return call_extension(api, _METHOD, asked, context, "The servers run Consul, which has no events of keys")
+
+
+def _after(asked: KeyRequest, index: int) -> KeyRequest:
+    return replace(asked, options=replace(asked.options, min_query_index=index))
+
+
+def _render(api: API, call: Call, found: KVEvents) -> Response:
+    return Response(200, api.settings.common_head + _LINES, found.lines)
+
+
+@lru_cache(_KEPT)
+def as_stream(lines: bytes) -> bytes:
+    """Lines of JSON as Server-Sent Events, each with its index as ID."""
+    return _LINE.sub(rb"id: \2\ndata: \1\n", lines)
+
+
+class _Stream(Iterator["bytes | Deferred[bytes]"]):
+    """
+    The body of a stream. It ends when its next events cannot be had: the client connects again, and gets the reason.
+    """
+
+    def __init__(self, api: API, context: Context, asked: KeyRequest, first: KVEvents) -> None:
+        self._api = api
+        self._context = context
+        self._asked = asked
+        self._first: KVEvents | None = first
+        self._is_over = False
+
+    def __next__(self) -> bytes | Deferred[bytes]:
+        if self._is_over:
+            raise StopIteration
+        first, self._first = self._first, None
+        if first is not None:
+            return self._take(first)
+        try:
+            found: Any = self._api.door.call(_METHOD, self._asked, self._context)
+        except TxconsulError:
+            raise StopIteration from None
+        if type(found) is Deferred:
+            return found.addCallbacks(self._take, self._end)
+        return self._take(found)
+
+    def _take(self, found: KVEvents) -> bytes:
+        self._asked = _after(self._asked, found.index)
+        return as_stream(found.lines)
+
+    def _end(self, reason: Failure) -> bytes:
+        reason.trap(TxconsulError)
+        self._is_over = True
+        return b""
+
+
+ROUTES = [Route(b"/v1/txconsul/kv/events", {"GET": Action(_serve, _prepare), "PUT": WRITE})]

@@ -1,0 +1,141 @@
+"""C{/v1/txconsul/kv}: keys that expire, and pages of keys. Consul has no such paths."""
+
+from __future__ import annotations
+
+from typing import Any
+from urllib.parse import urlencode
+
+from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
+
+from txconsul.api.kv.keys import prepare_put, render_applied, with_value
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target
+from txconsul.api.responses import json_value, meta_head
+from txconsul.api.route_definition import (
+    Action,
+    Call,
+    Route,
+    check_cache_control,
+    datacenter,
+    done,
+    of_datacenter,
+    options_of,
+)
+from txconsul.codec.json_pieces import each
+from txconsul.door.method_registry import Answer
+from txconsul.endpoints.kv.keys import EXPIRY_CONDITION
+from txconsul.endpoints.kv.pages import PAGE_KEYS_MAX
+from txconsul.errors import BadRequest, NotYetUpgraded, TxconsulError
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.language.duration import BadDuration, parse_duration
+from txconsul.records.kv.keys import DirEntry, ExpiringWriteRequest, KeyPage, KeyPageRequest, ShownEntry, ShownKey
+from txconsul.records.query import Context
+
+_PATH = b"/v1/txconsul/kv/"
+#: The keys in a page, if the request does not say.
+_PAGE_KEYS = 100
+
+
+def _prepare(api: API, target: Target, rest: bytes) -> ExpiringWriteRequest:
+    write = prepare_put(api, target, target.path.removeprefix(_PATH))
+    if not target.has("ttl"):
+        raise BadRequest("Missing ttl, such as ?ttl=30s. Write keys that do not expire to /v1/kv/")
+    try:
+        ttl = parse_duration(target.get("ttl"))
+    except BadDuration as error:
+        raise BadRequest(f"Invalid ttl: {error}") from None
+    if ttl <= 0:
+        raise BadRequest("Invalid ttl: it must be more than 0")
+    return ExpiringWriteRequest(datacenter=write.datacenter, ttl=ttl, write=write)
+
+
+def _put(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    check_cache_control(call)
+    asked: ExpiringWriteRequest = call.prepared
+    write = with_value(asked.write, request.body)
+    record = ExpiringWriteRequest(datacenter=asked.datacenter, ttl=asked.ttl, write=write)
+    condition = f"{EXPIRY_CONDITION}. Its leader runs Consul"
+    return done(api, call_extension(api, "KVS.ApplyExpiring", record, call.context, condition), call, render_applied)
+
+
+def call_extension(api: API, method: str, record: Any, context: Context, otherwise: str) -> Any:
+    """Call a method that Consul's servers do not have. @param otherwise: the error if it reaches such a server."""
+
+    def explain(failure: Failure) -> Failure:
+        if failure.check(TxconsulError) and str(failure.value).endswith(f"can't find method {method}"):
+            raise NotYetUpgraded(otherwise)
+        return failure
+
+    answer = api.door.call(method, record, context)
+    return answer.addErrback(explain) if type(answer) is Deferred else answer
+
+
+def _prepare_page(api: API, target: Target, rest: bytes) -> KeyPageRequest:
+    text = target.get("limit") or str(_PAGE_KEYS)
+    if not (text.isascii() and text.isdigit() and len(text) < 5 and int(text) <= PAGE_KEYS_MAX):
+        raise BadRequest(f"limit: expected a whole number from 0 to {PAGE_KEYS_MAX}, got {text[:20]!r}")
+    return KeyPageRequest(
+        datacenter=datacenter(api, target),
+        prefix=target.get("prefix").encode("utf-8", "surrogateescape"),
+        after=target.get("after").encode("utf-8", "surrogateescape"),
+        limit=int(text),
+        reverse=target.has("reverse"),
+        values=target.has("values"),
+        options=options_of(api, target),
+    )
+
+
+def _get(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    check_cache_control(call)
+    otherwise = "The servers run Consul, which has no pages of keys"
+    answer = call_extension(api, "KVS.Page", call.prepared, call.context, otherwise)
+    return done(api, answer, call, _render_page)
+
+
+def _render_page(api: API, call: Call, answer: Answer) -> Response:
+    page: KeyPage = answer.value
+    asked: KeyPageRequest = call.prepared
+    head, last = meta_head(answer), page.entries[-1].key if page.entries and page.more else b""
+    if last:
+        head += b'Link: <%b>; rel="next"\r\n' % _link(call.target, last)
+    shown = {"After": last.decode("utf-8", "replace"), "Count": page.count}
+    keys = each(_with_value if asked.values else _without_value, page.entries)
+    return json_value(api.settings, {**shown, "Keys": keys}, call.pretty, head)
+
+
+def _link(target: Target, last: bytes) -> bytes:
+    """The address of the next page. Unlike JSON, it can have keys that are not UTF-8."""
+    kept = [(name, values[0]) for name, values in target.query.items() if name not in ("after", "index", "token")]
+    query = urlencode([*kept, ("after", last.decode("utf-8", "surrogateescape"))], errors="surrogateescape")
+    return b"%b?%b" % (target.path, query.encode())
+
+
+def _without_value(entry: DirEntry) -> ShownKey:
+    return ShownKey(**_fields(entry))
+
+
+def _with_value(entry: DirEntry) -> ShownEntry:
+    return ShownEntry(**_fields(entry), value=entry.value)
+
+
+def _fields(entry: DirEntry) -> dict[str, Any]:
+    return {name: getattr(entry, name) for name in ShownKey.__struct_fields__}
+
+
+def _replications(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    check_cache_control(call)
+    otherwise = "The servers run Consul, which does not replicate keys"
+    answer = call_extension(api, "KVS.Replications", call.prepared, call.context, otherwise)
+    return done(api, answer, call, lambda api, call, found: json_value(api.settings, found.replications, call.pretty))
+
+
+#: For each route below this path, since a key may have its name.
+WRITE = Action(_put, _prepare)
+
+ROUTES = [
+    Route(b"/v1/txconsul/kv", {"GET": Action(_get, _prepare_page)}),
+    Route(b"/v1/txconsul/kv/replication", {"GET": Action(_replications, of_datacenter), "PUT": WRITE}),
+    Route(_PATH, {"PUT": WRITE}),
+]

@@ -1,0 +1,192 @@
+"""
+C{/v1/kv/}: keys and values.
+
+Source: Consul's documentation of the KV HTTP API.
+"""
+
+from __future__ import annotations
+
+from operator import methodcaller
+from typing import Any, NamedTuple
+from urllib.parse import urlencode
+
+from twisted.internet.defer import Deferred
+
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target
+from txconsul.api.responses import JSON, SHOWN_BYTES_MAX, body, empty, json_value, meta_head, remembered, value
+from txconsul.api.route_definition import (
+    BOTH,
+    Action,
+    Call,
+    Route,
+    asks,
+    check_cache_control,
+    datacenter,
+    done,
+    options_of,
+    prepared,
+)
+from txconsul.codec import json
+from txconsul.codec.json_pieces import each
+from txconsul.door.method_registry import Answer
+from txconsul.errors import BadRequest, InvalidRequest
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.language.go.strconv import parse_decimal_uint
+from txconsul.records.kv.keys import DirEntry, KeyListRequest, KeyRequest, KVSRequest
+
+_name = methodcaller("decode", "utf-8", "replace")
+_RAW = b"Content-Security-Policy: sandbox\r\nContent-Type: text/plain\r\nX-Content-Type-Options: nosniff\r\n"
+
+
+class _Read(NamedTuple):
+    """What a GET reads, and how the answer is rendered."""
+
+    method: str
+    record: KeyRequest | KeyListRequest
+    raw: bool
+
+
+def _prepare_read(api: API, target: Target, key: bytes) -> _Read:
+    options = options_of(api, target)
+    where = datacenter(api, target)
+    if target.has("keys"):
+        separator = target.get("separator") if target.has("separator") else target.get("seperator")
+        listed = KeyListRequest(
+            datacenter=where, prefix=key, seperator=separator.encode("utf-8", "surrogateescape"), options=options
+        )
+        return _Read("KVS.ListKeys", listed, False)
+    record = KeyRequest(datacenter=where, key=key, options=options)
+    if target.has("recurse"):
+        return _Read("KVS.List", record, False)
+    if not key:
+        raise BadRequest("Missing key name")
+    return _Read("KVS.Get", record, target.has("raw"))
+
+
+def _get(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    check_cache_control(call)
+    asked: _Read = call.prepared
+    answer = api.door.call(asked.method, asked.record, call.context)
+    return done(api, answer, call, _RENDER[asked.method])
+
+
+def _render_entry(api: API, call: Call, answer: Answer) -> Response:
+    entry: DirEntry | None = answer.value
+    head = meta_head(answer)
+    if entry is None:
+        return empty(api.settings, 404, head)
+    if call.prepared.raw:
+        return value(api.settings, entry.value or b"", head + _RAW)
+    if entry.value is not None and len(entry.value) > SHOWN_BYTES_MAX:
+        return json_value(api.settings, (entry,), call.pretty, head)
+    known, data = call.cached_body
+    if known is not entry:
+        data = body(api.settings, json.encode((entry,)), call.pretty)
+        if len(data) <= SHOWN_BYTES_MAX:
+            call.cached_body = (entry, data)
+    return value(api.settings, data, head + JSON)
+
+
+def _render_entries(api: API, call: Call, answer: Answer) -> Response:
+    rows = answer.value
+    if not rows:
+        return empty(api.settings, 404, meta_head(answer))
+    return remembered(api, call, rows, lambda: rows, meta_head(answer))
+
+
+def _render_keys(api: API, call: Call, answer: Answer) -> Response:
+    keys = answer.value
+    if not keys and call.prepared.record.prefix:
+        return empty(api.settings, 404, meta_head(answer))
+    return remembered(api, call, keys, lambda: each(_name, keys), meta_head(answer))
+
+
+_RENDER = {"KVS.Get": _render_entry, "KVS.List": _render_entries, "KVS.ListKeys": _render_keys}
+
+
+def _conflict(target: Target, *names: str) -> None:
+    """@raise BadRequest: two parameters exclude each other."""
+    if sum(target.has(name) for name in names) > 1:
+        pairs = [(name, text) for name, values in sorted(target.query.items()) for text in values]
+        shown = urlencode(pairs, encoding="utf-8", errors="surrogateescape")
+        raise BadRequest(f"Conflicting flags: {shown}\n")
+
+
+def _uint(target: Target, name: str) -> int:
+    try:
+        return parse_decimal_uint(target.get(name))
+    except ValueError as error:
+        raise InvalidRequest(str(error)) from None
+
+
+def prepare_put(api: API, target: Target, key: bytes) -> KVSRequest:
+    """The change without its value."""
+    options_of(api, target)  # a write ignores them, but refuses malformed ones
+    BOTH.check_query(target)
+    if not key:
+        raise BadRequest("Missing key name")
+    _conflict(target, "cas", "acquire", "release")
+    op, session, index = "set", "", 0
+    flags = _uint(target, "flags") if target.has("flags") else 0
+    if target.has("cas"):
+        op, index = "cas", _uint(target, "cas")
+    if target.has("acquire"):
+        op, session = "lock", target.get("acquire")
+    if target.has("release"):
+        op, session = "unlock", target.get("release")
+    entry = DirEntry(key=key, flags=flags, session=session, modify_index=index)
+    return KVSRequest(datacenter=datacenter(api, target), op=op, dir_ent=entry)
+
+
+def _put(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    check_cache_control(call)
+    record = with_value(call.prepared, request.body)
+    return done(api, api.door.call("KVS.Apply", record, call.context), call, render_applied)
+
+
+def with_value(change: KVSRequest, value: bytes) -> KVSRequest:
+    """The change with a request's body as the value."""
+    blank = change.dir_ent
+    entry = DirEntry(
+        key=blank.key,
+        flags=blank.flags,
+        session=blank.session,
+        modify_index=blank.modify_index,
+        value=value or None,
+    )
+    return KVSRequest(datacenter=change.datacenter, op=change.op, dir_ent=entry)
+
+
+def render_applied(api: API, call: Call, applied: Any) -> Response:
+    """The result of a change."""
+    if applied is False or call.pretty:  # None, of changes without a condition, is true as well
+        return json_value(api.settings, applied is not False, call.pretty)
+    return api.yes
+
+
+def _prepare_delete(api: API, target: Target, key: bytes) -> KVSRequest:
+    options_of(api, target)
+    BOTH.check_query(target)
+    _conflict(target, "recurse", "cas")
+    op, index = "delete", 0
+    if target.has("recurse"):
+        op = "delete-tree"
+    elif not key:
+        raise BadRequest("Missing key name")
+    if target.has("cas"):
+        op, index = "delete-cas", _uint(target, "cas")
+    return KVSRequest(datacenter=datacenter(api, target), op=op, dir_ent=DirEntry(key=key, modify_index=index))
+
+
+ROUTES = [
+    Route(
+        b"/v1/kv/",
+        {
+            "GET": Action(_get, _prepare_read),
+            "PUT": Action(_put, prepare_put),
+            "DELETE": asks("KVS.Apply", prepared, render_applied, _prepare_delete),
+        },
+    ),
+]

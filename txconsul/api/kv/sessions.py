@@ -1,0 +1,162 @@
+"""
+C{/v1/session/}: sessions.
+
+Source: Consul's documentation of the session HTTP API.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target
+from txconsul.api.responses import json_value
+from txconsul.api.route_definition import (
+    Call,
+    Route,
+    asks,
+    datacenter,
+    named,
+    of_node,
+    options_of,
+    prepared,
+    reads,
+    render_id,
+    render_true,
+    text,
+)
+from txconsul.codec import json
+from txconsul.door.method_registry import Answer
+from txconsul.errors import BadRequest, InvalidRequest, NotFound
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.language.duration import SECOND, BadDuration, check_nanoseconds, parse_duration
+from txconsul.records.health import SERF_HEALTH
+from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecificRequest
+
+LOCK_DELAY_DEFAULT = 15 * SECOND
+#: A lock delay below this, number or not, is taken for seconds, otherwise for nanoseconds.
+LOCK_DELAY_SECONDS_BELOW = 1000
+
+
+def _create(api: API, call: Call, request: Request) -> SessionRequest:
+    session = Session(
+        node=api.settings.node_name,
+        node_checks=(SERF_HEALTH,),
+        checks=(SERF_HEALTH,),
+        lock_delay=LOCK_DELAY_DEFAULT,
+        behavior="release",
+    )
+    if request.body:
+        try:
+            session = _read_session(session, json.parse(request.body))
+        except (json.BadJSON, BadDuration) as error:
+            raise BadRequest(f"Request decode failed: {error}") from None
+    where = datacenter(api, call.target)
+    if where != api.settings.datacenter and not api.settings.is_server:
+        raise InvalidRequest("cross datacenter lock must be created at server agent")
+    return SessionRequest(datacenter=where, op="create", session=_checks(session))
+
+
+def _read_session(defaults: Session, body: Any) -> Session:
+    """A session from JSON. Fields that are missing or null stay as in C{defaults}; lists that are null become empty."""
+    if body is None:
+        return defaults
+    if not isinstance(body, dict):
+        raise json.BadJSON("json: cannot unmarshal a value that is no object into a session")
+    given = {name.lower(): value for name, value in body.items()}
+    delay = given.pop("lockdelay", None)
+    read = json.from_json(Session, given)
+    changed: dict[str, Any] = {}
+    for attribute, name in _FIELDS.items():
+        if given.get(name) is not None:
+            changed[attribute] = getattr(read, attribute)
+        elif name in given and attribute in ("checks", "node_checks", "service_checks"):
+            changed[attribute] = None
+    if delay is not None:
+        changed["lock_delay"] = _lock_delay(delay)
+    return defaults if not changed else msgspec.structs.replace(defaults, **changed)
+
+
+def _lock_delay(given: Any) -> int:
+    """
+    A lock delay in nanoseconds. It is given as a Go duration, a small number of seconds, or nanoseconds; anything else
+    counts as none, as in Consul.
+
+    @raise BadDuration: it is no duration.
+    """
+    delay = 0
+    if isinstance(given, str):
+        delay = parse_duration(given)
+    elif isinstance(given, int | float) and not isinstance(given, bool):
+        # Go makes a 64-bit integer of the number, and the lowest one of whatever does not fit
+        delay = int(given) if -_INT_END <= given < _INT_END else -_INT_END
+        if delay >= LOCK_DELAY_SECONDS_BELOW:
+            check_nanoseconds(delay)
+    if delay < LOCK_DELAY_SECONDS_BELOW:
+        delay = (delay * SECOND + _INT_END) % (2 * _INT_END) - _INT_END  # which may overflow
+    return delay
+
+
+_INT_END = 2**63
+
+_FIELDS = {
+    "name": "name",
+    "node": "node",
+    "checks": "checks",
+    "node_checks": "nodechecks",
+    "service_checks": "servicechecks",
+    "behavior": "behavior",
+    "ttl": "ttl",
+}
+
+
+def _checks(session: Session) -> Session:
+    """
+    The two names of a node's checks, C{Checks} and C{NodeChecks}, as one. Either of them replaces the default of the
+    other.
+    """
+    if not session.checks:
+        return msgspec.structs.replace(session, node_checks=())
+    if session.checks == (SERF_HEALTH,):
+        return msgspec.structs.replace(session, checks=None)
+    if not session.node_checks:
+        return msgspec.structs.replace(session, checks=None)
+    return session
+
+
+def _destroy(api: API, call: Call, request: Request) -> SessionRequest:
+    return SessionRequest(
+        datacenter=datacenter(api, call.target), op="destroy", session=Session(id=named(call.path_suffix, "session"))
+    )
+
+
+def _specific(api: API, target: Target, rest: bytes) -> SessionSpecificRequest:
+    return SessionSpecificRequest(
+        options=options_of(api, target), datacenter=datacenter(api, target), session_id=named(rest, "session")
+    )
+
+
+def _list(api: API, target: Target, rest: bytes) -> SessionSpecificRequest:
+    return SessionSpecificRequest(options=options_of(api, target), datacenter=datacenter(api, target))
+
+
+def _render_renewed(api: API, call: Call, answer: Answer) -> Response:
+    if not answer.value:
+        raise NotFound(f"Session id '{text(call.path_suffix)}' not found")
+    return json_value(api.settings, answer.value, call.pretty)
+
+
+ROUTES = [
+    Route(b"/v1/session/create", {"PUT": asks("Session.Apply", _create, render_id)}),
+    Route(b"/v1/session/destroy/", {"PUT": asks("Session.Apply", _destroy, render_true)}),
+    Route(
+        b"/v1/session/renew/",
+        {"PUT": asks("Session.Renew", prepared, _render_renewed, _specific)},
+    ),
+    Route(b"/v1/session/info/", {"GET": reads("Session.Get", _specific, meta_on_error=True)}),
+    Route(b"/v1/session/node/", {"GET": reads("Session.NodeSessions", of_node, meta_on_error=True)}),
+    Route(b"/v1/session/list", {"GET": reads("Session.List", _list, meta_on_error=True)}),
+]

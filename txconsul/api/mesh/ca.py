@@ -1,0 +1,144 @@
+"""
+C{/v1/connect/ca/} and C{/v1/agent/connect/ca/}: the mesh's certificates.
+
+Source: Consul's documentation of its certificate authority's HTTP API.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, NoReturn
+
+import msgspec
+from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
+
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target
+from txconsul.api.responses import cache_head, gzip_meta_head, json_value, value
+from txconsul.api.route_definition import (
+    BOTH,
+    IGNORED,
+    Action,
+    Call,
+    Route,
+    asks,
+    datacenter,
+    done,
+    of_datacenter,
+    options_of,
+    read_body,
+    reads,
+    render_nothing,
+    render_value,
+    text,
+)
+from txconsul.door.method_registry import Answer
+from txconsul.endpoints.mesh.ca import StateReadOnly
+from txconsul.errors import BadRequest
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.language.go.strconv import parse_bool
+from txconsul.records.base import OMIT_JSON, Record
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.mesh.ca import CAConfiguration, CARequest
+from txconsul.records.mesh.certificate_requests import IndexedCARoots, LeafRequest
+
+#: RFC 8555, 9.1.
+_PEM = b"Content-Type: application/pem-certificate-chain\r\n"
+
+
+def _roots(api: API, target: Target, rest: bytes) -> DCSpecificRequest:
+    request = of_datacenter(api, target, rest)
+    _wants_pem(target)
+    return request
+
+
+def _wants_pem(target: Target) -> bool:
+    """@raise BadRequest: C{?pem} is no boolean."""
+    given = target.get("pem")
+    try:
+        return bool(given) and parse_bool(given)
+    except ValueError:
+        raise BadRequest("The 'pem' query parameter must be a boolean value") from None
+
+
+def _render_roots(api: API, call: Call, answer: Answer) -> Response:
+    if not _wants_pem(call.target):
+        return render_value(api, call, answer)
+    roots: IndexedCARoots = answer.value
+    chain = "".join("".join((root.root_cert, *(root.intermediate_certs or ()))) for root in roots.roots)
+    return value(api.settings, chain.encode(), gzip_meta_head(call, answer) + _PEM)
+
+
+def _kept_roots(api: API, target: Target, rest: bytes) -> DCSpecificRequest:
+    """The roots from the agent's cache, which keeps them current."""
+    request = of_datacenter(api, target, rest)
+    return msgspec.structs.replace(request, options=msgspec.structs.replace(request.options, use_cache=True))
+
+
+def _leaf(api: API, target: Target, rest: bytes) -> LeafRequest:
+    """The datacenter is always the agent's own, whichever is named."""
+    return LeafRequest(service=text(rest), options=options_of(api, target))
+
+
+def _with_token(api: API, call: Call, request: Request) -> LeafRequest:
+    wanted: LeafRequest = call.prepared
+    token = call.context.token
+    return msgspec.structs.replace(wanted, token=token) if token else wanted
+
+
+def _render_leaf(api: API, call: Call, answer: Answer) -> Response:
+    assert answer.cached is not None
+    head = b"X-Consul-Index: %d\r\n" % answer.index
+    return json_value(api.settings, answer.value, call.pretty, head + cache_head(answer.cached))
+
+
+class _Given(Record, frozen=True):
+    """A configuration as clients write it. @ivar forced: another name of C{force_without_cross_signing}."""
+
+    provider: str = ""
+    config: dict[str, Any] | None = None
+    state: dict[str, str] | None = None
+    force_without_cross_signing: bool = False
+    forced: Annotated[bool, OMIT_JSON] = msgspec.field(name="force_without_cross_signing", default=False)
+    create_index: int = 0
+    modify_index: int = 0
+
+
+def _configure(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    given = read_body(_Given, request.body)
+    config = CAConfiguration(
+        provider=given.provider,
+        config=given.config,
+        state=given.state,
+        force_without_cross_signing=given.force_without_cross_signing or given.forced,
+    )
+    wanted = CARequest(datacenter=datacenter(api, call.target), config=config)
+    answer = api.door.call("ConnectCA.ConfigurationSet", wanted, call.context)
+    if type(answer) is Deferred:
+        answer.addErrback(_not_configured)
+    return done(api, answer, call, render_nothing)
+
+
+def _not_configured(reason: Failure) -> NoReturn:
+    """HTTP clients get a longer error than RPC clients."""
+    if reason.check(StateReadOnly):
+        raise BadRequest("Provider State is read-only. It must be omitted or identical to the current value")
+    reason.raiseException()
+
+
+ROUTES = [
+    Route(
+        b"/v1/connect/ca/roots",
+        {"GET": reads("ConnectCA.Roots", _roots, _render_roots, IGNORED, meta_on_error=True)},
+    ),
+    Route(
+        b"/v1/connect/ca/configuration",
+        {
+            "GET": reads("ConnectCA.ConfigurationGet", of_datacenter, tenancy=IGNORED),
+            "PUT": Action(_configure, None, IGNORED),
+        },
+    ),
+    Route(b"/v1/agent/connect/ca/leaf/", {"GET": asks("ConnectCA.Leaf", _with_token, _render_leaf, _leaf, BOTH)}),
+    Route(b"/v1/agent/connect/ca/roots", {"GET": reads("ConnectCA.Roots", _kept_roots, tenancy=IGNORED, cached=True)}),
+]

@@ -1,0 +1,160 @@
+"""
+C{/v1/config}: config entries.
+
+Source: Consul's documentation of the configuration HTTP API.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred
+
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target
+from txconsul.api.responses import json_value, meta_head, plain
+from txconsul.api.route_definition import (
+    PARTITION,
+    Action,
+    Call,
+    Route,
+    asks,
+    datacenter,
+    done,
+    of_datacenter,
+    options_of,
+    reads,
+    render_value,
+    text,
+)
+from txconsul.codec import json
+from txconsul.codec.config_entry import entry_steps
+from txconsul.door.long_reads import Steps, make
+from txconsul.door.method_registry import Answer
+from txconsul.errors import BadRequest, InvalidRequest, NotFound
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.language.go.quote import quote
+from txconsul.language.go.strconv import parse_decimal_uint
+from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.kinds import KINDS, record_of
+from txconsul.records.config_entry.requests import (
+    ConfigEntryDeleteResponse,
+    ConfigEntryListAllRequest,
+    ConfigEntryQuery,
+    ConfigEntryRequest,
+)
+
+
+def _compared(entry: ConfigEntry, target: Target) -> tuple[ConfigEntry, str]:
+    """The entry with the index of C{?cas}, and the suffix of the operation's name for it."""
+    given = target.get("cas")
+    if not given:
+        return entry, ""
+    try:
+        return replace(entry, modify_index=parse_decimal_uint(given)), "-cas"
+    except ValueError as error:
+        raise InvalidRequest(str(error)) from None
+
+
+# ---- writing ----
+
+
+def _apply(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    entry = api.do_long(_entry(request.body))
+    if type(entry) is Deferred:
+        return entry.addCallback(lambda read: _write(api, call, read))
+    return _write(api, call, entry)
+
+
+def _entry(body: bytes) -> Steps[ConfigEntry]:
+    """The entry in a body; it may have a hundred thousand parts."""
+    try:
+        given = json.parse(body)
+        yield
+        return (yield from entry_steps((yield from _all_as_floats(given))))
+    except BadRequest as error:
+        raise BadRequest(f"Request decoding failed: {error}") from None
+
+
+def _write(api: API, call: Call, entry: ConfigEntry) -> Response | Deferred[Response]:
+    entry, compared = _compared(entry, call.target)
+    change = ConfigEntryRequest(datacenter=datacenter(api, call.target), op=f"upsert{compared}", entry=entry)
+    return done(api, api.door.call("ConfigEntry.Apply", change, call.context), call, render_value)
+
+
+def _all_as_floats(given: Any) -> Steps[Any]:
+    if type(given) is not dict:
+        return _as_floats(given)
+    found = {}
+    for name, value in given.items():
+        found[name] = (yield from make(_as_floats, value)) if type(value) is list else _as_floats(value)
+    return found
+
+
+def _as_floats(value: Any) -> Any:
+    """Consul reads numbers in JSON as floats, and stores them so where no type is declared."""
+    if type(value) is int:
+        return float(value)
+    if type(value) is list:
+        return [_as_floats(item) for item in value]
+    return {name: _as_floats(item) for name, item in value.items()} if type(value) is dict else value
+
+
+def _delete(api: API, call: Call, request: Request) -> ConfigEntryRequest:
+    kind, slash, name = text(call.path_suffix).partition("/")
+    if not slash:
+        raise NotFound("Must provide both a kind and name to delete")
+    try:
+        record: Any = record_of(kind)
+    except InvalidRequest as error:
+        raise BadRequest(str(error)) from None
+    named = record(name=name) if "name" in record.__struct_fields__ else record()
+    entry, compared = _compared(named, call.target)
+    return ConfigEntryRequest(datacenter=datacenter(api, call.target), op=f"delete{compared}", entry=entry)
+
+
+def _render_deleted(api: API, call: Call, answer: ConfigEntryDeleteResponse) -> Response:
+    """Only with C{?cas} does the response say whether it was deleted."""
+    return json_value(api.settings, answer.deleted if call.target.get("cas") else {}, call.pretty)
+
+
+# ---- reading ----
+
+
+def _prepare(api: API, target: Target, rest: bytes) -> ConfigEntryQuery:
+    kind, _, name = text(rest).partition("/")
+    return ConfigEntryQuery(options=options_of(api, target), datacenter=datacenter(api, target), kind=kind, name=name)
+
+
+def _read(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    asked: ConfigEntryQuery = call.prepared
+    if not call.path_suffix and not asked.options.filter:
+        # Between servers, only this method can return entries of several kinds.
+        every = ConfigEntryListAllRequest(datacenter=asked.datacenter, kinds=tuple(KINDS), options=asked.options)
+        return done(api, api.door.call("ConfigEntry.ListAll", every, call.context), call, render_value)
+    if b"/" not in call.path_suffix:
+        return done(api, api.door.call("ConfigEntry.List", call.prepared, call.context), call, render_value)
+    return done(api, api.door.call("ConfigEntry.Get", call.prepared, call.context), call, _render_entry)
+
+
+def _render_entry(api: API, call: Call, answer: Answer) -> Response:
+    if answer.value is not None:
+        return render_value(api, call, answer)
+    wanted: ConfigEntryQuery = call.prepared
+    missing = f"Config entry not found for {quote(wanted.kind)} / {quote(wanted.name)}"
+    return plain(api.settings, 404, missing, meta_head(answer))
+
+
+ROUTES = [
+    Route(
+        b"/v1/exported-services",
+        {"GET": reads("ConfigEntry.ResolvedExportedServices", of_datacenter, tenancy=PARTITION, meta_on_error=True)},
+    ),
+    Route(b"/v1/config", {"PUT": Action(_apply)}),
+    Route(
+        b"/v1/config/",
+        {"GET": Action(_read, _prepare), "DELETE": asks("ConfigEntry.Delete", _delete, _render_deleted)},
+    ),
+]

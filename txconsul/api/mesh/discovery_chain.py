@@ -1,0 +1,88 @@
+"""
+C{/v1/discovery-chain/}: the compiled discovery chain of a service.
+
+Source: Consul's documentation of the discovery chain's HTTP API.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred
+
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target
+from txconsul.api.responses import consistency_head, failure, meta_head, shown
+from txconsul.api.route_definition import Action, Call, Route, datacenter, done, named, options_of, reads
+from txconsul.codec import json
+from txconsul.door.method_registry import Answer
+from txconsul.errors import BadRequest
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.records.base import DURATION_INPUT, Duration, Record
+from txconsul.records.catalog.services import MeshGatewayConfig
+from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryChainRequest
+from txconsul.records.weak_decode import from_mapping
+
+_MODES = ("", "none", "local", "remote")
+
+
+class _Overrides(Record, frozen=True):
+    """Settings that have priority over config entries."""
+
+    override_connect_timeout: Annotated[Duration, DURATION_INPUT] = 0
+    override_mesh_gateway: MeshGatewayConfig = MeshGatewayConfig()
+    override_protocol: str = ""
+
+
+def _prepare(api: API, target: Target, rest: bytes) -> DiscoveryChainRequest:
+    options = options_of(api, target)
+    return DiscoveryChainRequest(
+        datacenter=datacenter(api, target),
+        name=named(rest, "chain name"),
+        evaluate_in_datacenter=target.get("compile-dc"),
+        options=options,
+    )
+
+
+def _overridden(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    try:
+        wanted = _with_overrides(call.prepared, request.body)
+    except BadRequest as error:
+        return failure(api.settings, error)  # without the headers of an index: no server was called
+    door = api.cache if wanted.options.use_cache else api.door
+    return done(api, door.call(_METHOD, wanted, call.context), call, _render)
+
+
+def _with_overrides(request: DiscoveryChainRequest, body: bytes) -> DiscoveryChainRequest:
+    """@raise BadRequest: the body is not valid."""
+    try:
+        given, _ = from_mapping(_Overrides, json.parse(body))
+    except BadRequest as error:
+        raise BadRequest(f"Request decoding failed: {error}") from None
+    if given.override_mesh_gateway.mode not in _MODES:
+        raise BadRequest("Invalid OverrideMeshGateway.Mode parameter")
+    return replace(request, **{name: getattr(given, name) for name in given.__struct_fields__})
+
+
+def _render(api: API, call: Call, answer: Answer) -> Response:
+    head = meta_head(answer) + consistency_head(call.prepared.options, answer)
+    return shown(api, call, answer, _show, head)
+
+
+def _show(value: list[CompiledDiscoveryChain]) -> dict[str, CompiledDiscoveryChain]:
+    return {"Chain": value[0]}
+
+
+_METHOD = "DiscoveryChain.Get"
+
+ROUTES = [
+    Route(
+        b"/v1/discovery-chain/",
+        {
+            "GET": reads(_METHOD, _prepare, _render, meta_on_error=True, cached=True),
+            "POST": Action(_overridden, _prepare, meta_on_error=True),
+        },
+    ),
+]

@@ -1,0 +1,55 @@
+"""
+C{/v1/internal/federation-state}: the mesh gateways of each datacenter.
+
+Source: Consul's own agents and gateways, which use it; it has no page in the documentation.
+"""
+
+from __future__ import annotations
+
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target
+from txconsul.api.responses import empty, gzip_meta_head, json_value, meta_head
+from txconsul.api.route_definition import IGNORED, Call, Route, datacenter, named, of_datacenter, options_of, reads
+from txconsul.codec.json import to_json
+from txconsul.door.method_registry import Answer
+from txconsul.http.response import Response
+from txconsul.language.duration import SECOND
+from txconsul.records.mesh.federation import FederationState, FederationStateOf
+
+
+def _of_one(api: API, target: Target, rest: bytes) -> FederationStateOf:
+    name = named(rest, "datacenter name")
+    return FederationStateOf(options=options_of(api, target), datacenter=datacenter(api, target), name=name)
+
+
+def _render_one(api: API, call: Call, answer: Answer) -> Response:
+    """The body has the freshness of the answer, too."""
+    if answer.value is None:
+        return empty(api.settings, 404, gzip_meta_head(call, answer))
+    shown = {
+        "State": to_json(FederationState)(answer.value),
+        "Index": answer.index,
+        "LastContact": int(answer.last_contact * SECOND),
+        "KnownLeader": answer.known_leader,
+        "ConsistencyLevel": "",
+        "NotModified": False,
+        "Backend": 0,
+        "ResultsFilteredByACLs": False,
+    }
+    return json_value(api.settings, shown, call.pretty, meta_head(answer))
+
+
+ROUTES = [
+    Route(
+        b"/v1/internal/federation-states",
+        {"GET": reads("FederationState.List", of_datacenter, tenancy=IGNORED, meta_on_error=True)},
+    ),
+    Route(
+        b"/v1/internal/federation-states/mesh-gateways",
+        {"GET": reads("FederationState.ListMeshGateways", of_datacenter, tenancy=IGNORED, meta_on_error=True)},
+    ),
+    Route(
+        b"/v1/internal/federation-state/",
+        {"GET": reads("FederationState.Get", _of_one, _render_one, IGNORED, meta_on_error=False)},
+    ),
+]

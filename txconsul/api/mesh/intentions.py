@@ -1,0 +1,291 @@
+"""
+C{/v1/connect/intentions} and C{/v1/agent/connect/authorize}: which services may connect to which.
+
+Source: Consul's documentation of the intentions HTTP API.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.python.failure import Failure
+
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target
+from txconsul.api.responses import cache_head, consistency_head, json_value, meta_head
+from txconsul.api.route_definition import (
+    BOTH,
+    IGNORED,
+    Action,
+    Call,
+    Route,
+    asks,
+    datacenter,
+    done,
+    options_of,
+    read_body,
+    reads,
+    render_id,
+    render_true,
+    render_value,
+    text,
+)
+from txconsul.codec.json_pieces import each
+from txconsul.door.method_registry import Answer
+from txconsul.errors import BadRequest, InvalidRequest
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.language.go.quote import quote
+from txconsul.records.mesh.intentions import (
+    DEFAULT_NAMESPACE,
+    ConnectAuthorizeRequest,
+    Intention,
+    IntentionListRequest,
+    IntentionMatchEntry,
+    IntentionQueryCheck,
+    IntentionQueryExact,
+    IntentionQueryMatch,
+    IntentionQueryRequest,
+    IntentionRequest,
+)
+from txconsul.records.raft.log import NO_TIME
+
+_PEER = "peer:"
+
+
+class _Named(NamedTuple):
+    """A service in a query: C{name}, C{namespace/name}, or with a partition or a peer in front."""
+
+    name: str
+    namespace: str = ""
+    peer: str = ""
+
+
+def _parse(given: str, *, peers: bool = False) -> _Named:
+    """@param peers: whether a peer is allowed. @raise ValueError: the name is not valid."""
+    if given.startswith(_PEER) and not peers:
+        raise ValueError("cannot specify a peer here")
+    first, *rest = given.split("/")
+    if len(rest) > 2:
+        raise ValueError("input can contain at most two '/'")
+    if first.startswith(_PEER):
+        if not rest:
+            raise ValueError("need to specify the service name as well")
+        return _Named(rest[-1], rest[0] if len(rest) == 2 else "", first[len(_PEER) :])
+    return _Named(rest[-1], rest[-2] if len(rest) == 2 else first) if rest else _Named(first)
+
+
+def _named(target: Target, parameter: str, *, peers: bool = False, filled: bool = False) -> _Named:
+    """
+    The service in a parameter.
+
+    @param filled: whether an empty name is an error.
+    @raise InvalidRequest: the parameter is missing, repeated or not valid.
+    """
+    given = target.query.get(parameter, [])
+    if len(given) != 1 or (filled and not given[0]):
+        raise InvalidRequest(f"required query parameter '{parameter}' not set")
+    try:
+        return _parse(given[0], peers=peers)
+    except ValueError as error:
+        raise InvalidRequest(f"{parameter} {quote(given[0])} is invalid: {error}") from None
+
+
+# ---- reading ----
+
+
+def _list(api: API, target: Target, rest: bytes) -> IntentionListRequest:
+    return IntentionListRequest(options=options_of(api, target), datacenter=datacenter(api, target))
+
+
+def _query(api: API, target: Target, **what: Any) -> IntentionQueryRequest:
+    return IntentionQueryRequest(options=options_of(api, target), datacenter=datacenter(api, target), **what)
+
+
+def _with_id(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
+    return _query(api, target, intention_id=text(rest))
+
+
+def _exact(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
+    source, destination = _named(target, "source", peers=True), _named(target, "destination")
+    exact = IntentionQueryExact(
+        source_peer=source.peer,
+        source_ns=source.namespace,
+        source_name=source.name,
+        destination_ns=destination.namespace,
+        destination_name=destination.name,
+    )
+    return _query(api, target, exact=exact)
+
+
+def _match(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
+    by, names = target.query.get("by", []), target.query.get("name", [])
+    if len(by) != 1:
+        raise InvalidRequest("required query parameter 'by' not set")
+    if by[0] not in ("source", "destination"):
+        raise InvalidRequest("'by' parameter must be one of 'source' or 'destination'")
+    if not names:
+        raise InvalidRequest("required query parameter 'name' not set")
+    entries = []
+    for name in names:
+        try:
+            parsed = _parse(name)
+        except ValueError as error:
+            raise InvalidRequest(f"name {quote(name)} is invalid: {error}") from None
+        entries.append(IntentionMatchEntry(name=parsed.name, namespace=parsed.namespace))
+    return _query(api, target, match=IntentionQueryMatch(entries=tuple(entries), type=by[0]))
+
+
+def _check(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
+    kind = target.get("source-type") or "consul"
+    if len(target.query.get("source", [])) != 1 or len(target.query.get("destination", [])) != 1:
+        _named(target, "source"), _named(target, "destination")
+    source = _named(target, "source") if kind == "consul" else _Named(target.get("source"))
+    destination = _named(target, "destination")
+    pair = IntentionQueryCheck(
+        source_ns=source.namespace,
+        source_name=source.name,
+        source_type=kind,
+        destination_ns=destination.namespace,
+        destination_name=destination.name,
+    )
+    return _query(api, target, check=pair)
+
+
+def _shown(intention: Intention) -> Intention:
+    """Times are shown only if they are set."""
+    times = {name: b"" for name in ("created_at", "updated_at") if getattr(intention, name) == NO_TIME}
+    return replace(intention, **times) if times else intention
+
+
+def render_intentions(api: API, call: Call, answer: Answer) -> Response:
+    """A list of them, with its headers."""
+    return json_value(api.settings, each(_shown, answer.value), call.pretty, meta_head(answer))
+
+
+def _render_one(api: API, call: Call, answer: Answer) -> Response:
+    return json_value(api.settings, _shown(answer.value[0]), call.pretty)
+
+
+def _render_matches(api: API, call: Call, answer: Answer) -> Response:
+    names = call.target.query["name"]
+    found = {
+        name: [_shown(intention) for intention in some] or None for name, some in zip(names, answer.value, strict=True)
+    }
+    head = meta_head(answer) + consistency_head(call.prepared.options, answer)
+    return json_value(api.settings, found, call.pretty, head)
+
+
+def _get_with_id(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    answer = maybeDeferred(api.door.call, "Intention.Get", call.prepared, call.context)
+    return answer.addCallbacks(lambda result: _render_one(api, call, result), _no_id)  # type: ignore[no-any-return]
+
+
+def _no_id(failure: Failure) -> Failure:
+    """An invalid ID is the client's mistake, with status 400."""
+    if failure.check(InvalidRequest) and "UUID" in str(failure.value):
+        raise BadRequest(str(failure.value)) from None
+    return failure
+
+
+# ---- writing ----
+
+
+def _in_default(wanted: Intention) -> Intention:
+    """@raise BadRequest: it names a namespace or partition, which only the Enterprise edition has."""
+    for which, partition in (
+        ("destination", wanted.destination_partition),
+        ("source", wanted.source_partition),
+    ):
+        if partition not in ("", DEFAULT_NAMESPACE):
+            raise BadRequest(f"Cannot specify a {which} partition with this endpoint")
+    for field, namespace in (("SourceNS", wanted.source_ns), ("DestinationNS", wanted.destination_ns)):
+        if namespace.lower() not in ("", DEFAULT_NAMESPACE):
+            raise BadRequest(f"Invalid {field}({namespace}): Namespaces is a Consul Enterprise feature")
+    return wanted
+
+
+def _create(api: API, call: Call, request: Request) -> IntentionRequest:
+    try:
+        wanted = read_body(Intention, request.body, "Failed to decode request body")
+    except BadRequest as error:
+        raise InvalidRequest(str(error)) from None
+    wanted = _in_default(wanted)
+    return IntentionRequest(datacenter=datacenter(api, call.target), op="create", intention=wanted)
+
+
+def _update(api: API, call: Call, request: Request) -> IntentionRequest:
+    wanted = replace(_in_default(read_body(Intention, request.body)), id=text(call.path_suffix))
+    return IntentionRequest(datacenter=datacenter(api, call.target), op="update", intention=wanted)
+
+
+def _delete(api: API, call: Call, request: Request) -> IntentionRequest:
+    wanted = Intention(id=text(call.path_suffix))
+    return IntentionRequest(datacenter=datacenter(api, call.target), op="delete", intention=wanted)
+
+
+def _put_exact(api: API, call: Call, request: Request) -> IntentionRequest:
+    names = _names(call.target)
+    wanted = replace(read_body(Intention, request.body), id="", **names)
+    return IntentionRequest(datacenter=datacenter(api, call.target), op="upsert", intention=wanted)
+
+
+def _delete_exact(api: API, call: Call, request: Request) -> IntentionRequest:
+    wanted = Intention(**_names(call.target))
+    return IntentionRequest(datacenter=datacenter(api, call.target), op="delete", intention=wanted)
+
+
+def _names(target: Target) -> dict[str, Any]:
+    source, destination = _named(target, "source", filled=True), _named(target, "destination", filled=True)
+    return {"source_name": source.name, "destination_name": destination.name}
+
+
+# ---- connections ----
+
+
+def _authorize(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    wanted = replace(read_body(ConnectAuthorizeRequest, request.body), token=call.context.token)
+    return done(api, api.door.call("Agent.ConnectAuthorize", wanted, call.context), call, _render_verdict)
+
+
+def _render_verdict(api: API, call: Call, answer: Answer) -> Response:
+    head = b"" if answer.cached is None else cache_head(answer.cached)
+    return json_value(api.settings, answer.value, call.pretty, head)
+
+
+ROUTES = [
+    Route(
+        b"/v1/connect/intentions",
+        {
+            "GET": reads("Intention.List", _list, render_intentions, BOTH, meta_on_error=True),
+            "POST": asks("Intention.Apply", _create, render_id),
+        },
+    ),
+    Route(
+        b"/v1/connect/intentions/match",
+        {"GET": reads("Intention.Match", _match, _render_matches, BOTH, meta_on_error=True, cached=True)},
+    ),
+    Route(
+        b"/v1/connect/intentions/check",
+        {"GET": reads("Intention.Check", _check, render_value)},
+    ),
+    Route(
+        b"/v1/connect/intentions/exact",
+        {
+            "GET": reads("Intention.Get", _exact, _render_one),
+            "PUT": asks("Intention.Apply", _put_exact, render_true),
+            "DELETE": asks("Intention.Apply", _delete_exact, render_true),
+        },
+    ),
+    Route(
+        b"/v1/connect/intentions/",
+        {
+            "GET": Action(_get_with_id, _with_id),
+            "PUT": asks("Intention.Apply", _update, render_id),
+            "DELETE": asks("Intention.Apply", _delete, render_true, tenancy=IGNORED),
+        },
+    ),
+    Route(b"/v1/agent/connect/authorize", {"POST": Action(_authorize)}),
+]

@@ -1,0 +1,175 @@
+"""
+C{/v1/status/} and C{/v1/operator/}: the leader, the Raft group, autopilot and usage.
+
+Source: Consul's documentation of the status and operator HTTP APIs.
+"""
+
+from __future__ import annotations
+
+import msgspec
+from twisted.internet.defer import Deferred
+
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target
+from txconsul.api.responses import consistency, consistency_head, json_value, meta_head, plain
+from txconsul.api.route_definition import (
+    IGNORED,
+    PARTITION,
+    Action,
+    Call,
+    Route,
+    asks,
+    check_cache_control,
+    datacenter,
+    done,
+    of_datacenter,
+    options_of,
+    read_body,
+    reads,
+    render_nothing,
+)
+from txconsul.door.method_registry import Answer
+from txconsul.errors import BadRequest
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.language.duration import SECOND
+from txconsul.language.go.strconv import parse_decimal_uint
+from txconsul.language.go.time import pack_time, unpack_time
+from txconsul.records.catalog.usage import OperatorUsageRequest
+from txconsul.records.member import STATUS_WORDS
+from txconsul.records.operator.autopilot import AutopilotConfig, AutopilotConfiguration, AutopilotSetConfigRequest
+from txconsul.records.operator.raft import (
+    AutopilotHealthReply,
+    AutopilotServerHealth,
+    OperatorHealthReply,
+    OperatorServerHealth,
+    RaftRemovePeerRequest,
+    TransferLeaderRequest,
+)
+
+
+def _render_autopilot(api: API, call: Call, config: AutopilotConfig) -> Response:
+    shown = AutopilotConfiguration(**{name: getattr(config, name) for name in AutopilotConfiguration.__struct_fields__})
+    return json_value(api.settings, shown, call.pretty)
+
+
+def _set_autopilot(api: API, call: Call, request: Request) -> AutopilotSetConfigRequest:
+    given = read_body(AutopilotConfiguration, request.body, "Error parsing autopilot config")
+    config = AutopilotConfig(**{name: getattr(given, name) for name in _SETTINGS})
+    cas = call.target.has("cas")
+    if cas:
+        try:
+            config = msgspec.structs.replace(config, modify_index=parse_decimal_uint(call.target.get("cas")))
+        except ValueError as error:
+            raise BadRequest(f"Error parsing cas value: {error}") from None
+    return AutopilotSetConfigRequest(datacenter=datacenter(api, call.target), config=config, cas=cas)
+
+
+#: What a client may set; indexes are not.
+_SETTINGS = tuple([name for name in AutopilotConfiguration.__struct_fields__ if not name.endswith("_index")])
+
+
+def _remove_peer(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    """C{?address} or C{?id} chooses between two RPC methods."""
+    target = call.target
+    by_id = target.has("id")
+    if by_id == target.has("address"):
+        raise BadRequest(
+            "Must specify only one of ?id or ?address"
+            if by_id
+            else "Must specify either ?id with the server's ID or ?address with IP:port of peer to remove"
+        )
+    method = "Operator.RaftRemovePeerByID" if by_id else "Operator.RaftRemovePeerByAddress"
+    record = RaftRemovePeerRequest(
+        address=target.get("address"), datacenter=datacenter(api, target), id=target.get("id")
+    )
+    return done(api, api.door.call(method, record, call.context), call, render_nothing)
+
+
+def _transfer(api: API, call: Call, request: Request) -> TransferLeaderRequest:
+    return TransferLeaderRequest(id=call.target.get("id"))
+
+
+def _render_health(api: API, call: Call, reply: AutopilotHealthReply) -> Response:
+    """
+    The health. If a server is not healthy, the status is 429, and the body has no JSON content type, as in Consul.
+    """
+    servers = None
+    if reply.servers is not None:
+        servers = tuple([_shown_health(server) for server in reply.servers])
+    health = OperatorHealthReply(healthy=reply.healthy, failure_tolerance=reply.failure_tolerance, servers=servers)
+    response = json_value(api.settings, health, call.pretty)
+    if reply.healthy:
+        return response
+    assert isinstance(response.body, bytes)
+    return plain(api.settings, 429, response.body.decode())
+
+
+_SHOWN_AS_IT_IS = tuple(
+    [field for field in OperatorServerHealth.__struct_fields__ if field not in ("serf_status", "stable_since")]
+)
+
+
+def _shown_health(server: AutopilotServerHealth) -> OperatorServerHealth:
+    """The health of a server in words, with its time to the second."""
+    seconds = round(unpack_time(server.stable_since) / SECOND)
+    return OperatorServerHealth(
+        serf_status=STATUS_WORDS.get(server.serf_status, ""),
+        stable_since=pack_time(seconds * SECOND),
+        **{name: getattr(server, name) for name in _SHOWN_AS_IT_IS},
+    )
+
+
+def _usage_of(api: API, target: Target, rest: bytes) -> OperatorUsageRequest:
+    return OperatorUsageRequest(options=options_of(api, target), global_=target.has("global"))
+
+
+def _usage(api: API, call: Call, request: Request) -> OperatorUsageRequest:
+    check_cache_control(call)
+    prepared: OperatorUsageRequest = call.prepared
+    return msgspec.structs.replace(prepared, token=call.context.token)
+
+
+def _render_usage(api: API, call: Call, answer: Answer) -> Response:
+    options = call.prepared.options
+    body = {
+        "Usage": answer.value,
+        "Index": answer.index,
+        "LastContact": int(answer.last_contact * SECOND),
+        "KnownLeader": answer.known_leader,
+        "ConsistencyLevel": consistency(options, answer),
+        "NotModified": False,
+        "Backend": 0,
+        "ResultsFilteredByACLs": answer.hidden,
+    }
+    return json_value(api.settings, body, call.pretty, meta_head(answer) + consistency_head(options, answer))
+
+
+ROUTES = [
+    Route(b"/v1/status/leader", {"GET": reads("Status.Leader", of_datacenter, tenancy=IGNORED)}),
+    Route(b"/v1/status/peers", {"GET": reads("Status.Peers", of_datacenter, tenancy=IGNORED)}),
+    Route(
+        b"/v1/operator/autopilot/configuration",
+        {
+            "GET": reads("Operator.AutopilotGetConfiguration", of_datacenter, _render_autopilot, IGNORED),
+            "PUT": asks("Operator.AutopilotSetConfiguration", _set_autopilot, tenancy=IGNORED),
+        },
+    ),
+    Route(
+        b"/v1/operator/raft/configuration",
+        {"GET": reads("Operator.RaftGetConfiguration", of_datacenter, tenancy=IGNORED)},
+    ),
+    Route(b"/v1/operator/raft/peer", {"DELETE": Action(_remove_peer, tenancy=IGNORED)}),
+    Route(
+        b"/v1/operator/raft/transfer-leader", {"POST": asks("Operator.TransferLeader", _transfer, tenancy=PARTITION)}
+    ),
+    Route(
+        b"/v1/operator/autopilot/health",
+        {"GET": reads("Operator.ServerHealth", of_datacenter, _render_health, IGNORED)},
+    ),
+    Route(b"/v1/operator/autopilot/state", {"GET": reads("Operator.AutopilotState", of_datacenter, tenancy=IGNORED)}),
+    Route(
+        b"/v1/operator/usage",
+        {"GET": asks("Operator.Usage", _usage, _render_usage, _usage_of, meta_on_error=True)},
+    ),
+]

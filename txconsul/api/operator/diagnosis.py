@@ -1,0 +1,28 @@
+"""C{/v1/txconsul/}: diagnosis. Consul has no such paths."""
+
+from __future__ import annotations
+
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target
+from txconsul.api.route_definition import IGNORED, Route, of_nothing, reads
+from txconsul.errors import BadRequest
+from txconsul.records.operator.doctor import COUNTED_SECONDS_MAX, RequestCountsRequest
+
+
+def _seconds(api: API, target: Target, rest: bytes) -> RequestCountsRequest:
+    text = target.get("seconds") or "1"
+    if not (text.isascii() and text.isdigit() and len(text) < 4 and 1 <= int(text) <= COUNTED_SECONDS_MAX):
+        raise BadRequest(f"seconds: expected a whole number from 1 to {COUNTED_SECONDS_MAX}, got {text[:20]!r}")
+    return RequestCountsRequest(seconds=int(text))
+
+
+ROUTES = [
+    Route(
+        b"/v1/txconsul/diagnosis",
+        {"GET": reads("Operator.Diagnose", of_nothing, tenancy=IGNORED, uses_cache_control=False)},
+    ),
+    Route(
+        b"/v1/txconsul/requests",
+        {"GET": reads("Operator.RequestCounts", _seconds, tenancy=IGNORED, uses_cache_control=False)},
+    ),
+]

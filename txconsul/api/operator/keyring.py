@@ -1,0 +1,112 @@
+"""
+C{/v1/operator/keyring}: the gossip keys of all pools.
+
+Source: Consul's documentation of the keyring HTTP API.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target
+from txconsul.api.responses import json_value
+from txconsul.api.route_definition import IGNORED, Action, Call, Route, asks, read_body, render_nothing
+from txconsul.door.method_registry import Answer
+from txconsul.errors import BadRequest, InvalidRequest, several
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.language.go.strconv import atoi, parse_bool
+from txconsul.records.operator.keyring import KeyBody, KeyringRequest, KeyringResponse
+
+#: Through how many members an answer may come a second time: Consul's bound.
+RELAY_FACTOR_MAX = 5
+
+
+def _action(operation: str) -> Action:
+    """What one HTTP method does."""
+
+    def build(api: API, call: Call, request: Request) -> KeyringRequest:
+        body = KeyBody() if operation == "list" else read_body(KeyBody, request.body)
+        if not 0 <= body.relay_factor < 1 << 8:
+            raise BadRequest(
+                f"Request decode failed: json: cannot unmarshal number {body.relay_factor} into RelayFactor"
+            )
+        factor = _relay_factor(call.target)
+        return KeyringRequest(
+            operation=operation,
+            key=body.key,
+            relay_factor=body.relay_factor if factor is None else factor,
+            local_only=_local_only(call.target, operation),
+            token=call.context.token,
+        )
+
+    return asks(
+        "Internal.KeyringOperation", build, _render_keys if operation == "list" else _render_done, None, IGNORED
+    )
+
+
+def _relay_factor(target: Target) -> int | None:
+    """@raise BadRequest: it is no number, or out of range."""
+    given = target.get("relay-factor")
+    if not given:
+        return None
+    try:
+        factor = atoi(given)
+    except ValueError as error:
+        raise BadRequest(f"Error parsing relay factor: {error}") from None
+    if not 0 <= factor <= RELAY_FACTOR_MAX:
+        raise BadRequest(f"Invalid relay-factor: Relay factor must be in range: [0, {RELAY_FACTOR_MAX}]")
+    return factor
+
+
+def _local_only(target: Target, operation: str) -> bool:
+    """@raise BadRequest: it is no boolean, or is used for a change of keys."""
+    given = target.get("local-only")
+    if not given:
+        return False
+    try:
+        local = parse_bool(given)
+    except ValueError as error:
+        raise BadRequest(f"Error parsing local-only: {error}") from None
+    if local and operation != "list":
+        raise BadRequest("Invalid use of local-only: local-only can only be set for list requests")
+    return local
+
+
+def _check(responses: Sequence[KeyringResponse]) -> None:
+    """@raise InvalidRequest: a pool reported errors; the text has the messages of its members."""
+    problems: list[str] = []
+    for response in responses:
+        if response.error:
+            pool = "WAN" if response.wan else f"{response.datacenter} (LAN)"
+            if response.segment:
+                pool += f" [segment: {response.segment}]"
+            problems.append(f"{pool} error: {response.error}")
+            problems += [f"{member}: {message}" for member, message in sorted((response.messages or {}).items())]
+    if problems:
+        raise InvalidRequest(several(problems))
+
+
+def _render_keys(api: API, call: Call, answer: Answer) -> Response:
+    responses = answer.value.responses or ()
+    _check(responses)
+    return json_value(api.settings, responses, call.pretty)
+
+
+def _render_done(api: API, call: Call, answer: Answer) -> Response:
+    _check(answer.value.responses or ())
+    return render_nothing(api, call, answer)
+
+
+ROUTES = [
+    Route(
+        b"/v1/operator/keyring",
+        {
+            "GET": _action("list"),
+            "POST": _action("install"),
+            "PUT": _action("use"),
+            "DELETE": _action("remove"),
+        },
+    )
+]

@@ -1,0 +1,60 @@
+"""
+C{/v1/snapshot}: save and restore the whole state.
+
+Source: Consul's documentation of the snapshot HTTP API.
+"""
+
+from __future__ import annotations
+
+from io import BytesIO
+from typing import Any
+
+from twisted.internet.defer import Deferred
+
+from txconsul.api.request_dispatch import API
+from txconsul.api.responses import meta_head
+from txconsul.api.route_definition import IGNORED, Action, Call, Route, datacenter, done
+from txconsul.door.method_registry import Answer
+from txconsul.door.server_context import Saved
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.records.operator.snapshot_requests import SnapshotRequest
+
+
+def _save(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    asked = SnapshotRequest(datacenter=datacenter(api, call.target), allow_stale=call.target.has("stale"))
+    return done(api, api.door.call("Snapshot.Save", asked, call.context), call, _render_saved)
+
+
+def _render_saved(api: API, call: Call, saved: Saved) -> Response:
+    head = (
+        meta_head(Answer(saved.index, None, saved.last_contact, saved.known_leader))
+        + b"Content-Type: application/x-gzip\r\n"
+    )
+    return Response(200, api.settings.common_head + head, saved.pieces)
+
+
+def _restore(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    archive = request.sink.file() if request.sink is not None else BytesIO(request.body)
+    target = call.target
+    asked = SnapshotRequest(datacenter=datacenter(api, target), allow_stale=target.has("stale"), archive=archive)
+    try:
+        answer = api.door.call("Snapshot.Restore", asked, call.context)
+    except Exception:
+        archive.close()
+        raise
+    if type(answer) is Deferred:
+        answer.addBoth(_closing, archive)
+    return done(api, answer, call, _render_restored)
+
+
+def _closing(result: Any, archive: Any) -> Any:
+    archive.close()
+    return result
+
+
+def _render_restored(api: API, call: Call, _: Any) -> Response:
+    return Response(200, api.settings.common_head + b"Content-Type: application/octet-stream\r\n", b"")
+
+
+ROUTES = [Route(b"/v1/snapshot", {"GET": Action(_save, tenancy=IGNORED), "PUT": Action(_restore, tenancy=IGNORED)})]

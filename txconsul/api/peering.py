@@ -1,0 +1,149 @@
+"""
+C{/v1/peering} and C{/v1/peerings}: cluster peering.
+
+Source: Consul's documentation of the cluster peering HTTP API.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target
+from txconsul.api.responses import json_value, meta_head
+from txconsul.api.route_definition import (
+    PARTITION,
+    Call,
+    Route,
+    asks,
+    options_of,
+    read_body,
+    reads,
+    render_nothing,
+    text,
+)
+from txconsul.door.method_registry import Answer
+from txconsul.errors import BadRequest, NotFound
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.language.go.quote import quote
+from txconsul.language.go.time import format_time
+from txconsul.records.peering import (
+    STATES,
+    Peering,
+    PeeringEstablishRequest,
+    PeeringGenerateTokenRequest,
+    PeeringQuery,
+    RemoteInfo,
+    StreamStatus,
+)
+
+_UNREADABLE = "Body decoding failed"
+
+
+# ---- tokens ----
+
+
+def _generate(api: API, call: Call, request: Request) -> PeeringGenerateTokenRequest:
+    wanted = read_body(PeeringGenerateTokenRequest, request.body, _UNREADABLE)
+    if not wanted.peer_name:
+        raise BadRequest("PeerName is required in the payload when generating a new peering token.")
+    return replace(wanted, datacenter="", token="")
+
+
+def _render_token(api: API, call: Call, token: str) -> Response:
+    return json_value(api.settings, {"PeeringToken": token}, call.pretty)
+
+
+def _establish(api: API, call: Call, request: Request) -> PeeringEstablishRequest:
+    wanted = read_body(PeeringEstablishRequest, request.body, _UNREADABLE)
+    for name, given in (("PeerName", wanted.peer_name), ("PeeringToken", wanted.peering_token)):
+        if not given:
+            raise BadRequest(f"{name} is required in the payload when establishing a peering.")
+    return replace(wanted, datacenter="", token="")
+
+
+def _render_established(api: API, call: Call, _: Any) -> Response:
+    return json_value(api.settings, {}, call.pretty)
+
+
+# ---- peerings ----
+
+
+def _all(api: API, target: Target, rest: bytes) -> PeeringQuery:
+    """Only the leader has the state of their streams."""
+    return PeeringQuery(options=replace(options_of(api, target), allow_stale=False))
+
+
+def _one(api: API, target: Target, rest: bytes) -> PeeringQuery:
+    if not rest:
+        raise BadRequest("Must specify a name to fetch.")
+    return replace(_all(api, target, rest), name=text(rest))
+
+
+def _delete(api: API, call: Call, request: Request) -> PeeringQuery:
+    if not call.path_suffix:
+        raise BadRequest("Must specify a name to fetch.")
+    return PeeringQuery(name=text(call.path_suffix))
+
+
+def _shown(peering: Peering) -> dict[str, Any]:
+    status, remote = peering.stream_status or StreamStatus(), peering.remote or RemoteInfo()
+    times = {
+        "LastHeartbeat": status.last_heartbeat,
+        "LastReceive": status.last_receive,
+        "LastSend": status.last_send,
+    }
+    given = {
+        "Partition": peering.partition,
+        "DeletedAt": peering.deleted_at and format_time(peering.deleted_at),
+        "Meta": peering.meta,
+        "PeerID": peering.peer_id,
+        "PeerCAPems": peering.peer_ca_pems,
+        "PeerServerName": peering.peer_server_name,
+        "PeerServerAddresses": peering.manual_server_addresses or peering.peer_server_addresses,
+    }
+    return {
+        "ID": peering.id,
+        "Name": peering.name,
+        **{name: found for name, found in given.items() if found},
+        "State": STATES[peering.state],
+        "StreamStatus": {
+            "ImportedServices": status.imported_services or None,
+            "ExportedServices": status.exported_services or None,
+            **{name: time and format_time(time) for name, time in times.items()},
+        },
+        "CreateIndex": peering.create_index,
+        "ModifyIndex": peering.modify_index,
+        "Remote": remote,
+    }
+
+
+def _render_all(api: API, call: Call, answer: Answer) -> Response:
+    return json_value(api.settings, [_shown(peering) for peering in answer.value], call.pretty, meta_head(answer))
+
+
+def _render_one(api: API, call: Call, answer: Answer) -> Response:
+    if not answer.value:
+        raise NotFound(f"Peering not found for {quote(call.prepared.name)}")
+    (found,) = answer.value
+    return json_value(api.settings, _shown(found), call.pretty, meta_head(answer))
+
+
+ROUTES = [
+    Route(b"/v1/peerings", {"GET": reads("Peering.List", _all, _render_all, PARTITION)}),
+    Route(b"/v1/peering/token", {"POST": asks("Peering.GenerateToken", _generate, _render_token, tenancy=PARTITION)}),
+    Route(
+        b"/v1/peering/establish",
+        {"POST": asks("Peering.Establish", _establish, _render_established, tenancy=PARTITION)},
+    ),
+    Route(
+        b"/v1/peering/",
+        {
+            "GET": reads("Peering.List", _one, _render_one, PARTITION),
+            "DELETE": asks("Peering.Delete", _delete, render_nothing, tenancy=PARTITION),
+        },
+    ),
+]

@@ -1,0 +1,86 @@
+"""
+Logs each HTTP request.
+
+Source: what Consul's agent logs with C{log_level = "debug"}.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from time import perf_counter
+from typing import Any
+
+from twisted.internet.defer import Deferred
+from twisted.logger import Logger
+
+from txconsul.http.request import Request
+from txconsul.language.duration import SECOND, format_duration
+from txconsul.language.go.quote import quote
+
+#: What stands for a secret.
+HIDDEN = "<hidden>"
+_HIDDEN = rb"\1" + HIDDEN.encode()
+#: The parameter C{token}, also where a client wrote or escaped its separator wrongly.
+_TOKEN = re.compile(
+    rb"((?:[?&;]|%3f|%26|%3b)(?:t|%[57]4)(?:o|%[46]f)(?:k|%[46]b)(?:e|%[46]5)(?:n|%[46]e)(?:=|%3d))[^?&;]*",
+    re.IGNORECASE,
+)
+#: Paths of earlier versions that contain a token.
+_TOKEN_IN_PATH = re.compile(rb"(/v1/acl/(?:create|update|destroy|info|clone|list)/)[^?]+")
+#: Values that are logged without quotes, as by Go's C{hclog}.
+_PLAIN = re.compile(r"[-.-~]*")
+
+
+def shown_target(target: bytes) -> str:
+    """
+    Hide the secrets in a request's target.
+
+    >>> shown_target(b"/v1/kv/a?token=b1f4&raw")
+    '/v1/kv/a?token=<hidden>&raw'
+    """
+    return without_tokens(_TOKEN_IN_PATH.sub(_HIDDEN, target)).decode("utf-8", "surrogateescape")
+
+
+def without_tokens(text: bytes) -> bytes:
+    """
+    Hide the token in a text that may quote a part of a request's target, such as an error.
+
+    >>> without_tokens(b'no key "a?token=b1f4"')
+    b'no key "a?token=<hidden>'
+    """
+    return _TOKEN.sub(_HIDDEN, text)
+
+
+class RequestLog:
+    """An L{Application<txconsul.http.server.Application>} that logs requests, and passes them on to another one."""
+
+    _log = Logger("txconsul.http")
+
+    def __init__(self, application: Callable[[Request], Any], seconds: Callable[[], float] = perf_counter) -> None:
+        """@param seconds: monotonic time."""
+        self._application = application
+        self._seconds = seconds
+
+    def __call__(self, request: Request) -> Any:
+        """Pass a request on."""
+        began = self._seconds()
+        answer = self._application(request)
+        if isinstance(answer, Deferred):
+            return answer.addBoth(self._finished, request, began)
+        return self._finished(answer, request, began)
+
+    def _finished(self, answer: Any, request: Request, began: float) -> Any:
+        latency = format_duration(int((self._seconds() - began) * SECOND))
+        self._log.debug(
+            "Request finished: method={method} url={url} from={source} latency={latency}",
+            method=_value(request.method.decode("latin-1")),
+            url=_value(shown_target(request.target)),
+            source=_value(request.client),
+            latency=_value(latency),
+        )
+        return answer
+
+
+def _value(text: str) -> str:
+    return text if _PLAIN.fullmatch(text) else quote(text)

@@ -1,0 +1,313 @@
+"""
+Parses a request's target, for all routes: the path, the query, and the options of a read.
+
+Source: Go's net/url and net/http, whose behaviour Consul's clients see, and Consul's documentation of query parameters.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+from urllib.parse import quote, unquote_to_bytes
+
+import msgspec
+
+from txconsul.errors import BadRequest, TxconsulError
+from txconsul.language.duration import SECOND, BadDuration, parse_duration
+from txconsul.language.go.quote import quote as quote_go
+from txconsul.language.go.strconv import parse_bool, parse_decimal_uint
+from txconsul.records.query import DEFAULT, QueryOptions
+
+_HEX = frozenset(b"0123456789abcdefABCDEF")
+
+
+class Misdirected(TxconsulError):
+    """No route has this path. The response has none of the API's headers."""
+
+    #: Whether the response has the configured headers all the same.
+    with_headers = False
+
+
+class BadPath(Misdirected):
+    """The path is malformed."""
+
+    status = 400
+    text = "400 Bad Request: the path has a % that begins no escape (write %25 for a percent sign)"
+
+
+class Unprintable(Misdirected):
+    """The path has an unprintable character."""
+
+    status = 400
+    text = (
+        "400 Bad Request: the path has a character that cannot be printed."
+        " See disable_http_unprintable_char_filter in the agent configuration"
+    )
+
+
+class BadQuery(TxconsulError):
+    """The query string is malformed. As in Consul, the response has no text."""
+
+    status = 500
+    text = ""
+
+
+class Redirected(Misdirected):
+    """
+    The path has empty or dot segments, and the client is redirected to the clean path. The status also lets writes be
+    repeated: after 301, many clients would send a GET.
+
+    @ivar path: the clean path, escaped as in the request.
+    @ivar location: the Location header. Go's multiplexer escapes the path a second time, and so names another object.
+    """
+
+    status = 307
+    phrase = "Temporary Redirect"
+
+    def __init__(self, path: bytes, query: bytes) -> None:
+        super().__init__(self.phrase)
+        self.path = path
+        self.location = quote(path, _UNESCAPED).encode() + (b"?" + query if query else b"")
+
+
+#: Characters that are not escaped in a path, besides letters, digits and C{-_.~}. Its existing escapes stay.
+_UNESCAPED = "$&+,/:;=@!'()*[]%"
+
+
+class Target(NamedTuple):
+    """
+    @ivar path: decoded bytes, which need not be UTF-8.
+    @ivar query: the values of each parameter, in order; C{?a&b=1} has the parameters C{a} and C{b}.
+    """
+
+    path: bytes
+    query: dict[str, list[str]]
+
+    def has(self, name: str) -> bool:
+        """Whether the parameter is present, with or without a value."""
+        return name in self.query
+
+    def get(self, name: str) -> str:
+        """The first value; empty if there is none."""
+        values = self.query.get(name)
+        return values[0] if values else ""
+
+
+def parse_target(raw: bytes, keep_unprintable: bool = False, keep_segments: bool = False) -> Target:
+    """
+    Parse a request target.
+
+    @param keep_unprintable: Consul's C{disable_http_unprintable_char_filter}.
+    @param keep_segments: empty and dot segments are part of a name.
+    @raise BadPath: the path has an invalid escape.
+    @raise Unprintable: the path has an unprintable character.
+    @raise Redirected: the path has empty or dot segments.
+    @raise BadQuery: the query string is malformed.
+    """
+    raw_path, _, raw_query = raw.partition(b"?")
+    if raw_path[:1] != b"/":
+        raw_path = _absolute_form(raw_path)
+    path = _unquote(raw_path, BadPath) if b"%" in raw_path else raw_path
+    if not keep_unprintable and not path.decode("utf-8", "replace").isprintable():
+        raise Unprintable()
+    clean = raw_path if keep_segments else _clean(raw_path)
+    if clean != raw_path:
+        raise Redirected(clean, raw_query)
+    return Target(path, parse_query(raw_query) if raw_query else {})
+
+
+#: The parameters of txconsul's own paths that are true if they are present.
+_BOOLEANS = frozenset({"cached", "consistent", "leader", "pretty", "reverse", "stale", "values"})
+
+
+def without_false(target: Target) -> Target:
+    """
+    A target without the boolean parameters that are set to false. This is for txconsul's own paths: on Consul's,
+    C{?stale=false} means C{?stale}.
+
+    @raise BadRequest: a value is not empty, true or false.
+    """
+    query = dict(target.query)
+    for name in sorted(_BOOLEANS & query.keys()):
+        text = target.get(name)
+        try:
+            if text and not parse_bool(text):
+                del query[name]
+        except ValueError:
+            raise BadRequest(f"{name}: expected true or false, got {text[:20]!r}") from None
+    return Target(target.path, query)
+
+
+def _absolute_form(raw: bytes) -> bytes:
+    """The path of C{http://host/path}, the form that clients send to proxies."""
+    scheme, separator, rest = raw.partition(b"://")
+    if not separator or scheme.lower() not in (b"http", b"https"):
+        raise BadPath()
+    return b"/" + rest.partition(b"/")[2]
+
+
+def _unquote(raw: bytes, error: type[TxconsulError]) -> bytes:
+    at = raw.find(b"%")
+    while at >= 0:
+        if len(raw) < at + 3 or raw[at + 1] not in _HEX or raw[at + 2] not in _HEX:
+            raise error()
+        at = raw.find(b"%", at + 1)
+    return unquote_to_bytes(raw)
+
+
+def _clean(path: bytes) -> bytes:
+    """The path without empty and dot segments. A trailing slash stays, a trailing dot does not."""
+    if b"//" not in path and b"/." not in path:
+        return path
+    kept: list[bytes] = []
+    segments = path.split(b"/")
+    for segment in segments:
+        if segment == b"..":
+            if kept:
+                kept.pop()
+        elif segment not in (b"", b"."):
+            kept.append(segment)
+    tail = b"/" if kept and not segments[-1] else b""
+    return b"/" + b"/".join(kept) + tail
+
+
+def parse_query(raw: bytes) -> dict[str, list[str]]:
+    """The values of each parameter. @raise BadQuery: the query string is malformed."""
+    found: dict[str, list[str]] = {}
+    for part in raw.split(b"&"):
+        if not part:
+            continue
+        if b";" in part:
+            raise BadQuery()
+        name, _, value = part.partition(b"=")
+        found.setdefault(_query_text(name), []).append(_query_text(value))
+    return found
+
+
+def _query_text(raw: bytes) -> str:
+    raw = raw.replace(b"+", b" ")
+    if b"%" in raw:
+        raw = _unquote(raw, BadQuery)
+    return raw.decode("utf-8", "surrogateescape")
+
+
+class ReadDefaults(NamedTuple):
+    """
+    @ivar discovery_max_stale: ns; catalog and health reads without a consistency mode may be stale by up to this.
+    @ivar use_cache: whether C{?cached} has an effect.
+    @ivar streaming: whether blocking queries for service health are served from a streamed view.
+    """
+
+    discovery_max_stale: int = 0
+    use_cache: bool = True
+    streaming: bool = True
+
+
+def _duration(text: str, problem: str) -> int:
+    """@raise BadRequest: it is no duration. For a number without a unit, the error says what is missing."""
+    try:
+        return parse_duration(text)
+    except BadDuration as error:
+        raise BadRequest(f"{problem}: {error}" if text.isdigit() else problem) from None
+
+
+def read_wait(target: Target) -> tuple[int, int]:
+    """
+    The maximum wait of a blocking query in nanoseconds, and its index; 0 for missing parameters.
+
+    @raise BadRequest: a parameter is malformed.
+    """
+    wait = index = 0
+    if text := target.get("wait"):
+        wait = _duration(text, "Invalid wait time")
+    if text := target.get("index"):
+        try:
+            index = parse_decimal_uint(text)
+        except ValueError:
+            raise BadRequest("Invalid index") from None
+    return wait, index
+
+
+def read_options(target: Target, defaults: ReadDefaults) -> QueryOptions:
+    """
+    The query options of a read.
+
+    @raise BadRequest: a parameter is malformed, or two contradict each other.
+    """
+    query = target.query
+    discovery = defaults.discovery_max_stale > 0 and target.path.startswith((b"/v1/catalog", b"/v1/health"))
+    if not query and not discovery:
+        return DEFAULT
+    wait, index = read_wait(target)
+    stale = "stale" in query
+    consistent = "consistent" in query
+    cached = "cached" in query and defaults.use_cache
+    has_mode = stale or consistent or cached or "leader" in query
+    max_stale = 0
+    if text := target.get("max_stale"):
+        max_stale = _duration(text, f"Invalid max_stale value {quote_go(text)}")
+        if max_stale > 0:
+            stale = has_mode = True
+    if discovery and not has_mode:
+        stale, max_stale = True, defaults.discovery_max_stale
+    if stale and consistent:
+        raise BadRequest("Cannot specify ?stale with ?consistent, conflicting semantics.")
+    if cached and consistent:
+        raise BadRequest("Cannot specify ?cached with ?consistent, conflicting semantics.")
+    if not (stale or consistent or cached or index or wait or "filter" in query):
+        return DEFAULT
+    return QueryOptions(
+        allow_stale=stale,
+        require_consistent=consistent,
+        min_query_index=index,
+        max_query_time=wait,
+        max_stale_duration=max_stale,
+        use_cache=cached,
+        filter=target.get("filter"),
+    )
+
+
+#: A number of at most 64 bits, as Go's Atoi parses it. Longer texts are always out of range.
+_SECONDS = re.compile("[+-]?[0-9]{1,30}", re.ASCII)
+_INT_END = 2**63
+
+
+class BadCacheControl(BadRequest):
+    """
+    An age in a Cache-Control header is not a number. This is checked before the request runs, so the response has no
+    index.
+    """
+
+    text = "Invalid Cache-Control header."
+
+
+def cache_control(header: str) -> dict[str, int | bool]:
+    """
+    The directives of a Cache-Control header that affect reads, as fields of L{QueryOptions}.
+
+    @raise BadCacheControl: an age is not a number.
+    """
+    found: dict[str, int | bool] = {}
+    for directive in header.lower().split(","):
+        name, _, value = directive.strip().partition("=")
+        if name == "must-revalidate":
+            found["must_revalidate"] = True
+        elif name in ("max-age", "stale-if-error") and "=" in directive:
+            if not _SECONDS.fullmatch(value) or not -_INT_END <= (seconds := int(value)) < _INT_END:
+                raise BadCacheControl()
+            found["max_age" if name == "max-age" else "stale_if_error"] = max(
+                -_INT_END, min(seconds * SECOND, _INT_END - 1)
+            )
+            if name == "max-age" and seconds == 0:
+                found["must_revalidate"] = True
+    return found
+
+
+def with_cache_control(options: QueryOptions, header: str) -> QueryOptions:
+    """
+    The query options with the directives of a Cache-Control header.
+
+    @raise BadCacheControl: an age is not a number.
+    """
+    found = cache_control(header)
+    return msgspec.structs.replace(options, **found) if found else options

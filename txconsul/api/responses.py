@@ -1,0 +1,243 @@
+"""Makes responses: the metadata of results as headers, values as JSON, and errors as text."""
+
+from __future__ import annotations
+
+import re
+import zlib
+from collections.abc import Callable, Iterator
+from functools import lru_cache
+from html import escape
+from itertools import chain
+from typing import TYPE_CHECKING, Any
+
+from txconsul.api.request_target import Misdirected, Redirected
+from txconsul.codec import json
+from txconsul.codec.json_pieces import PIECE_BYTES, pieces, weigh
+from txconsul.errors import MethodNotAllowed, TxconsulError
+from txconsul.http.response import Response
+from txconsul.http.streaming import slices
+
+if TYPE_CHECKING:
+    from txconsul.api.request_dispatch import API
+    from txconsul.api.route_definition import Call
+    from txconsul.api.settings import HTTPSettings
+    from txconsul.door.method_registry import Answer, CacheStatus, LocalAnswer
+    from txconsul.records.query import QueryOptions
+
+JSON = b"Content-Type: application/json\r\n"
+PLAIN = b"Content-Type: text/plain; charset=utf-8\r\n"
+
+#: The response that says how to get the UI.
+UI_DISABLED = (
+    b"Consul Agent: UI disabled. To enable, set ui_config.enabled=true in the agent configuration and restart."
+)
+#: Shorter bodies are not compressed: with their headers they fit into one packet anyway.
+GZIP_BYTES_MIN = 1400
+#: The longest body that is cached for the next request of its kind. With all cached heads, they take 16 MiB at most.
+SHOWN_BYTES_MAX = 4096
+#: The default of zlib, and of Go.
+GZIP_LEVEL = 6
+GZIP = b"Content-Encoding: gzip\r\n"
+#: Cached compressed bodies, and the longest of them. A body that many clients read is compressed once.
+PACKED_KEPT = 16
+PACKED_BYTES_KEPT = 1 << 17
+#: zlib's code for gzip's header and trailer.
+_GZIP_WINDOW = 31
+
+_META = (
+    b"X-Consul-Index: %d\r\nX-Consul-Knownleader: %b\r\nX-Consul-Lastcontact: %d\r\n"
+    b"X-Consul-Query-Backend: blocking-query\r\n"
+)
+#: For a response without the rows that ACLs hide.
+HIDDEN = b"X-Consul-Results-Filtered-By-Acls: true\r\n"
+#: The metadata of a call that failed: Go writes the zero values, and an index of 0 as 1.
+NO_META = _META % (1, b"false", 0)
+
+
+def meta_head(answer: Answer) -> bytes:
+    """The header lines with the metadata of a read."""
+    known = b"true" if answer.known_leader else b"false"
+    head = _META % (answer.index, known, int(answer.last_contact * 1000))
+    if answer.hidden:
+        head += HIDDEN
+    return head if answer.cached is None else head + cache_head(answer.cached)
+
+
+def gzip_meta_head(call: Call, answer: Answer) -> bytes:
+    """L{meta_head} for the few responses in which Consul sends it only to clients that accept gzip."""
+    return meta_head(answer) if call.accepts_gzip else b""
+
+
+def shown_head(shown: LocalAnswer) -> bytes:
+    """The header line that reports hidden rows of an agent's response."""
+    return HIDDEN if shown.hidden else b""
+
+
+def cache_head(cached: CacheStatus) -> bytes:
+    """The header lines of a response from the agent cache."""
+    return b"X-Cache: HIT\r\nAge: %.0f\r\n" % cached.age if cached.hit else b"X-Cache: MISS\r\n"
+
+
+def consistency_head(options: QueryOptions, answer: Answer) -> bytes:
+    """The header line with the consistency mode of a read."""
+    return b"X-Consul-Effective-Consistency: %b\r\n" % consistency(options, answer).encode()
+
+
+def consistency(options: QueryOptions, answer: Answer) -> str:
+    """The consistency mode of a read."""
+    return (
+        "stale"
+        if options.allow_stale and not answer.from_leader
+        else "consistent"
+        if options.require_consistent
+        else "leader"
+    )
+
+
+def json_value(settings: HTTPSettings, value: Any, pretty: bool, head: bytes = b"") -> Response:
+    """A value as JSON. Long JSON is made while the client reads it."""
+    return Response(200, settings.common_head + head + JSON, json_body(settings, value, pretty))
+
+
+def json_body(settings: HTTPSettings, value: Any, pretty: bool) -> bytes | Iterator[bytes]:
+    """
+    The JSON of a value, indented if the client or the configuration asks for it. Long JSON is an iterator of parts.
+    """
+    if weigh(value) <= PIECE_BYTES:
+        return body(settings, json.encode(value), pretty)
+    made = pieces(value, pretty or settings.always_pretty, b"\n" if pretty else b"")
+    first, second = next(made), next(made, None)
+    # JSON that is made in parts may still be short
+    return first if second is None else chain((first, second), made)
+
+
+def body(settings: HTTPSettings, data: bytes, pretty: bool) -> bytes:
+    """Short JSON in its final form."""
+    if pretty:
+        return json.indent(data) + b"\n"
+    return json.indent(data) if settings.always_pretty else data
+
+
+def shown(api: API, call: Call, answer: Answer, show: Callable[[Any], Any], head: bytes = b"") -> Response:
+    """
+    The value of a read as JSON, which is cached with the value.
+
+    @param show: C{value -> what is rendered}. Pass the same function each time, because it is part of the cache key.
+    """
+    settings, pretty, view = api.settings, call.pretty, answer.view
+    if view is None:
+        value = answer.value
+        return remembered(api, call, (show, value), lambda: show(value), head)
+    head = settings.common_head + head + JSON
+    data = view.rendering((show, pretty), lambda value: json_body(settings, show(value), pretty))
+    if isinstance(data, bytes):
+        return Response(200, head, data)
+    if call.accepts_gzip:
+        data = view.rendering((show, pretty, GZIP), lambda value: _packed(json_body(settings, show(value), pretty)))
+        head += GZIP
+    return Response(200, head, iter(data))
+
+
+def remembered(api: API, call: Call, source: Any, make: Callable[[], Any], head: bytes) -> Response:
+    """
+    A value as JSON. Short JSON is reused until the data that it is made from changes.
+
+    @param source: all data that the value is made from. It is compared with that of the last request, so do not change
+        it.
+    @param make: makes the value.
+    """
+    known, data = call.cached_body
+    if not data or known != source:
+        made = json_body(api.settings, make(), call.pretty)
+        if not isinstance(made, bytes):
+            return Response(200, api.settings.common_head + head + JSON, made)
+        data = made
+        if len(data) <= SHOWN_BYTES_MAX:
+            call.cached_body = (source, data)
+    return Response(200, api.settings.common_head + head + JSON, data)
+
+
+def value(settings: HTTPSettings, data: bytes, head: bytes) -> Response:
+    """A response with an encoded value; C{head} has its content type."""
+    return Response(200, settings.common_head + head, data)
+
+
+def plain(settings: HTTPSettings, status: int, text: str, head: bytes = b"") -> Response:
+    """A response in plain text."""
+    return Response(status, settings.common_head + head + PLAIN, text.encode("utf-8", "replace"))
+
+
+def empty(settings: HTTPSettings, status: int, head: bytes = b"") -> Response:
+    """A response without a body or content type."""
+    return Response(status, settings.common_head + head, b"")
+
+
+def options(settings: HTTPSettings, allowed: tuple[str, ...]) -> Response:
+    """The allowed methods of a path."""
+    return Response(200, settings.common_head + b"Allow: %b\r\n" % ",".join(allowed).encode() + JSON, b"")
+
+
+def failure(settings: HTTPSettings, error: TxconsulError, head: bytes = b"") -> Response:
+    """The response for an error."""
+    if isinstance(error, MethodNotAllowed):
+        head += b"Allow: %b\r\n" % ",".join(error.allowed).encode()
+    text = str(error)
+    if not text:
+        return empty(settings, error.status, head + PLAIN if error.status >= 500 else head)
+    return plain(settings, error.status, text, head)
+
+
+def misdirection(error: Misdirected, head: bytes, method: bytes) -> Response:
+    """The response for a path without a route. As with Go's redirects, only reads get a page with a link."""
+    if isinstance(error, Redirected):
+        head += b"Location: %b\r\n" % error.location
+        if method not in (b"GET", b"HEAD"):
+            return Response(error.status, head, b"")
+        link = escape(error.location.decode("latin-1"))
+        body = f'<a href="{link}">{error}</a>.\n\n'
+        return Response(error.status, head + b"Content-Type: text/html; charset=utf-8\r\n", body.encode())
+    text = str(error)
+    return Response(error.status, head + PLAIN if text else head, text.encode("utf-8", "replace"))
+
+
+_GZIP_Q = re.compile(rb"(?:^|,)\s*(?:gzip|\*)\s*(?:;\s*q=([0-9.]+))?\s*(?:,|$)")
+
+
+def accepts_gzip(header: bytes) -> bool:
+    """Whether an Accept-Encoding header allows gzip."""
+    match = _GZIP_Q.search(header.lower())
+    if match is None:
+        return False
+    try:
+        return match[1] is None or float(match[1]) > 0
+    except ValueError:
+        return False
+
+
+def compress(response: Response) -> Response:
+    """Compress a response, if it is large enough."""
+    body = response.body
+    if b"Content-Encoding:" in response.head:
+        return response
+    data: bytes | Iterator[bytes]
+    if type(body) is not bytes:
+        if JSON not in response.head:  # an archive, which is already compressed
+            return response
+        data = _packed(body)
+    elif len(body) < GZIP_BYTES_MIN:
+        return response
+    else:
+        data = _packed_whole(body) if len(body) <= PACKED_BYTES_KEPT else _packed(slices(body))
+    return Response(response.status, response.head + GZIP, data)
+
+
+@lru_cache(PACKED_KEPT)
+def _packed_whole(body: bytes) -> bytes:
+    return b"".join(_packed(iter((body,))))
+
+
+def _packed(pieces: Any) -> Iterator[bytes]:
+    packer = zlib.compressobj(GZIP_LEVEL, zlib.DEFLATED, _GZIP_WINDOW)
+    for piece in pieces:
+        yield packer.compress(piece)  # often empty, but it took time, and other connections may have their turn
+    yield packer.flush()

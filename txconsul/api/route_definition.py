@@ -1,0 +1,281 @@
+"""
+What a route is, and how it prepares and answers a request.
+
+A route is a path with an L{Action} for each HTTP method. What follows from the target alone, such as the request
+record, is made once for each target and kept: records are immutable, and clients repeat themselves.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+
+import msgspec
+from twisted.internet.defer import Deferred
+
+from txconsul.api.request_target import Target, cache_control, read_options, with_cache_control
+from txconsul.api.responses import JSON, json_value, meta_head, shown_head, value
+from txconsul.codec import json
+from txconsul.door.method_registry import Answer, LocalAnswer
+from txconsul.errors import BadRequest
+from txconsul.metrics.instruments import Counter, Sample
+from txconsul.records.base import Record
+from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest
+from txconsul.records.query import NOWHERE, Context, QueryOptions, QuerySource
+
+if TYPE_CHECKING:
+    from txconsul.api.request_dispatch import API
+    from txconsul.http.request import Request
+    from txconsul.http.response import Response
+
+R = TypeVar("R", bound=Record)
+
+
+class Tenancy(NamedTuple):
+    """Which parameters of the Enterprise edition a path refuses instead of ignoring."""
+
+    namespace: bool = False
+    partition: bool = False
+
+    def check_query(self, target: Target) -> None:
+        """@raise BadRequest: the query names a namespace or partition."""
+        if self.namespace and target.get("ns"):
+            raise BadRequest('Invalid query parameter: "ns" - Namespaces are a Consul Enterprise feature')
+        if self.partition and target.get("partition"):
+            raise BadRequest('Invalid query parameter: "partition" - Partitions are a Consul Enterprise feature')
+
+    def check_headers(self, request: Request) -> None:
+        """@raise BadRequest: a header names a namespace or partition."""
+        if self.namespace and request.header(b"x-consul-namespace"):
+            raise BadRequest('Invalid header: "X-Consul-Namespace" - Namespaces are a Consul Enterprise feature')
+        if self.partition and request.header(b"x-consul-partition"):
+            raise BadRequest('Invalid header: "X-Consul-Partition" - Partitions are a Consul Enterprise feature')
+
+
+#: Neither namespaces nor partitions.
+BOTH = Tenancy(True, True)
+PARTITION = Tenancy(False, True)
+IGNORED = Tenancy()
+
+#: Of a request that was not answered before; no answer's value is this.
+_NO_BODY: tuple[Any, bytes] = (object(), b"")
+
+Serve = Callable[["API", "Call", "Request"], "Response | Deferred[Response]"]
+Prepare = Callable[["API", Target, bytes], Any]
+Render = Callable[["API", "Call", Any], "Response"]
+
+
+class Action(NamedTuple):
+    """
+    What one HTTP method of a path does.
+
+    @ivar prepare: C{(api, target, path_suffix) -> anything}, kept for the target.
+    @ivar meta_on_error: whether errors have the headers of an index, too, as some of Consul's do.
+    """
+
+    serve: Serve
+    prepare: Prepare | None = None
+    tenancy: Tenancy = BOTH
+    meta_on_error: bool = False
+
+
+class Route(NamedTuple):
+    """
+    One route: C{path} is exact, or a prefix if it ends with a slash.
+
+    @ivar methods: in the order of the Allow header; C{*} stands for every method.
+    """
+
+    path: bytes
+    methods: dict[str, Action]
+
+
+class Call(msgspec.Struct):
+    """
+    What follows from a request's head: its action, the prepared record, the token, and its metrics. It is kept as long
+    as the same requests come.
+
+    @ivar path_suffix: the path behind the route's own.
+    @ivar control: the Cache-Control header.
+    @ivar accepts_gzip: whether the client accepts gzip.
+    @ivar cached_body: the last short body, and the value that it was made from.
+    """
+
+    action: Action
+    target: Target
+    path_suffix: bytes
+    prepared: Any
+    pretty: bool
+    context: Context
+    timer: Sample
+    errors: Counter | None
+    control: str = ""
+    accepts_gzip: bool = False
+    cached_body: tuple[Any, bytes] = _NO_BODY
+
+
+def datacenter(api: API, target: Target) -> str:
+    """The datacenter of a request; C{?datacenter} has priority over C{?dc}."""
+    return target.get("datacenter") or target.get("dc") or api.settings.datacenter
+
+
+def options_of(api: API, target: Target) -> QueryOptions:
+    """The query options of a read."""
+    return read_options(target, api.settings.read_defaults)
+
+
+def of_datacenter(api: API, target: Target, path_suffix: bytes) -> DCSpecificRequest:
+    """The request of a read that names only a datacenter."""
+    return DCSpecificRequest(options=options_of(api, target), datacenter=datacenter(api, target))
+
+
+def of_node(api: API, target: Target, path_suffix: bytes) -> NodeSpecificRequest:
+    """The request of a read that names a node."""
+    options = options_of(api, target)
+    return NodeSpecificRequest(
+        datacenter=datacenter(api, target), node=named(path_suffix, "node name"), options=options
+    )
+
+
+def of_nothing(api: API, target: Target, path_suffix: bytes) -> DCSpecificRequest:
+    """The request of a read without parameters."""
+    return DCSpecificRequest()
+
+
+def source(api: API, target: Target) -> QuerySource:
+    """The source of C{?near}; C{_agent} is this agent's own node."""
+    near = target.get("near")
+    if not near:
+        return NOWHERE
+    return QuerySource(datacenter=datacenter(api, target), node=api.settings.node_name if near == "_agent" else near)
+
+
+def text(rest: bytes) -> str:
+    """A part of a path as text."""
+    return rest.decode("utf-8", "surrogateescape")
+
+
+def named(rest: bytes, what: str) -> str:
+    """
+    What the path names.
+
+    @param what: for the error.
+    @raise BadRequest: the path names nothing.
+    """
+    if not rest:
+        raise BadRequest(f"Missing {what}")
+    return text(rest)
+
+
+def read_body(
+    record: type[R],
+    body: bytes,
+    problem: str = "Request decode failed",
+    change: Callable[[Any], Any] = lambda given: given,
+    *,
+    explains_namespaces: bool = False,
+) -> R:
+    """
+    A request's body as a record.
+
+    @param problem: the beginning of the error.
+    @param change: called with the decoded JSON, before it becomes a record.
+    @param explains_namespaces: whether the error has a hint if the body names a namespace.
+    @raise BadRequest: the body is not valid.
+    """
+    try:
+        return json.from_json(record, change(json.parse(body)), strict=True)
+    except json.BadJSON as error:
+        is_namespace = explains_namespaces and str(error) == 'json: unknown field "Namespace"'
+        hint = " - Namespaces are a Consul Enterprise feature" if is_namespace else ""
+        raise BadRequest(f"{problem}: {error}{hint}") from None
+
+
+def done(api: API, answer: Any, call: Call, render: Render) -> Response | Deferred[Response]:
+    """Render an answer, now or when it comes."""
+    if type(answer) is Deferred:
+        return answer.addCallback(lambda result: render(api, call, result))
+    return render(api, call, answer)
+
+
+def check_cache_control(call: Call) -> None:
+    """
+    Refuse a malformed Cache-Control header where a valid one has no effect.
+
+    @raise BadRequest: an age is no number.
+    """
+    if call.control:
+        cache_control(call.control)
+
+
+def prepared(api: API, call: Call, request: Request) -> Any:
+    """The record that was made from the target."""
+    check_cache_control(call)
+    return call.prepared
+
+
+def render_value(api: API, call: Call, answer: Any) -> Response:
+    """A value as JSON, with the headers of its freshness."""
+    if type(answer) is Answer:
+        return json_value(api.settings, answer.value, call.pretty, meta_head(answer))
+    if type(answer) is LocalAnswer:
+        return json_value(api.settings, answer.value, call.pretty, shown_head(answer))
+    return json_value(api.settings, answer, call.pretty)
+
+
+def render_nothing(api: API, call: Call, _: Any) -> Response:
+    """An empty body."""
+    return value(api.settings, b"", JSON)
+
+
+def render_true(api: API, call: Call, _: Any) -> Response:
+    """C{true}, whatever the method returned."""
+    return json_value(api.settings, True, call.pretty)
+
+
+def render_id(api: API, call: Call, id: str) -> Response:
+    """The ID of a new object."""
+    return json_value(api.settings, {"ID": id}, call.pretty)
+
+
+def reads(
+    method: str,
+    prepare: Prepare,
+    render: Render = render_value,
+    tenancy: Tenancy = BOTH,
+    meta_on_error: bool = False,
+    uses_cache_control: bool = True,
+    cached: bool = False,
+) -> Action:
+    """
+    A GET that calls one method with a record made from the target.
+
+    @param uses_cache_control: whether the Cache-Control header has an effect.
+    @param cached: whether C{?cached} has one.
+    """
+
+    def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+        record = call.prepared
+        if call.control and uses_cache_control:
+            record = msgspec.structs.replace(record, options=with_cache_control(record.options, call.control))
+        door = api.cache if cached and record.options.use_cache else api.door
+        return done(api, door.call(method, record, call.context), call, render)
+
+    return Action(serve, prepare, tenancy, meta_on_error)
+
+
+def asks(
+    method: str,
+    build: Callable[[API, Call, Request], Any],
+    render: Render = render_value,
+    prepare: Prepare | None = None,
+    tenancy: Tenancy = BOTH,
+    meta_on_error: bool = False,
+) -> Action:
+    """A request that calls one method with a record made from target and body."""
+
+    def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+        record = build(api, call, request)
+        return done(api, api.door.call(method, record, call.context), call, render)
+
+    return Action(serve, prepare, tenancy, meta_on_error)

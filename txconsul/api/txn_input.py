@@ -1,0 +1,166 @@
+"""
+The operations of a transaction in the form that clients send, and their conversion to the form in the Raft log.
+
+In requests, keys are flat. Nodes, services and checks have the fields that a catalog registration has, and those that
+Consul's client library adds. The result of an operation is valid input.
+
+Source: Consul's documentation of the transaction HTTP API.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from txconsul.api.field_aliases import registration
+from txconsul.codec import json
+from txconsul.records.base import Record, Text, Uint
+from txconsul.records.catalog.nodes import Node
+from txconsul.records.catalog.services import NodeService, Weights
+from txconsul.records.health import HealthCheck
+from txconsul.records.kv.keys import DirEntry
+from txconsul.records.txn import TxnCheckOp, TxnKVOp, TxnNodeOp, TxnServiceOp
+
+R = TypeVar("R", NodeService, HealthCheck)
+
+
+class KVInput(Record, frozen=True):
+    """
+    An operation on a key. The fields from C{create_index} on are accepted and have no effect.
+
+    @ivar modify_index: the name of C{index} in results.
+    """
+
+    verb: str = ""
+    key: Text = b""
+    value: bytes | None = None
+    flags: Uint = 0
+    index: Uint = 0
+    modify_index: Uint = 0
+    session: str = ""
+    create_index: Uint = 0
+    lock_index: Uint = 0
+    namespace: str = ""
+    partition: str = ""
+
+    def logged(self) -> TxnKVOp:
+        """The operation for the log."""
+        index = self.index or self.modify_index
+        entry = DirEntry(key=self.key, value=self.value, flags=self.flags, session=self.session, modify_index=index)
+        return TxnKVOp(verb=self.verb, dir_ent=entry)
+
+
+class NodeInput(Record, frozen=True):
+    """An operation on a node."""
+
+    verb: str = ""
+    node: Node = Node()
+
+    def logged(self, datacenter: str) -> TxnNodeOp:
+        """
+        The operation for the log.
+
+        @param datacenter: for a node without a datacenter.
+        """
+        node = replace(self.node, datacenter=self.node.datacenter or datacenter, create_index=0)
+        return TxnNodeOp(verb=self.verb, node=node)
+
+
+class ServiceValue(NodeService, frozen=True):
+    """A service. The fields after C{weights} are accepted and have no effect."""
+
+    weights: Weights = Weights()
+    content_hash: str = ""
+    datacenter: str = ""
+    namespace: str = ""
+    partition: str = ""
+
+
+class ServiceInput(Record, frozen=True):
+    """An operation on a service."""
+
+    verb: str = ""
+    node: str = ""
+    service: ServiceValue = ServiceValue()
+
+    def logged(self) -> TxnServiceOp:
+        """The operation for the log."""
+        service = _as(NodeService, self.service)
+        service = replace(service, tagged_addresses=service.tagged_addresses or None)
+        return TxnServiceOp(verb=self.verb, node=self.node, service=service)
+
+
+class CheckValue(HealthCheck, frozen=True):
+    """A check. Namespace and partition are accepted and have no effect."""
+
+    namespace: str = ""
+    partition: str = ""
+
+
+class CheckInput(Record, frozen=True):
+    """An operation on a check."""
+
+    verb: str = ""
+    check: CheckValue = CheckValue()
+
+    def logged(self) -> TxnCheckOp:
+        """The operation for the log."""
+        return TxnCheckOp(verb=self.verb, check=_as(HealthCheck, self.check))
+
+
+def _as(record: type[R], value: R) -> R:
+    """The fields of a base class, without the index of creation, which the state sets."""
+    fields = {name: getattr(value, name) for name in record.__struct_fields__}
+    return record(**{**fields, "create_index": 0})
+
+
+class OpInput(Record, frozen=True):
+    """One operation: the first field that is set counts."""
+
+    kv: KVInput | None = None
+    node: NodeInput | None = None
+    service: ServiceInput | None = None
+    check: CheckInput | None = None
+
+
+def read_operation(given: Any) -> OpInput:
+    """
+    Decode an operation from parsed JSON.
+
+    @raise BadJSON: it is not valid.
+    """
+    if isinstance(given, dict):
+        given = {name: _with_catalog_names(name.lower(), body) for name, body in given.items()}
+    return json.from_json(OpInput, given, strict=True)
+
+
+def _with_catalog_names(kind: str, body: Any) -> Any:
+    """Replace alternative names. Like a catalog registration, an operation has its value in C{Service} or C{Check}."""
+    if kind == "check":
+        body = _replace_field(body, "check", lambda check: _replace_field(check, "definition", _with_durations))
+    return registration(body) if kind in ("service", "check") else body
+
+
+def _replace_field(given: Any, field: str, change: Callable[[Any], Any]) -> Any:
+    if not isinstance(given, dict):
+        return given
+    return {name: change(value) if name.lower() == field else value for name, value in given.items()}
+
+
+def _with_durations(definition: Any) -> Any:
+    """
+    A check's definition in which C{IntervalDuration} and the like replace the fields without that suffix.
+
+    @raise BadJSON: a field without the suffix is neither text nor number.
+    """
+    if not isinstance(definition, dict):
+        return definition
+    fields = {name.lower(): value for name, value in definition.items()}
+    for name in ("interval", "timeout", "deregistercriticalserviceafter"):
+        if isinstance(fields.get(name), bool | list | dict):
+            raise json.BadJSON("json: cannot unmarshal this value into a duration")
+        if (value := fields.get(f"{name}duration")) is not None:
+            fields[name] = value
+    return fields

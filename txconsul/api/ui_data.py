@@ -1,0 +1,179 @@
+"""
+C{/v1/internal/ui/}: what the web UI reads.
+
+Source: Consul's internal UI endpoints, which its web UI uses; they are not documented.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+import msgspec
+
+from txconsul.api.catalog.nodes_and_services import of_gateway
+from txconsul.api.mesh.intentions import render_intentions
+from txconsul.api.request_dispatch import API
+from txconsul.api.request_target import Target
+from txconsul.api.responses import empty, gzip_meta_head, json_value, meta_head, remembered, shown
+from txconsul.api.route_definition import (
+    BOTH,
+    IGNORED,
+    PARTITION,
+    Action,
+    Call,
+    Prepare,
+    Render,
+    Route,
+    datacenter,
+    named,
+    of_datacenter,
+    of_node,
+    options_of,
+    reads,
+)
+from txconsul.codec.json_pieces import each
+from txconsul.door.method_registry import Answer
+from txconsul.endpoints.ui import behind_gateway
+from txconsul.errors import BadRequest, NotFound
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.language.go.quote import quote
+from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
+from txconsul.records.query import Context
+from txconsul.records.ui import ServiceListing
+
+_VERSION = "consul-version"
+_KINDS = frozenset({"", "ingress-gateway", "api-gateway"})
+
+
+# ---- what is asked ----
+
+
+def _of_all_from_peer(api: API, target: Target, rest: bytes) -> DCSpecificRequest:
+    return msgspec.structs.replace(of_datacenter(api, target, rest), peer_name=target.get("peer"))
+
+
+def _of_node(api: API, target: Target, rest: bytes) -> NodeSpecificRequest:
+    return msgspec.structs.replace(of_node(api, target, rest), peer_name=target.get("peer"))
+
+
+def _of_topology(api: API, target: Target, rest: bytes) -> ServiceSpecificRequest:
+    options, name = options_of(api, target), named(rest, "service name")
+    if not target.has("kind"):
+        raise BadRequest("Missing service kind")
+    kind = target.get("kind")
+    if kind not in _KINDS:
+        raise BadRequest(f"Unsupported service kind {quote(kind)}")
+    where = datacenter(api, target)
+    return ServiceSpecificRequest(datacenter=where, service_name=name, service_kind=kind, options=options)
+
+
+# ---- what is answered ----
+
+
+def _render_rows(api: API, call: Call, answer: Answer) -> Response:
+    return shown(api, call, answer, _shown_rows, meta_head(answer))
+
+
+def _shown_rows(rows: Sequence[Any]) -> Iterable[Any]:
+    return _there(each(lambda row: row.shown(), rows))
+
+
+def _there(rows: Iterable[Any]) -> Iterable[Any]:
+    """The rows without those that are gone."""
+    return [row for row in rows if row is not None] if isinstance(rows, list) else filter(_is_there, rows)
+
+
+def _is_there(row: Any) -> bool:
+    return row is not None
+
+
+def _render_nodes(api: API, call: Call, answer: Answer) -> Response:
+    versions = _versions(api)
+
+    def show(row: Any) -> Any:
+        node = row.record
+        known = None if node is None else _versioned(node, versions)
+        return row.shown() if known is node else known
+
+    rows = answer.value
+    return remembered(api, call, (rows, versions), lambda: _there(each(show, rows)), meta_head(answer))
+
+
+def _versions(api: API) -> dict[str, str]:
+    """Versions by address."""
+    found: dict[str, str] = api.door.call("UI.Versions", DCSpecificRequest(), Context())
+    return found
+
+
+def _versioned(node: Any, versions: dict[str, str]) -> Any:
+    """A node without a version of Consul gets that of its address."""
+    version = versions.get(node.address)
+    if version is None or _VERSION in (node.meta or {}):
+        return node
+    return msgspec.structs.replace(node, meta={**(node.meta or {}), _VERSION: version})
+
+
+def _render_node(api: API, call: Call, answer: Answer) -> Response:
+    if answer.value is None:
+        return empty(api.settings, 404, gzip_meta_head(call, answer))
+    node = _versioned(answer.value, _versions(api))
+    return remembered(api, call, node, lambda: node, meta_head(answer))
+
+
+def _render_topology(api: API, call: Call, answer: Answer) -> Response:
+    return shown(api, call, answer, _part if answer.hidden else _only, meta_head(answer))
+
+
+def _only(values: Sequence[Any]) -> Any:
+    return values[0]
+
+
+def _render_behind(api: API, call: Call, answer: Answer) -> Response:
+    found = behind_gateway(answer.value, datacenter(api, call.target), api.settings.domains)
+    return json_value(api.settings, found, call.pretty, meta_head(answer))
+
+
+def _render_exported(api: API, call: Call, answer: Answer) -> Response:
+    """These services have only a name."""
+    there = datacenter(api, call.target)
+    found = [ServiceListing(name=service.name, datacenter=there) for service in answer.value]
+    return json_value(api.settings, found, call.pretty, meta_head(answer))
+
+
+def _metrics_proxy(api: API, call: Call, request: Request) -> Response:
+    raise NotFound("UI is not enabled")
+
+
+def _reads(method: str, prepare: Prepare, render: Render | None = None) -> dict[str, Action]:
+    """A read whose errors also have an index."""
+    if render is None:
+        return {"GET": reads(method, prepare, tenancy=BOTH, meta_on_error=True)}
+    return {"GET": reads(method, prepare, render, BOTH, True)}
+
+
+def _part(values: Sequence[Any]) -> Any:
+    """The one value, with a field that says that rows were left out."""
+    return msgspec.structs.replace(values[0], filtered_by_acls=True)
+
+
+ROUTES = [
+    Route(b"/v1/internal/ui/metrics-proxy/", {"GET": Action(_metrics_proxy, tenancy=IGNORED)}),
+    Route(b"/v1/internal/ui/nodes", _reads("UI.Nodes", of_datacenter, _render_nodes)),
+    Route(b"/v1/internal/ui/node/", _reads("UI.Node", _of_node, _render_node)),
+    Route(b"/v1/internal/ui/services", _reads("UI.Services", _of_all_from_peer, _render_rows)),
+    Route(
+        b"/v1/internal/ui/exported-services",
+        _reads("Internal.ExportedServicesForPeer", _of_all_from_peer, _render_exported),
+    ),
+    Route(
+        b"/v1/internal/ui/catalog-overview",
+        {"GET": reads("Internal.CatalogOverview", of_datacenter, tenancy=PARTITION)},
+    ),
+    Route(
+        b"/v1/internal/ui/gateway-services-nodes/", _reads("Internal.GatewayServiceDump", of_gateway, _render_behind)
+    ),
+    Route(b"/v1/internal/ui/gateway-intentions/", _reads("Internal.GatewayIntentions", of_gateway, render_intentions)),
+    Route(b"/v1/internal/ui/service-topology/", _reads("UI.Topology", _of_topology, _render_topology)),
+]

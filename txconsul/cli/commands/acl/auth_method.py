@@ -1,0 +1,168 @@
+"""C{txconsul acl auth-method}."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.commands.acl.format import FORMAT, META, auth_method_lines, show_all, show_auth_method
+from txconsul.cli.commands.acl.object_requests import AUTH_METHOD, given_fields
+from txconsul.cli.input_data import load_text, parsed_json
+from txconsul.cli.settings import HTTP_FLAGS
+from txconsul.language.go.flags import BOOL, DURATION, STRING, Flag
+
+_NAME = Flag("name", STRING, "Name of the auth method. Required.")
+_FIELD_FLAGS = (
+    Flag("config", STRING, "The configuration as JSON; @ and the name of a file with it, or - for standard input."),
+    Flag("description", STRING, "What the auth method is for."),
+    Flag("display-name", STRING, "Name for user interfaces."),
+    Flag("max-token-ttl", DURATION, "How long the tokens of logins are valid; for ever by default."),
+    _NAME,
+    Flag("token-locality", STRING, "local, or global for tokens that are valid in all datacenters."),
+    Flag("kubernetes-ca-cert", STRING, "Authority of the Kubernetes API, as PEM, or @ and the name of a file with it."),
+    Flag("kubernetes-host", STRING, "Address of the Kubernetes API."),
+    Flag("kubernetes-service-account-jwt", STRING, "Token of a service account that may review other tokens."),
+    FORMAT,
+    META,
+    *HTTP_FLAGS,
+)
+
+
+def _kubernetes_config(call: Call) -> dict[str, str]:
+    """
+    The configuration that the C{-kubernetes} flags give.
+
+    @raise Failed: a file cannot be read, or is empty.
+    """
+    flags = call.flags
+    authority = flags["kubernetes-ca-cert"]
+    if authority:
+        authority = load_text(authority, call.stdin)
+        if not authority:
+            raise Failed("Kubernetes CA Cert is empty")
+    given = {
+        "Host": flags["kubernetes-host"],
+        "CACert": authority,
+        "ServiceAccountJWT": flags["kubernetes-service-account-jwt"],
+    }
+    return {name: value for name, value in given.items() if value}
+
+
+def _load_config(call: Call, lead: str) -> dict[str, Any]:
+    """
+    The configuration that C{-config} gives.
+
+    @param lead: how the message begins where it is not JSON.
+    @raise Failed: it is not, or cannot be read.
+    """
+    text = load_text(call.flags["config"], call.stdin)
+    with failing(lead, Failed):
+        found = parsed_json(text)
+    if not isinstance(found, dict):
+        raise Failed(f"{lead}: it is no object")
+    return found
+
+
+@command(FORMAT, META, *HTTP_FLAGS)
+def list_(call: Call) -> None:
+    """
+    Usage: txconsul acl auth-method list [options]
+
+      Lists all auth methods, without their configurations.
+    """
+    show_all(call, AUTH_METHOD.list_all(call.client()), auth_method_lines, "Name")
+
+
+@command(_NAME, FORMAT, META, *HTTP_FLAGS)
+def read(call: Call) -> None:
+    """
+    Usage: txconsul acl auth-method read [options]
+
+      Shows an auth method.
+
+          $ txconsul acl auth-method read -name=ci
+    """
+    name = call.required("name")
+    show_auth_method(call, AUTH_METHOD.read(call.client(), name))
+
+
+@command(Flag("type", STRING, "Type of the auth method: jwt or kubernetes. Required."), *_FIELD_FLAGS)
+def create(call: Call) -> None:
+    """
+    Usage: txconsul acl auth-method create [options]
+
+      Creates an auth method.
+
+          $ txconsul acl auth-method create -name=ci -type=jwt -config=@ci.json
+    """
+    flags = call.flags
+    for name in ("type", "name"):
+        call.required(name, f"Missing required '-{name}' flag\n{call.command.help}")
+    given = _kubernetes_config(call)
+    if flags["config"] and given:
+        raise Failed("Cannot use command line arguments with '-config' flags")
+    if flags["config"]:
+        config = _load_config(call, "Error parsing JSON configuration file")
+    else:
+        config = given
+        for flag, field in (("host", "Host"), ("ca-cert", "CACert"), ("service-account-jwt", "ServiceAccountJWT")):
+            if flags["type"] == "kubernetes" and field not in config:
+                raise Failed(f"Missing required '-kubernetes-{flag}' flag")
+    fields = {
+        "Name": flags["name"],
+        "Type": flags["type"],
+        "DisplayName": flags["display-name"],
+        "Description": flags["description"],
+        "TokenLocality": flags["token-locality"],
+        "MaxTokenTTL": max(flags["max-token-ttl"], 0),
+        "Config": config or None,
+    }
+    show_auth_method(call, AUTH_METHOD.create(call.client(), fields))
+
+
+@command(Flag("no-merge", BOOL, "Remove the fields that no flag gives, except name and type."), *_FIELD_FLAGS)
+def update(call: Call) -> None:
+    """
+    Usage: txconsul acl auth-method update [options]
+
+      Changes an auth method. The fields that no flag gives stay, unless with
+      -no-merge.
+
+          $ txconsul acl auth-method update -name=ci -config=@ci.json
+    """
+    flags = call.flags
+    name = call.required("name", "Cannot update an auth method without specifying the -name parameter")
+    client = call.client()
+    present = AUTH_METHOD.read_for_update(client, name)
+    given = _kubernetes_config(call)
+    if flags["config"] and given:
+        raise Failed("Cannot use command line arguments with '-config' flag")
+    old = {} if flags["no-merge"] else present
+    config = old.get("Config")
+    if flags["config"]:
+        config = _load_config(call, "Error parsing JSON for auth method config")
+    elif given:
+        config = {**(config or {}), **given}
+    changes = {
+        "display-name": ("DisplayName", flags["display-name"]),
+        "description": ("Description", flags["description"]),
+        "token-locality": ("TokenLocality", flags["token-locality"]),
+        "max-token-ttl": ("MaxTokenTTL", flags["max-token-ttl"]),
+    }
+    kept = {"Name": present["Name"], "Type": present["Type"]}
+    show_auth_method(
+        call, AUTH_METHOD.update(client, name, {**old, **given_fields(call, changes), **kept, "Config": config})
+    )
+
+
+@command(_NAME, *HTTP_FLAGS)
+def delete(call: Call) -> None:
+    """
+    Usage: txconsul acl auth-method delete [options]
+
+      Deletes an auth method, its binding rules and the tokens of its logins.
+
+          $ txconsul acl auth-method delete -name=ci
+    """
+    name = call.required("name")
+    AUTH_METHOD.delete(call, call.client(), name)

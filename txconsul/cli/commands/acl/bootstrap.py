@@ -1,0 +1,76 @@
+"""C{txconsul acl bootstrap} and C{acl set-agent-token}."""
+
+from __future__ import annotations
+
+from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.commands.acl.format import FORMAT, show, token_lines
+from txconsul.cli.commands.acl.object_requests import ask
+from txconsul.cli.go_error_messages import file_error, go_quoted, system_error
+from txconsul.cli.input_data import load_text, read_text, text_from
+from txconsul.cli.settings import HTTP_FLAGS
+from txconsul.codec.apipath import api_path
+
+
+def _read_secret(call: Call, name: str) -> str:
+    lead = "Error reading provided token"
+    try:
+        text = text_from(call.stdin.read(), "standard input") if name == "-" else read_text(name)
+        return text.strip()
+    except OSError as error:
+        why = f"Failed to read stdin: {system_error(error)}" if name == "-" else file_error(error, name)
+        raise Failed(f"{lead}: Failed to read file: {why}") from None
+
+
+@command(FORMAT, *HTTP_FLAGS)
+def bootstrap(call: Call) -> None:
+    """
+    Usage: txconsul acl bootstrap [options] [SECRET_FILE]
+
+      Creates the first token, which has all rights. This is possible once.
+
+          $ txconsul acl bootstrap
+
+      SECRET_FILE is a file with a UUID as the token's secret, or - for standard
+      input. By default the secret is random.
+    """
+    if len(call.rest) > 1:
+        raise Failed("This command takes up to one argument")
+    secret = _read_secret(call, call.rest[0]) if call.rest else ""
+    fields = {"BootstrapSecret": secret} if secret else None
+    made = ask(call.client(), "PUT", "/v1/acl/bootstrap", "Failed ACL bootstrapping", fields)
+    show(call, {name: value for name, value in made.items() if name != "ID"}, token_lines)
+
+
+_TYPES = ("agent", "default", "dns", "recovery", "replication", "config_file_service_registration")
+
+
+@command(*HTTP_FLAGS)
+def set_agent_token(call: Call) -> None:
+    """
+    Usage: txconsul acl set-agent-token [options] TYPE TOKEN
+
+      Sets a token that the agent itself uses. TYPE is one of
+
+          agent        to register its node
+          default      for requests without a token
+          dns          for DNS queries
+          recovery     for operators, while no server can check a token
+          replication  for servers, to copy ACLs from the primary datacenter
+          config_file_service_registration  for services of configuration files
+
+      TOKEN may be @ and the name of a file with it, or - for standard input.
+    """
+    given = call.rest
+    if not given:
+        raise Failed("Error! Missing TYPE and TOKEN arguments")
+    if len(given) == 1:
+        raise Failed("Error! Missing TOKEN argument" if given[0] in _TYPES else "Error! MISSING TYPE argument")
+    if len(given) > 2:
+        raise Failed(f"Error! Too many arguments: expected 2 got {len(given)}")
+    kind, secret = given[0], load_text(given[1], call.stdin).strip()
+    client = call.client("Error connecting to Consul Agent: ")
+    if kind not in _TYPES:
+        raise Failed("Unknown token type")
+    lead = f"Failed to set ACL token {go_quoted(kind)}"
+    client.call("PUT", api_path("/v1/agent/token", kind), body={"Token": secret}, lead=lead).read()
+    call.print(f"ACL token {go_quoted(kind)} set successfully")

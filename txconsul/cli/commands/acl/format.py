@@ -1,0 +1,218 @@
+"""
+How the C{acl} commands show objects: as text, or as JSON.
+"""
+
+from __future__ import annotations
+
+import json
+from base64 import b64decode
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+from txconsul.cli.command_call import Call
+from txconsul.cli.commands.acl.object_requests import Item
+from txconsul.language.go.flags import BOOL, STRING, Flag
+
+#: Makes the lines of an object, with or without its hash and indexes.
+Format = Callable[[Item, bool], Iterable[str]]
+
+FORMAT = Flag("format", STRING, "Output format: pretty or json.", default="pretty")
+META = Flag("meta", BOOL, "Show also hashes and indexes.")
+
+
+# ---- one or several ----
+
+
+def show(call: Call, item: Item, lines: Format) -> None:
+    """
+    Show one object.
+
+    @raise Failed: C{-format} is no format.
+    """
+    if call.wants_json():
+        call.print(_as_json(item))
+    else:
+        call.print("".join(f"{line}\n" for line in lines(item, _with_meta(call))))
+
+
+def show_all(call: Call, items: list[Item], lines: Format, title: str = "", between: str = "") -> None:
+    """
+    Show a list.
+
+    @param title: the field that stands above each object. The object's other lines are then indented.
+    @param between: what stands between two objects.
+    @raise Failed: as L{show}.
+    """
+    if call.wants_json():
+        call.print(_as_json(items))
+        return
+    shown = []
+    for item in items:
+        found = lines(item, _with_meta(call))
+        if title:
+            found = [f"{item[title]}:", *(f"   {line}" for line in found if not line.startswith(f"{title}:"))]
+        shown.append("".join(f"{line}\n" for line in found))
+    if shown:
+        call.print(between.join(shown))
+
+
+def _with_meta(call: Call) -> bool:
+    return bool(call.flags.values.get("meta"))
+
+
+def _as_json(value: Any) -> str:
+    return json.dumps(_plain(value), indent=4, ensure_ascii=False)
+
+
+def _plain(value: Any) -> Any:
+    """As Consul's command line shows it: templates by their names alone, variables with a capital."""
+    if isinstance(value, list):
+        return [_plain(item) for item in value]
+    if not isinstance(value, dict):
+        return value
+    shown = {name: _plain(item) for name, item in value.items() if name != "TemplateID"}
+    for name in ("TemplateVariables", "BindVars"):
+        if isinstance(shown.get(name), dict):
+            shown[name] = {key[:1].upper() + key[1:]: text for key, text in shown[name].items()}
+    return shown
+
+
+# ---- lines ----
+
+
+def go_time(text: str) -> str:
+    """
+    A time of the API as Go prints it.
+
+    >>> go_time("2026-01-02T03:04:05.5Z")
+    '2026-01-02 03:04:05.5 +0000 UTC'
+    """
+    return f"{text.replace('T', ' ').removesuffix('Z')} +0000 UTC" if text.endswith("Z") else text
+
+
+def datacenters(item: Item) -> str:
+    """Where an identity or a templated policy is valid."""
+    return ", ".join(item.get("Datacenters") or ()) or "all"
+
+
+def _meta(item: Item, width: int, hashed: bool = True) -> Iterator[str]:
+    if hashed:
+        yield f"{'Hash:':<{width}}{b64decode(item.get('Hash') or '').hex()}"
+    yield f"{'Create Index:':<{width}}{item['CreateIndex']}"
+    yield f"{'Modify Index:':<{width}}{item['ModifyIndex']}"
+
+
+def _links(item: Item) -> Iterator[str]:
+    """The policies, roles and identities of a token or role."""
+    for name in ("Policies", "Roles"):
+        if item.get(name):
+            yield f"{name}:"
+            yield from (f"   {link['ID']} - {link['Name']}" for link in item[name])
+    if item.get("ServiceIdentities"):
+        yield "Service Identities:"
+        for identity in item["ServiceIdentities"]:
+            yield f"   {identity['ServiceName']} (Datacenters: {datacenters(identity)})"
+    if item.get("NodeIdentities"):
+        yield "Node Identities:"
+        yield from (
+            f"   {identity['NodeName']} (Datacenter: {identity['Datacenter']})" for identity in item["NodeIdentities"]
+        )
+    if item.get("TemplatedPolicies"):
+        yield "Templated Policies:"
+        for policy in item["TemplatedPolicies"]:
+            yield f"   {policy['TemplateName']}"
+            variable = (policy.get("TemplateVariables") or {}).get("name")
+            if variable:
+                yield f"      Name: {variable}"
+            yield f"      Datacenters: {datacenters(policy)}"
+
+
+def token_head(item: Item, meta: bool) -> Iterator[str]:
+    """A token without its policies, roles and identities."""
+    yield f"AccessorID:       {item['AccessorID']}"
+    yield f"SecretID:         {item['SecretID']}"
+    yield f"Description:      {item['Description']}"
+    yield f"Local:            {str(item['Local']).lower()}"
+    if item.get("AuthMethod"):
+        yield f"Auth Method:      {item['AuthMethod']} (Namespace: )"
+    yield f"Create Time:      {go_time(item['CreateTime'])}"
+    if item.get("ExpirationTime"):
+        yield f"Expiration Time:  {go_time(item['ExpirationTime'])}"
+    if meta:
+        yield from _meta(item, 18)
+
+
+def token_lines(item: Item, meta: bool) -> Iterator[str]:
+    """A token."""
+    yield from token_head(item, meta)
+    yield from _links(item)
+
+
+def role_lines(item: Item, meta: bool) -> Iterator[str]:
+    """A role."""
+    yield f"ID:           {item['ID']}"
+    yield f"Name:         {item['Name']}"
+    yield f"Description:  {item['Description']}"
+    if meta:
+        yield from _meta(item, 14)
+    yield from _links(item)
+
+
+def policy_lines(item: Item, meta: bool) -> Iterator[str]:
+    """A policy without its rules."""
+    yield f"ID:           {item['ID']}"
+    yield f"Name:         {item['Name']}"
+    yield f"Description:  {item['Description']}"
+    yield f"Datacenters:  {', '.join(item.get('Datacenters') or ())}"
+    if meta:
+        yield from _meta(item, 14)
+
+
+def binding_rule_lines(item: Item, meta: bool) -> Iterator[str]:
+    """A binding rule."""
+    for name in ("ID", "AuthMethod", "Description", "BindType", "BindName"):
+        yield f"{name + ':':<14}{item[name]}"
+    variable = (item.get("BindVars") or {}).get("name")
+    if variable:
+        yield "BindVars:     "
+        yield f"     - Name: {variable}"
+    yield f"Selector:     {item['Selector']}"
+    if meta:
+        yield from _meta(item, 14, hashed=False)
+
+
+def auth_method_lines(item: Item, meta: bool) -> Iterator[str]:
+    """An auth method in a list."""
+    yield f"Type:         {item['Type']}"
+    if item.get("DisplayName"):
+        yield f"DisplayName:  {item['DisplayName']}"
+    yield f"Description:  {item.get('Description', '')}"
+    if meta:
+        yield from _meta(item, 14, hashed=False)
+
+
+# ---- what ends without a newline ----
+
+
+def show_policy(call: Call, item: Item) -> None:
+    """Show a policy with its rules. @raise Failed: as L{show}."""
+    if call.wants_json():
+        call.print(_as_json({**item, "Datacenters": item.get("Datacenters")}))
+    else:
+        call.print("\n".join([*policy_lines(item, _with_meta(call)), "Rules:", item["Rules"]]))
+
+
+def show_auth_method(call: Call, item: Item) -> None:
+    """Show an auth method with its configuration. @raise Failed: as L{show}."""
+    if call.wants_json():
+        call.print(_as_json(item))
+        return
+    lines = [f"Name:          {item['Name']}", f"Type:          {item['Type']}"]
+    if item.get("DisplayName"):
+        lines.append(f"DisplayName:   {item['DisplayName']}")
+    lines.append(f"Description:   {item.get('Description', '')}")
+    lines += [f"{name + ':':<15}{item[name]}" for name in ("MaxTokenTTL", "TokenLocality") if item.get(name)]
+    if _with_meta(call):
+        lines += _meta(item, 15, hashed=False)
+    config = json.dumps(item.get("Config"), indent=2, sort_keys=True, ensure_ascii=False)
+    call.print("\n".join([*lines, "Config:", config]))

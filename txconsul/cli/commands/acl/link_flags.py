@@ -1,0 +1,174 @@
+"""
+The policies, roles, identities and templated policies that flags give to tokens and roles.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from txconsul.cli.api_client import Client
+from txconsul.cli.command_call import Call, Failed
+from txconsul.cli.commands.acl.object_requests import Item, Resource
+from txconsul.cli.go_error_messages import file_error, go_quoted
+from txconsul.cli.input_data import read_text
+from txconsul.language.go.flags import LIST, STRING, Flag
+
+POLICY_FLAGS = (
+    Flag("policy-id", LIST, "ID of a policy; its beginning is enough. May be repeated."),
+    Flag("policy-name", LIST, "Name of a policy. May be repeated."),
+)
+ROLE_FLAGS = (
+    Flag("role-id", LIST, "ID of a role; its beginning is enough. May be repeated."),
+    Flag("role-name", LIST, "Name of a role. May be repeated."),
+)
+IDENTITY_FLAGS = (
+    Flag("node-identity", LIST, "The rights that a node's agent needs: `NODE:DATACENTER`. May be repeated."),
+    Flag(
+        "service-identity",
+        LIST,
+        "The rights that a service needs, everywhere or in some datacenters: `SERVICE[:DC1,DC2]`. May be repeated.",
+    ),
+)
+VAR = Flag("var", LIST, "A variable of the templated policy, `NAME:VALUE`. May be repeated.")
+
+
+def template_flags(prefix: str = "", effect: str = "") -> tuple[Flag, Flag]:
+    """
+    The two flags that name templated policies.
+
+    @param prefix: how their names begin.
+    @param effect: what becomes of the policies, for the end of the help text.
+    """
+    return (
+        Flag(f"{prefix}templated-policy", STRING, f"Name of a templated policy, with its variables in -var{effect}."),
+        Flag(f"{prefix}templated-policy-file", STRING, f"File with templated policies and their variables{effect}."),
+    )
+
+
+TEMPLATE_FLAGS = (*template_flags(), VAR)
+TEMPLATE_UPDATE_FLAGS = (
+    *template_flags("append-", ", added to the present ones"),
+    *template_flags("replace-", ", instead of the present ones"),
+    VAR,
+)
+
+
+def append_flags(flags: Iterable[Flag]) -> list[Flag]:
+    """For each flag one that adds to the present values."""
+    return [Flag(f"append-{flag.name}", flag.kind, f"As -{flag.name}, added to the present ones.") for flag in flags]
+
+
+def require_link(call: Call, noun: str, flags: Sequence[str], last: str) -> None:
+    """
+    Check the flags of a new token or role.
+
+    @param flags: at least one of them must be given.
+    @param last: what stands before the last one in the message.
+    @raise Failed: none is, or two that exclude each other are.
+    """
+    if not any(call.flags[name] for name in flags):
+        names = ", ".join(f"-{name}" for name in flags[:-1])
+        raise Failed(f"Cannot create a {noun} without specifying {names}{last} -{flags[-1]} at least once")
+    if call.flags["templated-policy"] and call.flags["templated-policy-file"]:
+        raise Failed("Cannot combine the use of templated-policy flag with templated-policy-file")
+
+
+def links(client: Client, resource: Resource, names: Iterable[str], ids: Iterable[str]) -> list[Item]:
+    """
+    Links to policies or roles. The agent looks up the names.
+
+    @raise Failed: no object has an id.
+    """
+    lead = f"Error resolving {resource.name} ID"
+    found = [{"Name": name} for name in names if name]
+    return [*found, *[{"ID": resource.full_id(client, id, f"{lead} {id}")} for id in ids if id]]
+
+
+def merge(old: Sequence[Item] | None, new: Iterable[Item], *keys: str) -> list[Item]:
+    """
+    A list with new items at its end, without those that it has.
+
+    @param keys: two items are the same if one of these fields is. Without keys, all fields must be.
+    """
+    merged = list(old or ())
+    for item in new:
+        same = (item.get(key) and item[key] == present.get(key) for key in keys for present in merged)
+        if not (any(same) if keys else item in merged):
+            merged.append(item)
+    return merged
+
+
+def merge_services(old: Sequence[Item] | None, new: Sequence[Item]) -> list[Item]:
+    """Service identities with new ones, which replace those of the same name."""
+    names = {identity["ServiceName"] for identity in new}
+    return [*[identity for identity in old or () if identity["ServiceName"] not in names], *new]
+
+
+def service_identities(given: Iterable[str]) -> list[Item]:
+    """The values of C{-service-identity}. @raise Failed: one is malformed."""
+    found: list[Item] = []
+    for text in filter(None, given):
+        name, *datacenters = text.split(":")
+        if len(datacenters) > 1:
+            raise Failed(f"Malformed -service-identity argument: {go_quoted(text)}")
+        found.append({"ServiceName": name, **({"Datacenters": datacenters[0].split(",")} if datacenters else {})})
+    return found
+
+
+def node_identities(given: Iterable[str]) -> list[Item]:
+    """The values of C{-node-identity}. @raise Failed: one is malformed."""
+    found = []
+    for text in filter(None, given):
+        name, *datacenter = text.split(":")
+        if len(datacenter) != 1:
+            raise Failed(f"Malformed -node-identity argument: {go_quoted(text)}")
+        found.append({"NodeName": name, "Datacenter": datacenter[0]})
+    return found
+
+
+def templated_policies(call: Call, prefix: str = "") -> list[Item]:
+    """The values of L{template_flags}. @raise Failed: one is malformed, or the file is."""
+    found: list[Item] = []
+    name, file = call.flags[f"{prefix}templated-policy"], call.flags[f"{prefix}templated-policy-file"]
+    if file and call.flags["var"] and not name:
+        raise Failed("-var has no effect on a templated policy from a file: set the variables in the file")
+    if name:
+        found.append({"TemplateName": name, "TemplateVariables": _variables(call.flags["var"])})
+    if file:
+        found += _templates_in_file(file)
+    return found
+
+
+def _variables(given: Iterable[str]) -> dict[str, str] | None:
+    variables = {}
+    for text in given:
+        name, *value = text.split(":")
+        if len(value) != 1:
+            raise Failed(f"malformed -var argument: {go_quoted(text)}, expecting VariableName:Value")
+        variables[name] = value[0]
+    return variables or None
+
+
+def _templates_in_file(name: str) -> list[Item]:
+    """Blocks C{TemplatedPolicy "NAME" { Name = "..." }}, in HCL or JSON."""
+    from txconsul.language.hcl.scanner import HCLError
+    from txconsul.language.hcl.values import parse
+
+    try:
+        whole: Any = parse(read_text(name))
+    except OSError as error:
+        raise Failed(f"Failed to read file: {file_error(error, name)}") from None
+    except HCLError as error:
+        raise Failed(f"{name}: {error}") from None
+    found = []
+    for block in _as_list(whole.get("TemplatedPolicy")):
+        for template, bodies in block.items():
+            for body in _as_list(bodies):
+                variables = {key: value for key, value in body.items() if key.lower() == "name"}
+                found.append({"TemplateName": template, "TemplateVariables": variables})
+    return found
+
+
+def _as_list(value: Any) -> list[Any]:
+    return value if isinstance(value, list) else [] if value is None else [value]

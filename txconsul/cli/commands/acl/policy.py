@@ -1,0 +1,149 @@
+"""C{txconsul acl policy}."""
+
+from __future__ import annotations
+
+from txconsul.cli.api_client import Client
+from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.commands.acl.format import FORMAT, META, policy_lines, show_all, show_policy
+from txconsul.cli.commands.acl.object_requests import POLICY, ask, ask_optional, given_fields, id_or_name
+from txconsul.cli.go_error_messages import go_quoted
+from txconsul.cli.input_data import load_text
+from txconsul.cli.settings import HTTP_FLAGS
+from txconsul.codec.apipath import api_path
+from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
+
+_ID = Flag("id", STRING, "ID of the policy; its beginning is enough.")
+_NAME = Flag("name", STRING, "Name of the policy.")
+_FIELD_FLAGS = (
+    Flag("description", STRING, "What the policy is for."),
+    _NAME,
+    Flag("rules", STRING, "The rules; @ and the name of a file with them, or - for standard input."),
+    Flag("valid-datacenter", LIST, "Datacenter where the policy is valid; all by default. May be repeated."),
+    FORMAT,
+    META,
+    *HTTP_FLAGS,
+)
+
+
+def _load_rules(call: Call) -> str:
+    """
+    The text of C{-rules}, with a warning for each part that has no effect: servers ignore what they do not know.
+
+    @raise Failed: it cannot be read.
+    """
+    from txconsul.acl.rule_warnings import remarks
+
+    given: str = call.flags["rules"]
+    text = load_text(given, call.stdin)
+    where = f"{given[1:]}, " if given.startswith("@") else ""
+    for remark in remarks(text):
+        call.print_error(f"Warning: {where}{remark}")
+    return text
+
+
+def _full_id(client: Client, id: str, name: str) -> str:
+    """The ID of the policy with an ID or a name. @raise Failed: there is none, or several."""
+    if id:
+        return POLICY.full_id(client, id)
+    lead = "Error determining policy ID"
+    path = api_path("/v1/acl/policy/name", name)
+    found = ask_optional(client, path, f"{lead}: Failed to find policy with name {name}")
+    if found is None:
+        raise Failed(f"{lead}: No such policy with name: {name}")
+    return str(found["ID"])
+
+
+@command(FORMAT, META, *HTTP_FLAGS)
+def list_(call: Call) -> None:
+    """
+    Usage: txconsul acl policy list [options]
+
+      Lists all policies, without their rules.
+    """
+    show_all(call, POLICY.list_all(call.client()), policy_lines, "Name")
+
+
+@command(_ID, _NAME, FORMAT, META, *HTTP_FLAGS)
+def read(call: Call) -> None:
+    """
+    Usage: txconsul acl policy read [options]
+
+      Shows a policy.
+
+          $ txconsul acl policy read -name=shop
+    """
+    id, name = id_or_name(call)
+    client = call.client()
+    if id:
+        id = POLICY.full_id(client, id)
+        found = ask(client, "GET", api_path(POLICY.path, id), f"Error reading policy {go_quoted(f'id:{id}')}")
+    else:
+        lead = f"Error reading policy {go_quoted(f'name:{name}')}"
+        found = ask_optional(client, api_path("/v1/acl/policy/name", name), lead)
+    if found is None:
+        raise Failed(f"Error policy not found: {name}")
+    show_policy(call, found)
+
+
+@command(*_FIELD_FLAGS)
+def create(call: Call) -> None:
+    """
+    Usage: txconsul acl policy create [options]
+
+      Creates a policy.
+
+          $ txconsul acl policy create -name=shop -rules=@shop.hcl
+    """
+    flags = call.flags
+    name = call.required("name", f"Missing required '-name' flag\n{call.command.help}")
+    client = call.client()
+    fields = {
+        "Name": name,
+        "Description": flags["description"],
+        "Datacenters": flags["valid-datacenter"] or None,
+        "Rules": _load_rules(call),
+    }
+    show_policy(call, POLICY.create(client, fields))
+
+
+@command(
+    Flag("id", STRING, "ID of the policy; its beginning is enough. With it, -name gives another name."),
+    Flag("no-merge", BOOL, "Remove the fields that no flag gives, except the ID."),
+    *_FIELD_FLAGS,
+)
+def update(call: Call) -> None:
+    """
+    Usage: txconsul acl policy update [options]
+
+      Changes a policy. The fields that no flag gives stay, unless with -no-merge.
+
+          $ txconsul acl policy update -name=shop -rules=@shop.hcl
+    """
+    flags = call.flags
+    id, name = id_or_name(call)
+    client = call.client()
+    id = _full_id(client, id, name)
+    changes = {
+        "name": ("Name", name),
+        "description": ("Description", flags["description"]),
+        "valid-datacenter": ("Datacenters", [datacenter for datacenter in flags["valid-datacenter"] if datacenter]),
+        "rules": ("Rules", _load_rules(call)),
+    }
+    present = {}
+    if not flags["no-merge"]:
+        present = ask(client, "GET", api_path(POLICY.path, id), f"Error reading policy {go_quoted(id)}")
+    show_policy(call, POLICY.update(client, id, {**present, **given_fields(call, changes), "ID": id}))
+
+
+@command(_ID, _NAME, *HTTP_FLAGS)
+def delete(call: Call) -> None:
+    """
+    Usage: txconsul acl policy delete [options]
+
+      Deletes a policy.
+
+          $ txconsul acl policy delete -name=shop
+    """
+    id, name = id_or_name(call)
+    client = call.client()
+    POLICY.delete(call, client, _full_id(client, id, name))

@@ -1,0 +1,163 @@
+"""C{txconsul acl role}."""
+
+from __future__ import annotations
+
+from txconsul.cli.api_client import Client
+from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.commands.acl.format import FORMAT, META, role_lines, show, show_all
+from txconsul.cli.commands.acl.link_flags import (
+    IDENTITY_FLAGS,
+    POLICY_FLAGS,
+    TEMPLATE_FLAGS,
+    TEMPLATE_UPDATE_FLAGS,
+    links,
+    merge,
+    merge_services,
+    node_identities,
+    require_link,
+    service_identities,
+    templated_policies,
+)
+from txconsul.cli.commands.acl.object_requests import POLICY, ROLE, Item, ask_optional, given_fields, id_or_name
+from txconsul.cli.go_error_messages import go_quoted
+from txconsul.cli.settings import HTTP_FLAGS
+from txconsul.codec.apipath import api_path
+from txconsul.language.go.flags import BOOL, STRING, Flag
+
+_ID = Flag("id", STRING, "ID of the role; its beginning is enough.")
+_NAME = Flag("name", STRING, "Name of the role.")
+
+
+def _by_name(client: Client, name: str, lead: str) -> Item | None:
+    return ask_optional(client, api_path("/v1/acl/role/name", name), lead)
+
+
+@command(FORMAT, META, *HTTP_FLAGS)
+def list_(call: Call) -> None:
+    """
+    Usage: txconsul acl role list [options]
+
+      Lists all roles.
+    """
+    show_all(call, ROLE.list_all(call.client()), role_lines, "Name")
+
+
+@command(_ID, _NAME, FORMAT, META, *HTTP_FLAGS)
+def read(call: Call) -> None:
+    """
+    Usage: txconsul acl role read [options]
+
+      Shows a role.
+
+          $ txconsul acl role read -name=shops
+    """
+    id, name = id_or_name(call)
+    client = call.client()
+    if id:
+        found = ROLE.read(client, ROLE.full_id(client, id))
+    else:
+        named = _by_name(client, name, f"Error reading role {go_quoted(name)}")
+        if named is None:
+            raise Failed(f"Role not found with name {go_quoted(name)}")
+        found = named
+    show(call, found, role_lines)
+
+
+@command(
+    Flag("description", STRING, "What the role is for."),
+    Flag("name", STRING, "Name of the role. Required."),
+    FORMAT,
+    META,
+    *POLICY_FLAGS,
+    *IDENTITY_FLAGS,
+    *TEMPLATE_FLAGS,
+    *HTTP_FLAGS,
+)
+def create(call: Call) -> None:
+    """
+    Usage: txconsul acl role create [options]
+
+      Creates a role. It needs at least one policy, identity or templated policy.
+
+          $ txconsul acl role create -name=shops -policy-name=shop
+    """
+    flags = call.flags
+    name = call.required("name", f"Missing required '-name' flag\n{call.command.help}")
+    needed = ("policy-name", "policy-id", "service-identity", "node-identity")
+    require_link(call, "role", [*needed, "templated-policy-file", "templated-policy"], " or")
+    client = call.client()
+    fields = {
+        "Name": name,
+        "Description": flags["description"],
+        "Policies": links(client, POLICY, flags["policy-name"], flags["policy-id"]),
+        "ServiceIdentities": service_identities(flags["service-identity"]),
+        "NodeIdentities": node_identities(flags["node-identity"]),
+        "TemplatedPolicies": templated_policies(call),
+    }
+    show(call, ROLE.create(client, fields), role_lines)
+
+
+@command(
+    Flag("description", STRING, "What the role is for."),
+    Flag("id", STRING, "ID of the role; its beginning is enough. Required."),
+    Flag("name", STRING, "A new name for the role."),
+    Flag("no-merge", BOOL, "Remove the fields that no flag gives, except the ID."),
+    FORMAT,
+    META,
+    *POLICY_FLAGS,
+    *IDENTITY_FLAGS,
+    *TEMPLATE_UPDATE_FLAGS,
+    *HTTP_FLAGS,
+)
+def update(call: Call) -> None:
+    """
+    Usage: txconsul acl role update [options]
+
+      Changes a role. Policies and identities are added to those that it has,
+      unless with -no-merge.
+
+          $ txconsul acl role update -id=57147d -service-identity=cart
+    """
+    flags = call.flags
+    id = call.required("id", "Cannot update a role without specifying the -id parameter")
+    client = call.client()
+    id = ROLE.full_id(client, id)
+    new_services, new_nodes = service_identities(flags["service-identity"]), node_identities(flags["node-identity"])
+    added, instead = templated_policies(call, "append-"), templated_policies(call, "replace-")
+    if added and instead:
+        raise Failed("Cannot combine the use of append-templated-policy flags with replace-templated-policy")
+    present = ROLE.read_for_update(client, id)
+    old = {} if flags["no-merge"] else present
+    new_policies = links(client, POLICY, flags["policy-name"], flags["policy-id"])
+    fields = {
+        **old,
+        **given_fields(call, {"description": ("Description", flags["description"])}),
+        "ID": id,
+        "Name": flags["name"] or old.get("Name", ""),
+        "Policies": merge(old.get("Policies"), new_policies, "ID", "Name"),
+        "ServiceIdentities": merge_services(old.get("ServiceIdentities"), new_services),
+        "NodeIdentities": merge(old.get("NodeIdentities"), new_nodes),
+        "TemplatedPolicies": instead or [*(old.get("TemplatedPolicies") or ()), *added],
+    }
+    show(call, ROLE.update(client, id, fields), role_lines)
+
+
+@command(_ID, _NAME, *HTTP_FLAGS)
+def delete(call: Call) -> None:
+    """
+    Usage: txconsul acl role delete [options]
+
+      Deletes a role.
+
+          $ txconsul acl role delete -name=shops
+    """
+    id, name = id_or_name(call, "Must specify the -id or -name parameters")
+    client = call.client()
+    if id:
+        id = ROLE.full_id(client, id)
+    else:
+        found = _by_name(client, name, "Error determining role ID")
+        if found is None:
+            raise Failed(f"Error determining role ID: No such role with name {name}")
+        id = found["ID"]
+    ROLE.delete(call, client, id)

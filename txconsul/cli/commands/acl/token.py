@@ -1,0 +1,237 @@
+"""C{txconsul acl token}."""
+
+from __future__ import annotations
+
+from txconsul.cli.api_client import Client
+from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.commands.acl.format import FORMAT, META, show, show_all, token_lines
+from txconsul.cli.commands.acl.link_flags import (
+    IDENTITY_FLAGS,
+    POLICY_FLAGS,
+    ROLE_FLAGS,
+    TEMPLATE_FLAGS,
+    TEMPLATE_UPDATE_FLAGS,
+    append_flags,
+    links,
+    merge,
+    merge_services,
+    node_identities,
+    require_link,
+    service_identities,
+    templated_policies,
+)
+from txconsul.cli.commands.acl.object_requests import POLICY, ROLE, TOKEN, Item, Resource, ask, given_fields
+from txconsul.cli.go_error_messages import go_quoted
+from txconsul.cli.settings import HTTP_FLAGS
+from txconsul.codec.apipath import api_path
+from txconsul.language.go.flags import BOOL, DURATION, STRING, Flag
+
+_ACCESSOR_FLAGS = (
+    Flag("accessor-id", STRING, "Accessor ID of the token; its beginning is enough."),
+    Flag("id", STRING, "The older name of -accessor-id.", hidden=True),
+)
+_MISSING = "Must specify the -accessor-id parameter"
+_MISSING_UPDATE = "Cannot update a token without specifying the -accessor-id parameter"
+
+
+def _accessor_id(call: Call, client: Client, missing: str, lead: str = "") -> str:
+    """
+    The accessor ID that the flags name.
+
+    @param missing: the message where they name none.
+    @raise Failed: that, or there is no such token, or several.
+    """
+    given = call.flags["accessor-id"]
+    if not given and call.flags["id"]:
+        given = call.flags["id"]
+        call.print_error("Use the -accessor-id parameter to specify token by Accessor ID")
+    if not given:
+        raise Failed(missing)
+    return TOKEN.full_id(client, given, lead)
+
+
+@command(FORMAT, META, *HTTP_FLAGS)
+def list_(call: Call) -> None:
+    """
+    Usage: txconsul acl token list [options]
+
+      Lists all tokens. It shows their secrets only to a token with acl:write.
+    """
+    show_all(call, TOKEN.list_all(call.client()), token_lines, between="\n")
+
+
+@command(
+    Flag("expanded", BOOL, "Show also the rules of the token's policies and roles."),
+    Flag("self", BOOL, "Show the token of this request."),
+    FORMAT,
+    META,
+    *_ACCESSOR_FLAGS,
+    *HTTP_FLAGS,
+)
+def read(call: Call) -> None:
+    """
+    Usage: txconsul acl token read [options]
+
+      Shows a token, or with -self the token that the command itself uses.
+
+          $ txconsul acl token read -accessor-id=986193
+          $ txconsul acl token read -self
+    """
+    client = call.client()
+    if call.flags["self"]:
+        if call.flags["expanded"]:
+            raise Failed("Cannot use both -expanded and -self. Instead, use -expanded and -accessor-id=<accessor id>.")
+        show(call, ask(client, "GET", "/v1/acl/token/self", "Error reading token"), token_lines)
+        return
+    id = _accessor_id(call, client, _MISSING)
+    path, lead = api_path(TOKEN.path, id), f"Error reading token {go_quoted(id)}"
+    if call.flags["expanded"]:
+        from txconsul.cli.commands.acl.token_expanded import expanded_token_lines
+
+        show(call, ask(client, "GET", path, lead, expanded="true"), expanded_token_lines)
+    else:
+        show(call, ask(client, "GET", path, lead), token_lines)
+
+
+@command(
+    Flag("accessor", STRING, "Accessor ID for the token, a UUID; random by default."),
+    Flag("description", STRING, "What the token is for."),
+    Flag("expires-ttl", DURATION, "How long the token is valid; for ever by default."),
+    Flag("local", BOOL, "Make a token that is valid in this datacenter only."),
+    Flag("secret", STRING, "Secret of the token, a UUID; random by default."),
+    FORMAT,
+    META,
+    *POLICY_FLAGS,
+    *ROLE_FLAGS,
+    *IDENTITY_FLAGS,
+    *TEMPLATE_FLAGS,
+    *HTTP_FLAGS,
+)
+def create(call: Call) -> None:
+    """
+    Usage: txconsul acl token create [options]
+
+      Creates a token. It needs at least one policy, role, identity or templated
+      policy.
+
+          $ txconsul acl token create -description=shop -policy-name=shop
+          $ txconsul acl token create -service-identity=cart -expires-ttl=8h
+    """
+    flags = call.flags
+    needed = "policy-name policy-id role-name role-id service-identity node-identity"
+    require_link(call, "token", [*needed.split(), "templated-policy", "templated-policy-file"], ", or")
+    client = call.client()
+    fields = {
+        "AccessorID": flags["accessor"],
+        "SecretID": flags["secret"],
+        "Description": flags["description"],
+        "Local": flags["local"],
+        "ServiceIdentities": service_identities(flags["service-identity"]),
+        "NodeIdentities": node_identities(flags["node-identity"]),
+        "TemplatedPolicies": templated_policies(call),
+        "Policies": links(client, POLICY, flags["policy-name"], flags["policy-id"]),
+        "Roles": links(client, ROLE, flags["role-name"], flags["role-id"]),
+    }
+    if flags["expires-ttl"] > 0:
+        fields["ExpirationTTL"] = flags["expires-ttl"]
+    show(call, TOKEN.create(client, fields), token_lines)
+
+
+@command(
+    Flag("description", STRING, "What the token is for."),
+    FORMAT,
+    META,
+    *_ACCESSOR_FLAGS,
+    *POLICY_FLAGS,
+    *ROLE_FLAGS,
+    *IDENTITY_FLAGS,
+    *append_flags(POLICY_FLAGS + ROLE_FLAGS + IDENTITY_FLAGS),
+    *TEMPLATE_UPDATE_FLAGS,
+    *(
+        Flag(f"merge-{what}", BOOL, "An older way to say -append-.", hidden=True)
+        for what in ("policies", "roles", "service-identities", "node-identities")
+    ),
+    *HTTP_FLAGS,
+)
+def update(call: Call) -> None:
+    """
+    Usage: txconsul acl token update [options]
+
+      Changes a token. The values of flags replace those that it has; the values
+      of flags with append- are added. All else stays. An empty value removes:
+
+          $ txconsul acl token update -accessor-id=986193 -service-identity=
+
+          $ txconsul acl token update -accessor-id=986193 -append-policy-name=shop
+    """
+    flags = call.flags
+    client = call.client()
+    id = _accessor_id(call, client, _MISSING_UPDATE, "Error determining token Accessor ID")
+    fields: Item = ask(client, "GET", api_path(TOKEN.path, id), "Error when retrieving current token")
+    fields |= given_fields(call, {"description": ("Description", flags["description"])})
+    fields["Policies"] = _updated_links(call, client, POLICY, fields.get("Policies"))
+    fields["Roles"] = _updated_links(call, client, ROLE, fields.get("Roles"))
+    fields["ServiceIdentities"] = _updated_identities(call, "service", fields.get("ServiceIdentities"))
+    fields["NodeIdentities"] = _updated_identities(call, "node", fields.get("NodeIdentities"))
+    added, instead = templated_policies(call, "append-"), templated_policies(call, "replace-")
+    if added and instead:
+        raise Failed("Cannot combine the use of -append-templated-policy flags with replace-templated-policy")
+    if not flags.given.isdisjoint(("replace-templated-policy", "replace-templated-policy-file")):
+        fields["TemplatedPolicies"] = instead
+    else:
+        fields["TemplatedPolicies"] = [*(fields.get("TemplatedPolicies") or ()), *added]
+    show(call, ask(client, "PUT", api_path(TOKEN.path, id), f"Failed to update token {id}", fields), token_lines)
+
+
+def _updated_links(call: Call, client: Client, resource: Resource, present: list[Item] | None) -> list[Item]:
+    flags, kind = call.flags, resource.name
+    names, ids = flags[f"{kind}-name"], flags[f"{kind}-id"]
+    more_names, more_ids = flags[f"append-{kind}-name"], flags[f"append-{kind}-id"]
+    if (names or ids) and (more_names or more_ids):
+        raise Failed(f"Cannot combine the use of {kind}-id/{kind}-name flags with append- variants.")
+    if (names or ids) and not flags[f"merge-{resource.plural}"]:
+        return links(client, resource, names, ids)
+    return merge(present, links(client, resource, names or more_names, ids or more_ids), "ID", "Name")
+
+
+def _updated_identities(call: Call, kind: str, present: list[Item] | None) -> list[Item]:
+    given, more = call.flags[f"{kind}-identity"], call.flags[f"append-{kind}-identity"]
+    if given and more:
+        raise Failed(f"Cannot combine the use of {kind}-identity flag with append-{kind}-identity.")
+    new = (node_identities if kind == "node" else service_identities)(given or more)
+    if given and not call.flags[f"merge-{kind}-identities"]:
+        return new
+    return merge(present, new) if kind == "node" else merge_services(present, new)
+
+
+@command(
+    Flag("description", STRING, "What the new token is for; by default the old one's description."),
+    FORMAT,
+    *_ACCESSOR_FLAGS,
+    *HTTP_FLAGS,
+)
+def clone(call: Call) -> None:
+    """
+    Usage: txconsul acl token clone [options]
+
+      Creates a token with the same rights as another one.
+
+          $ txconsul acl token clone -accessor-id=986193 -description="new shop"
+    """
+    client = call.client()
+    id = _accessor_id(call, client, _MISSING_UPDATE, "Error determining token Accessor ID")
+    fields = {"Description": call.flags["description"]}
+    show(call, ask(client, "PUT", api_path(TOKEN.path, id, "clone"), "Error cloning token", fields), token_lines)
+
+
+@command(*_ACCESSOR_FLAGS, *HTTP_FLAGS)
+def delete(call: Call) -> None:
+    """
+    Usage: txconsul acl token delete [options]
+
+      Deletes a token.
+
+          $ txconsul acl token delete -accessor-id=986193
+    """
+    client = call.client()
+    TOKEN.delete(call, client, _accessor_id(call, client, _MISSING))

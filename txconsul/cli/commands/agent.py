@@ -1,0 +1,65 @@
+"""
+C{txconsul agent}: run an agent in this process.
+
+Source: Consul's "Agent CLI reference".
+"""
+
+from __future__ import annotations
+
+from txconsul.agent.configuration.flags import AGENT_FLAGS, agent_flags
+from txconsul.cli.command_call import Call, command
+from txconsul.errors import TxconsulError
+
+
+@command(*AGENT_FLAGS)
+def run(call: Call) -> int:
+    """
+    Usage: txconsul agent [options]
+
+      Runs an agent until an interrupt or a termination signal. A server keeps its
+      state in its data directory.
+
+          $ txconsul agent -server -bootstrap-expect=1 -data-dir=/var/lib/txconsul
+    """
+    flags = agent_flags(call.arguments)
+    from txconsul.agent.configuration import load
+    from txconsul.agent.listeners.early_http import open_early
+
+    try:
+        configuration = load(flags, for_start=True)
+        early = open_early(configuration)  # before the other imports, which take a while
+
+        from twisted.internet import reactor
+
+        from txconsul.agent.startup import assemble, explained, log_file, syslog
+        from txconsul.agent.startup_validation import approved, configured
+
+        configuration = approved(configuration, reactor)
+        file = log_file(configuration)
+    except TxconsulError as error:
+        call.print_error(f"==> {error}")
+        return 1
+
+    from txconsul.agent.logs.formatting import begin
+    from txconsul.process import handle_signals, monotonic, stop_once
+
+    monotonic(reactor)
+    change_log_level = begin(configuration.log.level, configuration.log.json, file, syslog(configuration))
+    status = [0]
+
+    def stop_failed() -> None:
+        status[0] = 1
+        stop_once(reactor)
+
+    try:
+        agent = assemble(
+            configuration, reactor, stop_failed, lambda: configured(flags, reactor), change_log_level, early
+        )
+    except (TxconsulError, OSError) as error:
+        call.print_error(f"==> {explained(error)}")
+        return 1
+    reactor.callWhenRunning(agent.startService)  # type: ignore[attr-defined]
+    reactor.callWhenRunning(handle_signals, reactor, lambda: agent.hang_up(file), agent.leaving.leave_at)  # type: ignore[attr-defined]
+    reactor.addSystemEventTrigger("before", "shutdown", agent.stopService)  # type: ignore[attr-defined]
+    reactor.run()  # type: ignore[attr-defined]
+    return status[0]

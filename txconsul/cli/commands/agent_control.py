@@ -1,0 +1,169 @@
+"""Commands for a running agent: C{txconsul info}, C{monitor}, C{maint}, C{reload} and C{leave}."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from txconsul.cli.api_client import Answer, ApiError, Client
+from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.go_error_messages import go_quoted
+from txconsul.cli.interrupts import Interrupted, interruptible
+from txconsul.cli.settings import CLIENT_FLAGS
+from txconsul.codec.apipath import api_path
+from txconsul.language.go.flags import BOOL, STRING, Flag
+
+
+@command(*CLIENT_FLAGS)
+def info(call: Call) -> None:
+    """
+    Usage: txconsul info [options]
+
+      Shows an agent's counters and states, to find faults: build, Raft, Serf,
+      runtime.
+    """
+    client = call.client()
+    answer = client.call("GET", "/v1/agent/self", lead="Error querying agent").json()
+    stats: Any = answer.get("Stats") if isinstance(answer, dict) else None
+    if not isinstance(stats, dict):
+        raise Failed("Agent response did not contain 'Stats' key")
+    for name, values in sorted(stats.items()):
+        call.print(f"{name}:")
+        if not isinstance(values, dict):
+            raise Failed(f"Got invalid subkey in stats: {values}")
+        for key, value in sorted(values.items()):
+            call.print(f"\t{key} = {value}")
+
+
+_MONITOR_ENDED = "\nRemote side ended the monitor! This usually means that the\nremote side has exited or crashed."
+
+
+@command(
+    Flag("log-level", STRING, "The lowest level to show: trace, debug, info, warn or error.", default="INFO"),
+    Flag("log-json", BOOL, "Show each message as JSON."),
+    *CLIENT_FLAGS,
+)
+def monitor(call: Call) -> int:
+    """
+    Usage: txconsul monitor [options]
+
+      Shows an agent's log from now on, until a signal. The level may be lower
+      than that of the agent's own log.
+
+          $ txconsul monitor -log-level=debug
+    """
+    client = call.client()
+    as_json = call.flags["log-json"]
+    params = {"loglevel": call.flags["log-level"]} if call.flags["log-level"] else {}
+    if as_json:
+        params["logjson"] = "true"
+    with interruptible():
+        try:
+            _show_log(call, client.call("GET", "/v1/agent/monitor", params))
+        except Interrupted:
+            return 0
+        except ApiError as error:
+            raise Failed(f"Error starting {'JSON ' if as_json else ''}monitor: {error}") from None
+        call.print(_MONITOR_ENDED)
+        return 1
+
+
+def _show_log(call: Call, answer: Answer) -> None:
+    """Write whole lines only."""
+    rest = b""
+    try:
+        for piece in answer.pieces():
+            lines, newline, rest = (rest + piece).rpartition(b"\n")
+            if newline:
+                call.print(lines)
+    except ApiError:
+        pass  # the agent stopped, or the connection broke
+    if rest:
+        call.print(rest)
+
+
+_NODE = "_node_maintenance"
+_SERVICE = "_service_maintenance:"
+
+
+@command(
+    Flag("enable", BOOL, "Switch maintenance mode on."),
+    Flag("disable", BOOL, "Switch maintenance mode off."),
+    Flag("reason", STRING, "Text for the check that marks the maintenance. Only with -enable."),
+    Flag("service", STRING, "ID of a service, instead of the whole node."),
+    *CLIENT_FLAGS,
+)
+def maint(call: Call) -> None:
+    """
+    Usage: txconsul maint [options]
+
+      Switches maintenance mode of the agent's node, or of one of its services.
+      Maintenance mode is an extra critical check, so that DNS and health queries
+      leave the node or service out. It lasts until -disable, also over restarts.
+
+          $ txconsul maint -enable -reason="new disk"
+          $ txconsul maint -disable
+          $ txconsul maint -enable -service=web-1
+
+      Without -enable or -disable it lists what is in maintenance mode, and why.
+    """
+    enable, disable = call.flags["enable"], call.flags["disable"]
+    service, reason = call.flags["service"], call.flags["reason"]
+    if enable and disable:
+        raise Failed("Only one of -enable or -disable may be provided")
+    if reason and not enable:
+        raise Failed("Reason may only be provided with -enable")
+    if service and not enable and not disable:
+        raise Failed("Service requires either -enable or -disable")
+    client = call.client()
+    if not enable and not disable:
+        _show_maintenance(call, client)
+        return
+    params = {"enable": "true" if enable else "false", **({"reason": reason} if enable else {})}
+    path = api_path("/v1/agent/service/maintenance", service) if service else "/v1/agent/maintenance"
+    what = "service" if service else "node"
+    client.call("PUT", path, params, lead=f"Error {'enabling' if enable else 'disabling'} {what} maintenance")
+    state = "enabled" if enable else "disabled"
+    call.print(f"{what.capitalize()} maintenance is now {state}" + (f" for {go_quoted(service)}" if service else ""))
+
+
+def _show_maintenance(call: Call, client: Client) -> None:
+    config = client.call("GET", "/v1/agent/self", lead="Error querying Consul agent").fields().get("Config")
+    name = config.get("NodeName", "") if isinstance(config, dict) else ""
+    checks = client.call("GET", "/v1/agent/checks", lead="Error getting checks").fields()
+    for id, check in sorted(checks.items()):
+        if id == _NODE:
+            call.print(f"Node:\n  Name:   {name}\n  Reason: {check.get('Notes', '')}\n")
+        elif id.startswith(_SERVICE):
+            call.print(f"Service:\n  ID:     {check.get('ServiceID', '')}\n  Reason: {check.get('Notes', '')}\n")
+
+
+@command(*CLIENT_FLAGS)
+def reload(call: Call) -> None:
+    """
+    Usage: txconsul reload
+
+      Makes the agent read its configuration files again, as SIGHUP does, and
+      apply what has changed, such as services and checks.
+    """
+    call.client().call("PUT", "/v1/agent/reload", lead="Error reloading")
+    call.print("Configuration reload triggered")
+
+
+@command(*CLIENT_FLAGS)
+def leave(call: Call) -> int | None:
+    """
+    Usage: txconsul leave [options]
+
+      Makes the agent leave the cluster and stop. The other members do not count
+      it as failed: a client's node and services are removed from the catalog, and
+      a server is removed from the Raft configuration.
+    """
+    if call.rest:
+        from txconsul.cli.help import command_help
+
+        call.print_error(f"Error found unexpected args: [{' '.join(call.rest)}]")
+        call.print(command_help(call.command.help, call.command.flags, ()))
+        return 1
+    call.client().call("PUT", "/v1/agent/leave", lead="Error leaving")
+    call.print("Graceful leave complete")
+    return None

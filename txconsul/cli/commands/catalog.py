@@ -1,0 +1,161 @@
+"""C{txconsul catalog}."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from txconsul.cli.api_client import Client, Params
+from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.go_error_messages import to_bytes
+from txconsul.cli.input_data import load_text
+from txconsul.cli.settings import CLIENT_FLAGS, HTTP_FLAGS, PARTITION_FLAG, SERVER_FLAGS
+from txconsul.cli.tables import align, table
+from txconsul.codec.apipath import api_path
+from txconsul.language.go.flags import BOOL, KEY_VALUES, STRING, Flag
+
+
+def _node_meta(call: Call) -> Params:
+    """The query parameter of the flag C{-node-meta}."""
+    pairs = call.flags["node-meta"]
+    return {"node-meta": [f"{key}:{value}" for key, value in pairs.items()]} if pairs else {}
+
+
+@command(*CLIENT_FLAGS, *SERVER_FLAGS)
+def datacenters(call: Call) -> None:
+    """
+    Usage: txconsul catalog datacenters [options]
+
+      Lists the datacenters, the nearest first.
+    """
+    call.limit_arguments(0)
+    client = call.client()
+    found = client.call("GET", "/v1/catalog/datacenters", lead="Error listing datacenters").json()
+    for name in found if isinstance(found, list) else ():
+        call.print(str(name))
+
+
+@command(
+    Flag("detailed", BOOL, "Show whole IDs, tagged addresses and metadata too."),
+    Flag("filter", STRING, "Filter expression; @ and the name of a file with it, or - for standard input."),
+    Flag("near", STRING, "Sort by the round trip time from this node; _agent stands for the node of the agent."),
+    Flag("node-meta", KEY_VALUES, "Only nodes with this metadata, `key=value`. May be repeated."),
+    Flag("service", STRING, "Only nodes that run the service with this `name`."),
+    *CLIENT_FLAGS,
+    *SERVER_FLAGS,
+    PARTITION_FLAG,
+)
+def nodes(call: Call) -> None:
+    """
+    Usage: txconsul catalog nodes [options]
+
+      Lists the nodes of a datacenter, by default the agent's own.
+
+          $ txconsul catalog nodes
+
+      With whole IDs, tagged addresses and metadata:
+
+          $ txconsul catalog nodes -detailed
+
+      Only those that run a service, or that have some metadata; the nearest first:
+
+          $ txconsul catalog nodes -service=web
+          $ txconsul catalog nodes -node-meta=rack=r2
+          $ txconsul catalog nodes -near=_agent
+    """
+    call.limit_arguments(0)
+    client = call.client()
+    params = dict(_node_meta(call))
+    if call.flags["near"]:
+        params["near"] = call.flags["near"]
+    if call.flags["filter"]:
+        params["filter"] = _filter(call)
+    service = call.flags["service"]
+    found = _nodes_of_service(client, service, params) if service else _all_nodes(client, params)
+    if not found:
+        call.print_error("No nodes match the given query - try expanding your search.")
+        return
+    detailed = call.flags["detailed"]
+    header = ["Node", "ID", "Address", "DC", *(["TaggedAddresses", "Meta"] if detailed else [])]
+    call.print(table([header, *(_node_row(node, detailed) for node in found)]))
+
+
+def _filter(call: Call) -> str:
+    with failing("Could not process filter argument", Failed):
+        return load_text(call.flags["filter"], call.stdin)
+
+
+def _all_nodes(client: Client, params: Params) -> list[dict[str, Any]]:
+    return client.call("GET", "/v1/catalog/nodes", params, lead="Error listing nodes").objects()
+
+
+def _nodes_of_service(client: Client, service: str, params: Params) -> list[dict[str, Any]]:
+    path, lead = api_path("/v1/catalog/service", service), "Error listing nodes for service"
+    found = client.call("GET", path, params, lead=lead).objects()
+    return [{**instance, "Meta": instance.get("NodeMeta")} for instance in found]
+
+
+def _node_row(node: Mapping[str, Any], detailed: bool) -> list[str]:
+    id = str(node.get("ID") or "")
+    row = [str(node.get("Node", "")), id, str(node.get("Address", "")), str(node.get("Datacenter", ""))]
+    if detailed:
+        return [*row, _pairs(node.get("TaggedAddresses")), _pairs(node.get("Meta"))]
+    dash = id.find("-")
+    row[1] = id[:dash] if dash > 0 else id
+    return row
+
+
+def _pairs(value: object) -> str:
+    return ", ".join(f"{key}={item}" for key, item in sorted(value.items())) if isinstance(value, dict) else ""
+
+
+@command(
+    Flag("node", STRING, "Only services of the node with this `id or name`."),
+    Flag("node-meta", KEY_VALUES, "Only services of nodes with this metadata, `key=value`. May be repeated."),
+    Flag("tags", BOOL, "Show the tags beside each service, separated by commas."),
+    *HTTP_FLAGS,
+)
+def services(call: Call) -> None:
+    """
+    Usage: txconsul catalog services [options]
+
+      Lists the services of a datacenter, by default the agent's own.
+
+          $ txconsul catalog services
+
+      With the tags of their instances:
+
+          $ txconsul catalog services -tags
+
+      Only those on one node, or on nodes with some metadata:
+
+          $ txconsul catalog services -node=n1
+          $ txconsul catalog services -node-meta=rack=r2
+    """
+    call.limit_arguments(0)
+    client, params, node = call.client(), _node_meta(call), call.flags["node"]
+    found = _services_of_node(client, node, params) if node else _all_services(client, params)
+    if not found:
+        call.print_error("No services match the given query - try expanding your search.")
+        return
+    if not call.flags["tags"]:
+        for name in sorted(found):
+            call.print(name)
+        return
+    lines = (f"{name}\t{','.join(sorted(tags))}" for name, tags in sorted(found.items()))
+    call.print(align(to_bytes("\n".join(lines) + "\n")).strip())
+
+
+def _all_services(client: Client, params: Params) -> dict[str, list[str]]:
+    found = client.call("GET", "/v1/catalog/services", params, lead="Error listing services").fields()
+    return {name: list(tags or ()) for name, tags in found.items()}
+
+
+def _services_of_node(client: Client, node: str, params: Params) -> dict[str, list[str]]:
+    path = api_path("/v1/catalog/node", node)
+    found = client.call("GET", path, params, lead="Error listing services for node").fields()
+    services: dict[str, list[str]] = {}
+    instances = found.get("Services")
+    for instance in instances.values() if isinstance(instances, dict) else ():
+        services.setdefault(str(instance.get("Service", "")), []).extend(instance.get("Tags") or ())
+    return services

@@ -1,0 +1,263 @@
+"""C{txconsul exec}: run a command on many nodes, and show its output."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from txconsul.cli import kv_requests
+from txconsul.cli.api_client import ApiError, Client
+from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.command_table import SHOW_HELP
+from txconsul.cli.commands.event import FILTER_FLAGS, agent_filters
+from txconsul.cli.interrupts import Interrupted, interruptible
+from txconsul.cli.lock_session import Renewal
+from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.codec import json as go_json
+from txconsul.codec.apipath import api_path, key_path
+from txconsul.language.duration import SECOND, format_duration
+from txconsul.language.go.flags import BOOL, DURATION, STRING, Flag
+from txconsul.records.remote_exec import ACK, COMMAND_EVENT, EXIT, JOB, OUTPUT, CommandSpec
+
+_TTL = "15s"
+_BAD_EXIT = 2
+
+
+@command(
+    *FILTER_FLAGS,
+    Flag(
+        "prefix",
+        STRING,
+        "Prefix of the keys for the command and its output.",
+        default="_rexec",
+    ),
+    Flag("shell", BOOL, "Let a shell run the command.", default=True),
+    Flag(
+        "wait",
+        DURATION,
+        "End after so long without new output; twice as long while the command still runs somewhere.",
+        default=2 * SECOND,
+    ),
+    Flag(
+        "wait-repl",
+        DURATION,
+        "Wait so long before the event that starts the command, until all servers have the command.",
+        default=SECOND // 5,
+    ),
+    Flag("verbose", BOOL, "Show each step."),
+    *CLIENT_FLAGS,
+    *SERVER_FLAGS,
+)
+def run(call: Call) -> int | None:
+    """
+    Usage: txconsul exec [options] [-|command...]
+
+      Runs a command on all agents of a datacenter, or on those with matching nodes,
+      services and tags, and shows its output. With "-" the command is a script from
+      standard input.
+
+          $ txconsul exec -service=web uptime
+
+      Agents take part only if their configuration has disable_remote_exec = false.
+      The exit status is 2 if the command failed somewhere, or did not end in time.
+    """
+    spec = _command_spec(call)
+    if spec is None:
+        call.print_error("Must specify a command to execute\n")
+        return SHOW_HELP
+    filters = agent_filters(call)
+    client = call.client()
+    own = client.call("GET", "/v1/agent/self", lead="Error querying Consul agent").fields().get("Config")
+    own = own if isinstance(own, dict) else {}
+    with interruptible() as interruptions:
+        session = ""
+        renewal = None
+        try:
+            with interruptions.defer():  # otherwise a new session could be left behind
+                requested_at = time.monotonic()
+                session = _create_session(call, client, own)
+                renewal = Renewal(call.client(), session, requested_at)
+                renewal.start()
+            call.print_verbose(f"Created remote execution session: {session}")
+            return _run(call, client, session, spec, filters)
+        except Interrupted:
+            return 1
+        finally:
+            interruptions.ignore()
+            if renewal is not None:
+                renewal.finish(client)  # before the keys, so that no agent can write new ones
+                with suppress(ApiError):
+                    folder = f"{call.flags['prefix']}/{session}"
+                    renewal.call_until_expiry(lambda: kv_requests.delete(client, folder, {"recurse": ""}))
+
+
+def _command_spec(call: Call) -> CommandSpec | None:
+    """The command for the agents; None where the arguments have none."""
+    wait: int = call.flags["wait"]
+    line = " ".join(call.rest)
+    if line == "-":
+        if not call.flags["shell"]:
+            raise Failed("Cannot configure -shell=false when reading from stdin")
+        script = call.stdin.read()
+        return CommandSpec(script=script, wait=wait) if script else None
+    if not line:
+        return None
+    return (
+        CommandSpec(command=line, wait=wait) if call.flags["shell"] else CommandSpec(args=tuple(call.rest), wait=wait)
+    )
+
+
+def _create_session(call: Call, client: Client, own: dict[str, Any]) -> str:
+    """
+    Create a session whose keys are deleted with it. In another datacenter it belongs to the node of a server there,
+    since the agent's own node is not in that catalog.
+
+    @raise Failed: it cannot be created.
+    """
+    session: dict[str, Any] = {"Name": "Remote Exec", "Behavior": "delete", "TTL": _TTL}
+    datacenter = call.flags["datacenter"]
+    with failing("Failed to create session", ApiError):
+        if datacenter and datacenter != own.get("Datacenter"):
+            call.print_verbose("Remote exec in foreign datacenter, using Session TTL")
+            node = _server_of(client)
+            call.print_verbose(f"Binding session to remote node {node}@{datacenter}")
+            name = f"Remote Exec via {own.get('NodeName', '')}@{own.get('Datacenter', '')}"
+            session |= {"Name": name, "Node": node, "Checks": []}
+        id = client.call("PUT", "/v1/session/create", body=session).fields().get("ID")
+    if not isinstance(id, str) or not id:
+        raise Failed("Failed to create session: the agent named none")
+    return id
+
+
+def _server_of(client: Client) -> str:
+    """The node of a server in another datacenter. @raise ApiError: there is none."""
+    problem = "Failed to find Consul server in remote datacenter"
+    found = client.call("GET", "/v1/health/service/consul", {"passing": "1"}, lead=problem).objects()
+    node = found[0].get("Node") if found else None
+    if not isinstance(node, dict) or not node.get("Node"):
+        raise ApiError(problem)
+    return str(node["Node"])
+
+
+def _run(call: Call, client: Client, session: str, spec: CommandSpec, filters: dict[str, str]) -> int:
+    prefix = call.flags["prefix"]
+    job = f"{prefix}/{session}/{JOB}"
+    with failing("Failed to create job file", ApiError):
+        if not kv_requests.put(client, job, go_json.encode(spec), {"acquire": session}):
+            raise ApiError(f"failed to acquire key {job}")
+    call.print_verbose("Uploaded remote execution spec")
+    time.sleep(max(0.0, call.flags["wait-repl"] / SECOND))
+    payload = {"Prefix": prefix, "Session": session}
+    event = client.call(
+        "PUT", api_path("/v1/event/fire", COMMAND_EVENT), filters, body=payload, lead="Failed to fire event"
+    ).fields()
+    call.print_verbose(f"Fired remote execution event: {event.get('ID', '')}")
+    results = Results(call, client, f"{prefix}/{session}/")
+    began = time.monotonic()
+    results.follow(call.flags["wait"] / SECOND, time.monotonic)
+    call.print(f"{results.exited} / {results.acknowledged} node(s) completed / acknowledged")
+    call.print_verbose(f"Completed in {time.monotonic() - began:.2f} seconds")
+    return _BAD_EXIT if results.failed or results.exited < results.acknowledged else 0
+
+
+#: Each request for new keys waits at most so long, so that the command ends on time.
+_ANSWER_SECONDS_MAX = 5.0
+
+
+class Results:
+    """
+    Shows the output as it arrives.
+
+    @ivar acknowledged: how many agents have started the command.
+    @ivar exited: on how many it has ended.
+    @ivar failed: on how many it has ended with another status than 0.
+    """
+
+    def __init__(self, call: Call, client: Client, directory: str) -> None:
+        """@param directory: the prefix of the keys, with a slash at its end."""
+        self.acknowledged = self.exited = self.failed = 0
+        self._call = call
+        self._client = client
+        self._directory = directory
+        self._seen: set[str] = set()
+        self._index = 0
+
+    def follow(self, quiet: float, now: Callable[[], float]) -> None:
+        """
+        Show output until there is none for some time.
+
+        @param quiet: seconds; they are doubled while the command still runs somewhere.
+        @param now: monotonic.
+        @raise Failed: a request fails.
+        """
+        last = now()
+        while (left := last + quiet * (2 if self.acknowledged > self.exited else 1) - now()) > 0:
+            if self._poll(min(left, _ANSWER_SECONDS_MAX)):
+                last = now()
+
+    def _poll(self, seconds: float) -> bool:
+        """Wait at most so long for new keys, and show them. @return: whether there were some."""
+        wait = format_duration(max(1, int(seconds * 1000)) * SECOND // 1000)
+        params = {"keys": "", "wait": wait, **({"index": str(self._index)} if self._index else {})}
+        path, lead = key_path(self._directory), "Failed to read results"
+        answer = self._client.call("GET", path, params, allowed=(200, 404), lead=lead)
+        found = answer.json() if answer.status == 200 else answer.read() and []
+        self._index = answer.index
+        new = [key for key in found or () if isinstance(key, str) and key not in self._seen]
+        self._seen.update(new)
+        for key in new:
+            self._show(key)
+        return any(key != self._directory + JOB for key in new)
+
+    def _show(self, key: str) -> None:
+        name = key.removeprefix(self._directory)
+        node, _, kind = name.rpartition("/")
+        if name == JOB:
+            return
+        if kind == ACK and node:
+            self.acknowledged += 1
+            self._call.print_verbose(_prefixed("==>", node, b"acknowledged"))
+        elif kind == EXIT and node:
+            self._show_exit(node, key)
+        elif node.endswith(f"/{OUTPUT}"):
+            self._show_output(node.removesuffix(f"/{OUTPUT}"), key)
+        else:
+            self._call.print_error(f"Unknown key '{name}', ignoring.")
+
+    def _show_exit(self, node: str, key: str) -> None:
+        value = self._value(key)
+        if value is None:
+            return
+        try:
+            code = int(value)
+        except ValueError:
+            self._call.print_error(f"Failed to parse exit code '{value.decode('utf-8', 'replace')}'")
+            return
+        self.exited += 1
+        self.failed += code != 0
+        self._call.print(_prefixed("==>", node, f"finished with exit code {code}".encode()))
+
+    def _show_output(self, node: str, key: str) -> None:
+        value = self._value(key)
+        if value:
+            self._call.print(_prefixed("   ", node, value))
+        elif value is not None:
+            self._call.print_verbose(_prefixed("==>", node, b"heartbeat received"))
+
+    def _value(self, key: str) -> bytes | None:
+        try:
+            entry = kv_requests.fetch(self._client, key, stale=False)
+        except ApiError as error:
+            self._call.print_error(f"Failed to read key '{key}': {error}")
+            return None
+        if entry is None:
+            self._call.print_error(f"Failed to read key '{key}': it is gone")
+        return None if entry is None else entry.value
+
+
+def _prefixed(arrow: str, node: str, text: bytes) -> bytes:
+    """A text with the node's name before each line."""
+    lead = f"{arrow} {node}: ".encode()
+    return b"\n".join([lead + line for line in text.split(b"\n")]).rstrip()

@@ -1,0 +1,138 @@
+"""C{txconsul services export} and C{exported-services}: services that peered clusters may use."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from txconsul.cli.api_client import ApiError, Client, StatusError
+from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.go_error_messages import go_quoted
+from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS, TENANCY_FLAGS
+from txconsul.cli.tables import table
+from txconsul.codec.apipath import api_path
+from txconsul.language.go.flags import STRING, Flag
+
+_KIND = "exported-services"
+
+
+@command(
+    Flag("name", STRING, "Name of the service. Required."),
+    Flag("consumer-peers", STRING, "Peers to export the service to, separated by commas. Required."),
+    Flag(
+        "consumer-partitions",
+        STRING,
+        "Admin partitions to export the service to, separated by commas. Only Consul Enterprise has partitions.",
+    ),
+    *CLIENT_FLAGS,
+    *TENANCY_FLAGS,
+)
+def export(call: Call) -> None:
+    """
+    Usage: txconsul services export [options] -name=NAME -consumer-peers=PEERS
+
+      Exports a service to peered clusters: adds them to the service's consumers in
+      the configuration entry "exported-services".
+
+          $ txconsul services export -name=web -consumer-peers=east,west
+    """
+    name = call.required("name", "Missing the required -name flag")
+    if not call.flags["consumer-peers"] and not call.flags["consumer-partitions"]:
+        raise Failed("Missing the required -consumer-peers or -consumer-partitions flag")
+    peers = _names(call.flags["consumer-peers"], "peer")
+    partitions = _names(call.flags["consumer-partitions"], "partition")
+    client = call.client("Error connect to Consul agent: ")
+    entry = _entry(client, call.flags["partition"] or "default")
+    new = [{"Peer": peer} for peer in peers] + [{"Partition": partition} for partition in partitions]
+    _add_consumers(entry, name, call.flags["namespace"] or "", new)
+    _write(client, entry)
+    texts = [f"cluster peers {go_quoted(call.flags['consumer-peers'])}"] if peers else []
+    if partitions:
+        texts.append(f"{'to ' if peers else ''}partitions {go_quoted(call.flags['consumer-partitions'])}")
+    call.print(f"Successfully exported service {go_quoted(name)} to {' and '.join(texts)}")
+
+
+def _names(text: str, what: str) -> list[str]:
+    names = text.split(",") if text else []
+    if not all(names):
+        raise Failed(f'Invalid {what} ""')
+    return names
+
+
+def _entry(client: Client, name: str) -> dict[str, Any]:
+    """The present entry, or a new one."""
+    try:
+        return client.call("GET", api_path("/v1/config", _KIND, name)).fields()
+    except ApiError as error:
+        if isinstance(error, StatusError) and error.status == 404 and "Config entry not found" in str(error):
+            return {"Kind": _KIND, "Name": name}
+        raise Failed(f"Error reading config entry {_KIND}/default: {error}") from None
+
+
+def _add_consumers(entry: dict[str, Any], name: str, namespace: str, new: list[dict[str, str]]) -> None:
+    services = entry["Services"] = list(entry.get("Services") or ())
+    found = [
+        service for service in services if service.get("Name") == name and (service.get("Namespace") or "") == namespace
+    ]
+    if not found:
+        found = [{"Name": name, **({"Namespace": namespace} if namespace else {})}]
+        services += found
+    for service in found:
+        consumers = service["Consumers"] = list(service.get("Consumers") or ())
+        for consumer in new:
+            key, value = next(iter(consumer.items()))
+            if not any(consumer.get(key) == value for consumer in consumers):
+                consumers.append(consumer)
+
+
+def _write(client: Client, entry: dict[str, Any]) -> None:
+    params = {"cas": str(entry.get("ModifyIndex", 0))}
+    written = client.call("PUT", "/v1/config", params, body=entry, lead="Error writing config entry").json()
+    if written is not True:
+        raise Failed("Config entry was changed during update. Please try again")
+
+
+@command(
+    Flag("filter", STRING, "Filter expression."),
+    Flag("format", STRING, "Output format: pretty or json.", default="pretty"),
+    *CLIENT_FLAGS,
+    *SERVER_FLAGS,
+    *(flag for flag in TENANCY_FLAGS if flag.name == "partition"),
+)
+def list_(call: Call) -> None:
+    """
+    Usage: txconsul services exported-services [options]
+
+      Lists the exported services and the peered clusters that may use them. An
+      export of "*" is listed as the single services.
+
+          $ txconsul services exported-services
+          $ txconsul services exported-services -filter='"east" in Consumers.Peers'
+    """
+    wants_json = call.wants_json("Invalid format, valid formats are {pretty|json}")
+    client = call.client("Error connect to Consul agent: ")
+    found = client.call("GET", "/v1/exported-services", lead="Error reading exported services").objects()
+    if call.flags["filter"]:
+        found = _filtered(found, call.flags["filter"])
+    if not found:
+        call.print("No exported services found")
+    elif wants_json:
+        call.print(json.dumps(found, indent=4, ensure_ascii=False))
+    else:
+        rows = [
+            (str(service.get("Service")), ", ".join((service.get("Consumers") or {}).get("Peers") or ()))
+            for service in found
+        ]
+        call.print(table([("Service", "Consumer Peers"), *rows]))
+
+
+def _filtered(found: list[dict[str, Any]], expression: str) -> list[dict[str, Any]]:
+    from txconsul.codec.json import from_json, to_json
+    from txconsul.errors import RequestRefused
+    from txconsul.records.config_entry.exported_services import ResolvedExportedService
+    from txconsul.records.filter import filter_for
+
+    with failing("Error while creating filter", RequestRefused):
+        chosen = filter_for(expression, ResolvedExportedService)
+    records = [from_json(ResolvedExportedService, item) for item in found]
+    return [to_json(ResolvedExportedService)(record) for record in chosen.select(records)]

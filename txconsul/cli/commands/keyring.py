@@ -1,0 +1,96 @@
+"""C{txconsul keyring}: change or list the keys that encrypt gossip."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_table import SHOW_HELP
+from txconsul.cli.settings import CLIENT_FLAGS
+from txconsul.language.go.flags import BOOL, INT, STRING, Flag
+
+#: Consul's limit.
+_RELAY_FACTOR_MAX = 5
+#: By flag: the HTTP method, and the text that is shown before the request.
+_CHANGES = {
+    "install": ("POST", "Installing new gossip encryption key..."),
+    "use": ("PUT", "Changing primary gossip encryption key..."),
+    "remove": ("DELETE", "Removing gossip encryption key..."),
+}
+
+
+@command(
+    Flag("install", STRING, "Install this key on all agents, so that they can decrypt with it."),
+    Flag("use", STRING, "Make all agents encrypt with this key. It must be installed."),
+    Flag("remove", STRING, "Remove this key from all agents. It must not be the one that they encrypt with."),
+    Flag("list", BOOL, "List the keys, and how many agents have each."),
+    Flag("list-primary", BOOL, "List the keys that agents encrypt with."),
+    Flag(
+        "relay-factor",
+        INT,
+        f"Send each answer also through so many other agents, up to {_RELAY_FACTOR_MAX}.",
+    ),
+    Flag("local-only", BOOL, "With -list: ask only the agent's own datacenter."),
+    *CLIENT_FLAGS,
+)
+def run(call: Call) -> int | None:
+    """
+    Usage: txconsul keyring [options]
+
+      Changes or lists the keys that encrypt gossip, on all agents of all
+      datacenters. Change the key in three steps, each after the success of the one
+      before:
+
+          $ txconsul keyring -install=KEY
+          $ txconsul keyring -use=KEY
+          $ txconsul keyring -remove=OLD-KEY
+
+      The exit status is 1 if an agent failed or did not answer. txconsul keygen
+      makes a key.
+    """
+    actions = [name for name in ("list", "list-primary", *_CHANGES) if call.flags[name]]
+    if not actions:
+        return SHOW_HELP
+    if len(actions) > 1:
+        raise Failed("Only a single action is allowed")
+    if not 0 <= call.flags["relay-factor"] <= _RELAY_FACTOR_MAX:
+        raise Failed(f"Error parsing relay factor: Relay factor must be in range: [0, {_RELAY_FACTOR_MAX}]")
+    if call.flags["local-only"] and actions != ["list"]:
+        raise Failed("Error validating local-only: local-only can only be set for list requests")
+    params = {"relay-factor": str(call.flags["relay-factor"])} if call.flags["relay-factor"] else {}
+    if actions[0] in _CHANGES:
+        _change(call, actions[0], params)
+    elif actions[0] == "list":
+        _list(call, "Gathering installed encryption keys...", "Keys", params)
+    else:
+        _list(call, "Gathering installed primary encryption keys...", "PrimaryKeys", params)
+    return None
+
+
+def _change(call: Call, flag: str, params: Mapping[str, str]) -> None:
+    method, text = _CHANGES[flag]
+    client = call.client()
+    call.print(f"==> {text}")
+    client.call(method, "/v1/operator/keyring", params, body={"Key": call.flags[flag]}, lead="error").read()
+
+
+def _list(call: Call, text: str, column: str, params: Mapping[str, str]) -> None:
+    client = call.client()
+    call.print(f"==> {text}")
+    local = {"local-only": "true"} if call.flags["local-only"] else {}
+    pools = client.call("GET", "/v1/operator/keyring", {**params, **local}, lead="error").objects()
+    for pool in pools:
+        call.print(_pool_text(pool, column))
+
+
+def _pool_text(pool: Mapping[str, Any], column: str) -> str:
+    """The keys of one pool."""
+    name = "WAN" if pool.get("WAN") else f"{pool.get('Datacenter', '')} (LAN)"
+    if pool.get("Segment"):
+        name += f" [{pool['Segment']}]"
+    lines = [f"\n{name}:"]
+    lines += [f"  ===> {member}: {message}" for member, message in sorted((pool.get("Messages") or {}).items())]
+    total = pool.get("NumNodes", 0)
+    lines += [f"  {key} [{count}/{total}]" for key, count in sorted((pool.get(column) or {}).items())]
+    return "\n".join(lines)

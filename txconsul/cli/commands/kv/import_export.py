@@ -1,0 +1,188 @@
+"""C{txconsul kv import}."""
+
+from __future__ import annotations
+
+import posixpath
+from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from tempfile import TemporaryFile
+from typing import Any, BinaryIO
+
+from txconsul.cli import kv_requests
+from txconsul.cli.api_client import ApiError
+from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.input_data import open_source, source_name, source_pieces
+from txconsul.cli.settings import HTTP_FLAGS
+from txconsul.language.go.base64 import BadBase64, decode_base64
+from txconsul.language.go.flags import STRING, Flag
+from txconsul.language.jsonstream import elements
+from txconsul.language.jsontext import BadJSONText, json_kind
+from txconsul.language.text_file_decoding import BadText, decode_pieces
+
+#: Operations in one transaction: the limit of Consul's older versions.
+_OPERATIONS_MAX = 64
+#: Bytes of a transaction's operations: less than Consul's default for C{limits.txn_max_req_len}.
+_TRANSACTION_BYTES_MAX = 500_000
+
+
+@dataclass(frozen=True)
+class Imported:
+    """One entry of the text, with its value in base64."""
+
+    key: str = ""
+    flags: int = 0
+    value: str = ""
+    namespace: str = ""
+
+
+@command(Flag("prefix", STRING, "Prefix for every key."), *HTTP_FLAGS)
+def run(call: Call) -> None:
+    """
+    Usage: txconsul kv import [options] DATA
+
+      Writes the keys of a JSON text from txconsul kv export, in their order, up to
+      64 in one transaction. The text is in a file, on standard input, or in the
+      argument:
+
+          $ txconsul kv import @shop.json
+          $ txconsul kv export shop/ | txconsul kv import -datacenter=dc2 -
+          $ txconsul kv import '[{"key": "shop/open", "flags": 0, "value": "eWVz"}]'
+
+      Write the keys under a new prefix:
+
+          $ txconsul kv import -prefix=copy/ @shop.json
+    """
+    if not call.rest:
+        raise Failed("Error! Missing DATA argument")
+    if len(call.rest) > 1:
+        raise Failed(f"Error! Too many arguments (expected 1, got {len(call.rest)})")
+    if not call.rest[0]:
+        raise Failed("Error! Empty DATA argument")
+    with _text(call, call.rest[0]) as text:
+        keys = _Writer(call)
+        begin = text.tell()
+        deque(_entries(call, text), maxlen=0)  # a first pass, so that nothing is written of a malformed text
+        text.seek(begin)
+        for entry in _entries(call, text):
+            keys.add(entry)
+        keys.finish()
+
+
+@contextmanager
+def _text(call: Call, argument: str) -> Iterator[BinaryIO]:
+    """The source that the argument names, as a file that can be read twice: a pipe is copied to the disk."""
+    try:
+        source = open_source(argument, call.stdin)
+    except Failed as error:
+        raise Failed(f"Error! {error}") from None
+    with source as file:
+        if file.seekable():
+            yield file
+            return
+        with TemporaryFile() as copy:
+            for piece in source_pieces(argument, file):
+                copy.write(piece)
+            copy.seek(0)
+            yield copy
+
+
+class _Writer:
+    """Writes keys in their order, many in one transaction."""
+
+    def __init__(self, call: Call) -> None:
+        self._call = call
+        self._client = call.client()
+        self._waiting: list[tuple[str, bytes, Imported]] = []
+        self._operations: list[bytes] = []
+        self._size = 0
+
+    def add(self, entry: Imported) -> None:
+        """Write a key with the next transaction. @raise Failed: this key or one before it cannot be written."""
+        try:
+            value = decode_base64(entry.value)
+        except BadBase64 as error:
+            self.finish()
+            raise Failed(f"Error base 64 decoding value for key {entry.key}: {error}") from None
+        key = _joined(self._call.flags["prefix"], entry.key)
+        operation = kv_requests.set_operation(key, value, entry.flags)
+        # older releases and Consul accept a key that cannot be printed in a transaction, but in no other request
+        alone = bool(entry.namespace) or not key.isprintable() or len(operation) > _TRANSACTION_BYTES_MAX
+        if alone or len(self._waiting) == _OPERATIONS_MAX or self._size + len(operation) > _TRANSACTION_BYTES_MAX:
+            self.finish()
+        self._waiting.append((key, value, entry))
+        self._operations.append(operation)
+        self._size += len(operation)
+        if alone:
+            self.finish()
+
+    def finish(self) -> None:
+        """Write the waiting keys. @raise Failed: a key cannot be written; those before it are."""
+        waiting, operations = self._waiting, self._operations
+        self._waiting, self._operations, self._size = [], [], 0
+        if len(waiting) > 1 and self._write_together(operations):
+            self._call.print_lines(f"Imported: {key}" for key, _, _ in waiting)
+            return
+        for key, value, entry in waiting:
+            with failing(f"Error! Failed writing data for key {key}", ApiError):
+                params = {"ns": entry.namespace} if entry.namespace else {}
+                kv_requests.put(self._client, key, value, params, entry.flags)
+            self._call.print(f"Imported: {key}")
+
+    def _write_together(self, operations: list[bytes]) -> bool:
+        """
+        Write the keys in one transaction.
+
+        @return: False if it fails. Then L{finish} writes the keys one by one, to find the one that fails.
+        """
+        try:
+            kv_requests.transact(self._client, operations)
+        except ApiError:
+            return False
+        return True
+
+
+def _joined(prefix: str, key: str) -> str:
+    """
+    Join prefix and key as a path without empty and dot segments, as Consul does. Without a prefix the key does not
+    change, so that an import writes the same keys that were exported. Consul's command would clean it too.
+
+    >>> _joined("copy/", "shop//open/"), _joined("", "shop//open")
+    ('copy/shop/open/', 'shop//open')
+    """
+    if not prefix:
+        return key
+    joined = posixpath.normpath(f"{prefix}/{key}" if key else prefix)
+    joined = "/" + joined.lstrip("/") if joined.startswith("/") else joined
+    return joined + "/" if key.endswith("/") else joined
+
+
+def _entries(call: Call, text: BinaryIO) -> Iterator[Imported]:
+    """
+    The entries of an export, one after the other.
+
+    @raise Failed: the text is not JSON, or not an export.
+    """
+    argument = call.rest[0]
+    with failing("Cannot unmarshal data", BadText, BadJSONText, ValueError):
+        yield from map(_entry, elements(decode_pieces(source_pieces(argument, text), source_name(argument))))
+
+
+_FIELD_TYPES = {"key": str, "flags": int, "value": str, "namespace": str}
+
+
+def _entry(given: Any) -> Imported:
+    """Decode an entry like Go: names in any letter case, unknown ones ignored, null as absent."""
+    if not isinstance(given, dict):
+        raise ValueError(f"json: cannot unmarshal {json_kind(given)} into an entry")
+    fields: dict[str, Any] = {}
+    for name, value in given.items():
+        kind = _FIELD_TYPES.get(name.lower())
+        if kind is None or value is None:
+            continue
+        if type(value) is not kind or (type(value) is int and not 0 <= value < 2**64):
+            number = f" {value}" if json_kind(value) == "number" else ""
+            raise ValueError(f"json: cannot unmarshal {json_kind(value)}{number} into field {name.lower()}")
+        fields[name.lower()] = value
+    return Imported(**fields)

@@ -1,0 +1,278 @@
+"""C{txconsul kv}, without C{kv import}."""
+
+from __future__ import annotations
+
+import json
+import re
+from base64 import b64encode
+from collections.abc import Iterable, Iterator
+
+from txconsul.cli import kv_requests
+from txconsul.cli.api_client import ApiError
+from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.go_error_messages import to_bytes
+from txconsul.cli.kv_requests import Entry
+from txconsul.cli.settings import HTTP_FLAGS
+from txconsul.language.go.flags import BOOL, DURATION, STRING, UINT, Flag
+
+
+@command(
+    Flag("base64", BOOL, "Show values in base64."),
+    Flag("detailed", BOOL, "Show flags, indexes and session beside the value."),
+    Flag("keys", BOOL, "List only the names of the keys with the prefix."),
+    Flag("recurse", BOOL, "Show all keys with the prefix."),
+    Flag("separator", STRING, "With -keys: cut names after this text, if it follows the prefix.", default="/"),
+    *HTTP_FLAGS,
+)
+def get(call: Call) -> None:
+    """
+    Usage: txconsul kv get [options] [KEY_OR_PREFIX]
+
+      Shows the value of a key, byte for byte. It is an error if the key does not
+      exist. An empty value shows an empty line.
+
+          $ txconsul kv get shop/limits/cart
+
+      Show also the key's flags, indexes and session:
+
+          $ txconsul kv get -detailed shop/limits/cart
+
+      Show all keys with a prefix, as KEY:VALUE, or only their names down to the
+      next slash:
+
+          $ txconsul kv get -recurse shop/
+          $ txconsul kv get -keys shop/
+
+      Without a prefix, both start at the root.
+    """
+    call.limit_arguments(1)
+    key = kv_requests.trimmed(call.rest[0] if call.rest else "")
+    recurse, names = call.flags["recurse"], call.flags["keys"]
+    if not key and not (recurse or names):
+        raise Failed("Error! Missing KEY argument")
+    client, stale = call.client(), bool(call.flags["stale"])
+    with failing("Error querying Consul agent", ApiError):
+        if names and not recurse:
+            call.print_lines(kv_requests.keys(client, key, call.flags["separator"], stale))
+        elif recurse:
+            between = b"\n" if call.flags["detailed"] else b""
+            entries = enumerate(kv_requests.listing(client, key, stale))
+            call.print_lines((between if place else b"") + _shown(entry, call) for place, entry in entries)
+        elif entry := kv_requests.fetch(client, key, stale):
+            call.print(_shown(entry, call))
+        else:
+            raise Failed(f"Error! No key exists at: {key}")
+
+
+def _shown(entry: Entry, call: Call) -> bytes:
+    value = b64encode(entry.value) if call.flags["base64"] else entry.value
+    only_name = call.flags["keys"]
+    if call.flags["detailed"]:
+        return _details(entry, None if only_name else value)
+    if only_name:
+        return to_bytes(entry.key)
+    return to_bytes(entry.key) + b":" + value if call.flags["recurse"] else value
+
+
+def _details(entry: Entry, value: bytes | None) -> bytes:
+    from txconsul.cli.tables import align
+
+    rows: list[tuple[str, int | str]] = [
+        ("CreateIndex", entry.create_index),
+        ("Flags", entry.flags),
+        ("Key", entry.key),
+        ("LockIndex", entry.lock_index),
+        ("ModifyIndex", entry.modify_index),
+        ("Session", entry.session or "-"),
+    ]
+    if entry.partition:
+        rows.append(("Partition", entry.partition))
+    if entry.namespace:
+        rows.append(("Namespace", entry.namespace))
+    text = b"".join(to_bytes(f"{name}\t{shown}\n") for name, shown in rows)
+    return align(text + (b"" if value is None else b"Value\t" + value))
+
+
+@command(
+    Flag("acquire", BOOL, "Acquire the lock on the key, and create the key if it does not exist. Needs -session."),
+    Flag("base64", BOOL, "DATA is base64: decode it first."),
+    Flag("cas", BOOL, "Write only if the key's ModifyIndex is that of -modify-index."),
+    Flag("flags", UINT, "A number that is stored with the value, for your own use."),
+    Flag("modify-index", UINT, "The ModifyIndex for -cas. 0 means that the key must not exist."),
+    Flag("release", BOOL, "Release the lock on the key. Needs the -session that holds it."),
+    Flag("session", STRING, "ID of the session for -acquire and -release."),
+    Flag("ttl", DURATION, "Delete the key after this time, unless it is written again. By default, it stays."),
+    *HTTP_FLAGS,
+)
+def put(call: Call) -> None:
+    """
+    Usage: txconsul kv put [options] KEY [DATA]
+
+      Writes a key with any value.
+
+          $ txconsul kv put shop/limits/cart 20
+
+      The value may come from a file or from standard input:
+
+          $ txconsul kv put shop/logo @logo.png
+          $ date | txconsul kv put shop/opened -
+
+      Without DATA the value is empty.
+
+      Write only if the key's ModifyIndex is still 118, or (with index 0) only if
+      the key does not exist:
+
+          $ txconsul kv put -cas -modify-index=118 shop/limits/cart 25
+
+      Acquire and release a lock for a session:
+
+          $ txconsul kv put -acquire -session=SESSION shop/leader node-7
+          $ txconsul kv put -release -session=SESSION shop/leader
+
+      Write a key that is deleted after half a minute, unless it is written again:
+
+          $ txconsul kv put -ttl=30s shop/workers/node-7 busy
+    """
+    flags = call.flags
+    key, value = _data(call)
+    if flags["base64"]:
+        from txconsul.language.go.base64 import BadBase64, decode_base64
+
+        try:
+            value = decode_base64(value.decode("utf-8", "surrogateescape"))
+        except BadBase64 as error:
+            # Consul reports this too, but writes the part that it could decode
+            raise Failed(f"Error! Cannot base 64 decode data: {error}") from None
+    if flags["ttl"] < 0:
+        raise Failed("Error! -ttl must not be negative")
+    if (flags["acquire"] or flags["release"]) and not flags["session"]:
+        raise Failed("Error! Missing -session (required with -acquire and -release)")
+    client = call.client()
+    index = flags["modify-index"]
+    params, done, refusal = {}, f"Success! Data written to: {key}", ""
+    error_text = "Error! Failed writing data"
+    if flags["cas"]:
+        params = {"cas": str(index)}
+        error_text = f"Error! Did not write to {key}"
+        refusal = f"{error_text}: " + ("CAS failed" if index else "CAS performed with index=0 and key already exists.")
+    elif flags["acquire"]:
+        params = {"acquire": flags["session"]}
+        done, refusal = f"Success! Lock acquired on: {key}", "Error! Did not acquire lock"
+    elif flags["release"]:
+        params = {"release": flags["session"]}
+        done, refusal = f"Success! Lock released on: {key}", "Error! Did not release lock"
+    if key.startswith("/"):  # kv get and kv delete remove this slash
+        raise Failed(f"{error_text}: Invalid key. Key must not begin with a '/': {key}")
+    with failing(error_text, ApiError):
+        succeeded = kv_requests.put(client, key, value, params, flags["flags"], flags["ttl"])
+    if refusal and not succeeded:
+        raise Failed(refusal)
+    call.print(done)
+
+
+def _data(call: Call) -> tuple[str, bytes]:
+    from txconsul.cli.input_data import load_source
+
+    if not call.rest:
+        raise Failed("Error! Missing KEY argument")
+    if len(call.rest) > 2:
+        raise Failed(f"Error! Too many arguments (expected 1 or 2, got {len(call.rest)})")
+    if len(call.rest) == 1:
+        return call.rest[0], b""
+    try:
+        return call.rest[0], load_source(call.rest[1], call.stdin)
+    except Failed as error:
+        raise Failed(f"Error! {error}") from None
+
+
+@command(
+    Flag("cas", BOOL, "Delete only if the key's ModifyIndex is that of -modify-index."),
+    Flag("modify-index", UINT, "The ModifyIndex for -cas."),
+    Flag("recurse", BOOL, "Delete all keys with the prefix."),
+    *HTTP_FLAGS,
+)
+def delete(call: Call) -> None:
+    """
+    Usage: txconsul kv delete [options] KEY_OR_PREFIX
+
+      Deletes a key. It is no error if there is none.
+
+          $ txconsul kv delete shop/limits/cart
+
+      Delete all keys with a prefix. Mind the slash: "shop" would also match
+      "shopping":
+
+          $ txconsul kv delete -recurse shop/
+    """
+    call.limit_arguments(1)
+    key = kv_requests.trimmed(call.rest[0] if call.rest else "")
+    cas, index, recurse = call.flags["cas"], call.flags["modify-index"], call.flags["recurse"]
+    if not key and not recurse:
+        raise Failed("Error! Missing KEY argument")
+    if cas and not index:
+        raise Failed("Cannot delete a key that does not exist. Provide a -modify-index greater than than 0.")
+    if index and not cas:
+        raise Failed("Cannot specify -modify-index without -cas!")
+    if recurse and cas:
+        raise Failed("Cannot specify both -cas and -recurse!")
+    client = call.client()
+    if recurse:
+        params, error_text, done = {"recurse": ""}, "Error! Did not delete prefix", "Success! Deleted keys with prefix"
+    elif cas:
+        params, error_text, done = {"cas": str(index)}, "Error! Did not delete key", "Success! Deleted key"
+    else:
+        params, error_text, done = {}, "Error deleting key", "Success! Deleted key"
+    with failing(f"{error_text} {key}", ApiError):
+        succeeded = kv_requests.delete(client, key, params)
+    if cas and not succeeded:
+        raise Failed(f"Error! Did not delete key {key}: CAS failed")
+    call.print(f"{done}: {key}")
+
+
+_encode = json.JSONEncoder(ensure_ascii=False).encode
+_search_special = re.compile("[<>&\u2028\u2029]").search
+#: Go's encoding/json escapes these characters, which mean something in HTML and JavaScript.
+_ESCAPED = str.maketrans({"<": "\\u003c", ">": "\\u003e", "&": "\\u0026", "\u2028": "\\u2028", "\u2029": "\\u2029"})
+
+
+@command(*HTTP_FLAGS)
+def export(call: Call) -> None:
+    """
+    Usage: txconsul kv export [options] [KEY_OR_PREFIX]
+
+      Writes all keys with a prefix as JSON, with values in base64, for txconsul kv
+      import. Without a prefix, it writes all keys.
+
+          $ txconsul kv export shop/ > shop.json
+    """
+    call.limit_arguments(1)
+    prefix = kv_requests.trimmed(call.rest[0] if call.rest else "")
+    client = call.client()
+    with failing("Error querying Consul agent", ApiError):
+        call.print_lines(_json_lines(kv_requests.listing(client, prefix, bool(call.flags["stale"]))))
+
+
+def _json_lines(entries: Iterable[Entry]) -> Iterator[str]:
+    """
+    The lines of a JSON array, indented with tabs. Each entry waits until the next one is there, for the comma between.
+    """
+    previous = ""
+    for entry in entries:
+        yield previous + "," if previous else "["
+        fields: dict[str, str] = {
+            "key": _quoted(entry.key),
+            "flags": str(entry.flags),
+            "value": f'"{b64encode(entry.value).decode("ascii")}"',
+        }
+        if entry.namespace:
+            fields["namespace"] = _quoted(entry.namespace)
+        if entry.partition:
+            fields["partition"] = _quoted(entry.partition)
+        body = ",\n".join(f'\t\t"{name}": {value}' for name, value in fields.items())
+        previous = f"\t{{\n{body}\n\t}}"
+    yield f"{previous}\n]" if previous else "[]"
+
+
+def _quoted(text: str) -> str:
+    quoted: str = _encode(text)
+    return quoted.translate(_ESCAPED) if _search_special(quoted) else quoted

@@ -1,0 +1,179 @@
+"""C{txconsul lock}: run a program while holding a lock."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import threading
+import time
+
+from txconsul.children import CannotStart
+from txconsul.cli.api_client import ApiError, Client
+from txconsul.cli.child_process import Child, ended, shell_words
+from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible
+from txconsul.cli.kv_requests import trimmed
+from txconsul.cli.lock_session import Renewal, create_session, watch_lock
+from txconsul.cli.locks import Clock, Lock, Mutex, Semaphore
+from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.language.go.flags import BOOL, DURATION, INT, STRING, Flag
+
+_SECOND = 1_000_000_000
+#: The exit status for a program that failed, with -child-exit-code.
+_PROGRAM_FAILED = 2
+_EXPIRED = "the session has ended, or was not renewed in time"
+_CLOCK = Clock(time.monotonic, time.sleep)
+
+
+@command(
+    Flag("child-exit-code", BOOL, "End with status 2 if the program failed, instead of 0."),
+    Flag(
+        "monitor-retry",
+        INT,
+        "How many requests in a row may fail before the lock counts as lost.",
+        default=3,
+    ),
+    Flag("n", INT, "Number of holders at the same time.", default=1),
+    Flag("name", STRING, "Name of the lock's session. By default it contains the program and the prefix."),
+    Flag("pass-stdin", BOOL, "Pass standard input on to the program."),
+    Flag("shell", BOOL, "Let a shell run the program: /bin/sh, or that of the variable SHELL.", default=True),
+    Flag("timeout", DURATION, "How long to wait for the lock; without limit by default."),
+    Flag("try", DURATION, "An older name of -timeout.", into="timeout"),
+    Flag("verbose", BOOL, "Show each step."),
+    *CLIENT_FLAGS,
+    *SERVER_FLAGS,
+)
+def run(call: Call) -> int:
+    """
+    Usage: txconsul lock [options] PREFIX PROGRAM...
+
+      Waits for a lock, runs the program while it holds the lock, and releases it.
+      The lock is the key PREFIX/.lock; with -n it is a semaphore with that many
+      holders. The program's environment has CONSUL_LOCK_HELD=true.
+
+          $ txconsul lock jobs/nightly ./nightly --all
+          $ txconsul lock -timeout=1m -child-exit-code jobs/nightly ./nightly
+
+      The program and its child processes get a signal to end if the lock is lost,
+      for example because the agent has not responded for 15 seconds, and if this
+      command gets such a signal. After 5 seconds they are killed. The lock is
+      released after that.
+    """
+    flags = call.flags
+    if flags["n"] <= 0:
+        raise Failed("Lock holder limit must be positive")
+    if len(call.rest) < 2:
+        raise Failed("Key prefix and child command must be specified")
+    if flags["timeout"] < 0:
+        raise Failed("Timeout must be positive")
+    if flags["monitor-retry"] < 0:
+        raise Failed("Number for 'monitor-retry' must be >= 0")
+    prefix, words = trimmed(call.rest[0]), call.rest[1:]
+    client = call.client()
+    client.call("GET", "/v1/agent/self", lead="Error querying Consul agent").read()
+    with failing("Lock setup failed", ApiError):
+        lock = _set_up(call, prefix, flags["n"])
+    name = flags["name"] or f"Consul lock for '{' '.join(words)}' at '{prefix}'"
+    with interruptible() as interruptions:
+        try:
+            status = _hold(call, client, lock, name, words, interruptions)
+        except Interrupted:  # before the program ran; _run_program handles a later signal
+            raise Failed("Shutdown triggered or timeout during lock acquisition") from None
+    return status if flags["child-exit-code"] else 0
+
+
+def _set_up(call: Call, prefix: str, limit: int) -> Lock:
+    if limit == 1:
+        mutex = Mutex(prefix)
+        call.print_verbose(f"Setting up lock at path: {mutex.key}")
+        return mutex
+    call.print_verbose(f"Setting up semaphore (limit {limit}) at prefix: {prefix}")
+    return Semaphore(prefix, limit)
+
+
+def _hold(call: Call, client: Client, lock: Lock, name: str, words: list[str], interruptions: Interruptions) -> int:
+    """Acquire the lock, run the program, and clean up."""
+    seconds = call.flags["timeout"] / _SECOND or None
+    call.print_verbose("Attempting lock acquisition")
+    renewal = None
+    try:
+        with failing("Lock acquisition failed", ApiError):
+            with interruptions.defer():  # otherwise a new session could be left behind
+                requested_at = _CLOCK.now()
+                session = create_session(client, name, lock.session_settings)
+                renewal = Renewal(call.client(), session, requested_at)
+                renewal.start()
+            acquired = lock.acquire(client, session, seconds, _CLOCK)
+        if not acquired:
+            raise Failed("Shutdown triggered or timeout during lock acquisition")
+        if not renewal.seconds_left:
+            raise Failed(f"Lock acquisition failed: {_EXPIRED}")
+        status = _run_program(call, lock, session, renewal, words, interruptions)
+        interruptions.ignore()
+        with failing("Lock release failed", ApiError):
+            renewal.call_until_expiry(lambda: lock.release(client, session))
+    finally:
+        interruptions.ignore()
+        if renewal is not None:
+            renewal.finish(client)
+    with failing("Lock cleanup failed", ApiError):
+        unused = renewal.call_until_expiry(lambda: lock.clean_up(client))
+    call.print_verbose("Cleanup succeeded" if unused else "Cleanup aborted, lock in use")
+    return status
+
+
+def _run_program(
+    call: Call, lock: Lock, session: str, renewal: Renewal, words: list[str], interruptions: Interruptions
+) -> int:
+    """
+    Run the program until it ends or the lock is lost.
+
+    @return: the exit status for -child-exit-code.
+    """
+    if call.flags["shell"]:
+        words = shell_words(words, call.environment)
+    environment = {**call.environment, "CONSUL_LOCK_HELD": "true"}
+    call.print_verbose("Starting handler")
+    if call.flags["pass-stdin"]:
+        call.print_verbose("Stdin passed to handler process")
+    done, lost, number = threading.Event(), threading.Event(), 0
+    watcher = call.client()
+
+    def watch() -> None:
+        if watch_lock(watcher, lock, session, call.flags["monitor-retry"], done.wait) and not done.is_set():
+            lost.set()
+            interruptions.interrupt()
+
+    def watch_expiry() -> None:
+        if renewal.wait_for_expiry(done.wait) and not done.is_set():
+            lost.set()
+            interruptions.interrupt()
+
+    try:
+        with interruptions.defer():  # otherwise a program that was just started would go on
+            child = Child(words, environment, None if call.flags["pass-stdin"] else subprocess.DEVNULL)
+            child.guard()
+            for target in (watch, watch_expiry):
+                threading.Thread(target=target, daemon=True).start()
+        if child.wait() < 0:
+            child.end(signal.SIGTERM)  # a signal killed it, but perhaps not its child processes
+        interruptions.ignore()
+    except CannotStart as error:
+        call.print_error(f"Error starting handler: {error}")
+        return _PROGRAM_FAILED
+    except Interrupted as interruption:
+        number = interruption.number
+        call.print_verbose("Lock lost, killing child" if lost.is_set() else "Shutdown triggered, killing child")
+        if not child.end(number):
+            call.print_error("Error ending handler: what it started cannot be ended; the lock is held until it ends")
+            child.wait_for_all()
+    done.set()
+    if lost.is_set() and not renewal.seconds_left:
+        call.print_error(f"Lock lost: {_EXPIRED}")
+    problem = ended(child.status)
+    if problem:
+        call.print_error(f"Error running handler: {problem}")
+    if number:
+        return 0
+    call.print_verbose("Child terminated, releasing lock")
+    return _PROGRAM_FAILED if problem else 0

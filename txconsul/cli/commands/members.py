@@ -1,0 +1,177 @@
+"""C{txconsul members}, C{join} and C{force-leave}: the members of the gossip pool."""
+
+from __future__ import annotations
+
+import ipaddress
+from typing import Any
+
+from txconsul.cli.api_client import ApiError
+from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.command_table import SHOW_HELP
+from txconsul.cli.settings import CLIENT_FLAGS, PARTITION_FLAG
+from txconsul.cli.tables import table
+from txconsul.codec.apipath import api_path
+from txconsul.errors import TxconsulError
+from txconsul.language.go.flags import BOOL, STRING, Flag
+
+_ALL_SEGMENTS = "_all"
+_ANY = ".*"
+_NONE_FOUND = 2
+#: Serf's statuses, by number.
+_STATUSES = ("none", "alive", "leaving", "left", "failed")
+_DEFAULT = "default"
+#: The tag C{role}, and the type that is shown for it.
+_TYPES = {"consul": "server", "node": "client"}
+
+
+@command(
+    Flag("detailed", BOOL, "Show all tags of each member."),
+    Flag("filter", STRING, "Filter expression."),
+    Flag(
+        "segment", STRING, "Only members of this segment. Only Consul Enterprise has segments.", default=_ALL_SEGMENTS
+    ),
+    Flag("status", STRING, "Only members whose status this regular expression matches.", default=_ANY),
+    Flag("wan", BOOL, "List the members of the WAN pool: the servers of all datacenters."),
+    *CLIENT_FLAGS,
+    PARTITION_FLAG,
+)
+def members(call: Call) -> int | None:
+    """
+    Usage: txconsul members [options]
+
+      Lists the members of the agent's gossip pool with their status: servers
+      first, then clients, by name.
+
+          $ txconsul members
+          $ txconsul members -status="left|failed"
+
+      Exit status 2 means that no member matches.
+    """
+    found = _fetch_members(call)
+    if not found:
+        if call.flags["status"] == _ANY and not call.flags["filter"]:  # the agent itself is always a member
+            call.print_error("The token may not see any member. It needs the permission node:read.")
+        return _NONE_FOUND
+    found.sort(key=_sort_key)
+    detailed = call.flags["detailed"]
+    header = ["Node", "Address", "Status"]
+    header += ["Tags"] if detailed else ["Type", "Build", "Protocol", "DC", "Partition", "Segment"]
+    call.print(table([header, *(_row(member, detailed) for member in found)]))
+    return None
+
+
+def _fetch_members(call: Call) -> list[dict[str, Any]]:
+    """The members with the status that the flags ask for."""
+    status = call.flags["status"]
+    pattern = None
+    if status != _ANY:
+        from txconsul.language.regexp.matching import Allowance, Pattern
+
+        with failing("Failed to compile status regexp", TxconsulError):
+            pattern = Pattern(status, Allowance())
+    client, segment = call.client(), call.flags["segment"]
+    params = {"segment": segment, **({"wan": "1"} if call.flags["wan"] else {})}
+    if call.flags["filter"]:
+        params["filter"] = call.flags["filter"]
+    members = client.call("GET", "/v1/agent/members", params, lead="Error retrieving members").objects()
+    for member in members:
+        member["Tags"] = _tags(member.get("Tags"), segment)
+    return [member for member in members if pattern is None or pattern.search(_status(member))]
+
+
+def _tags(value: object, segment: str) -> dict[str, str]:
+    """A member's tags, with defaults for partition and segment."""
+    tags = {str(name): str(item) for name, item in value.items()} if isinstance(value, dict) else {}
+    tags["ap"] = tags.get("ap") or _DEFAULT
+    if tags["ap"].lower() != _DEFAULT:
+        tags["segment"] = ""
+    elif segment == _ALL_SEGMENTS and tags.get("role") == "consul":
+        tags["segment"] = "<all>"
+    else:
+        tags["segment"] = tags.get("segment") or "<default>"
+    return tags
+
+
+def _status(member: dict[str, Any]) -> str:
+    number = member.get("Status")
+    return _STATUSES[number] if isinstance(number, int) and 0 <= number < len(_STATUSES) else "none"
+
+
+def _sort_key(member: dict[str, Any]) -> tuple[Any, ...]:
+    tags = member["Tags"]
+    is_server, is_default = tags.get("role") == "consul", tags["ap"] == _DEFAULT
+    return not is_server, not is_default, tags["segment"], tags["ap"], str(member.get("Name", ""))
+
+
+def _row(member: dict[str, Any], detailed: bool) -> list[str]:
+    tags = member["Tags"]
+    row = [str(member.get("Name", "")), _address(member), _status(member)]
+    if detailed:
+        return [*row, ",".join(f"{name}={value}" for name, value in sorted(tags.items()))]
+    kind = _TYPES.get(tags.get("role", ""))
+    if kind is None:
+        return [*row, "unknown", "", "", "", "", ""]
+    build = tags.get("build", "").partition(":")[0] if tags.get("build") else "< 0.3"
+    return [*row, kind, build, tags.get("vsn", ""), tags.get("dc", ""), tags["ap"], tags["segment"]]
+
+
+def _address(member: dict[str, Any]) -> str:
+    try:
+        host = str(ipaddress.ip_address(str(member.get("Addr", ""))))
+    except ValueError:
+        host = ""  # as Go shows an invalid address
+    return f"{f'[{host}]' if ':' in host else host}:{member.get('Port', 0)}"
+
+
+@command(Flag("wan", BOOL, "Join the WAN pool: the servers of all datacenters."), *CLIENT_FLAGS, PARTITION_FLAG)
+def join(call: Call) -> int | None:
+    """
+    Usage: txconsul join [options] address ...
+
+      Joins the agent to the cluster of the agents at these addresses. One address
+      is enough; the agent learns of all other members from it.
+
+          $ txconsul join 10.0.0.5 10.0.0.6:8301
+
+      With -wan a server joins servers of other datacenters, at their port for
+      gossip over the WAN (serf_wan).
+    """
+    if not call.rest:
+        call.print_error("At least one address to join must be specified.\n")
+        return SHOW_HELP
+    client, params = call.client(), {"wan": "1"} if call.flags["wan"] else {}
+    joined = 0
+    for address in call.rest:
+        try:
+            client.call("PUT", api_path("/v1/agent/join", address), params)
+        except ApiError as error:
+            call.print_error(f"Error joining address '{address}': {error}")
+        else:
+            joined += 1
+    if not joined:
+        raise Failed("Failed to join any nodes.")
+    call.print(f"Successfully joined cluster by contacting {joined} nodes.")
+    return None
+
+
+@command(
+    Flag("prune", BOOL, "Remove the node from the list of members at once."),
+    Flag("wan", BOOL, "Only in the WAN pool, where names are NODE.DATACENTER."),
+    *CLIENT_FLAGS,
+    PARTITION_FLAG,
+)
+def force_leave(call: Call) -> int | None:
+    """
+    Usage: txconsul force-leave [options] name
+
+      Marks a failed node as left, for nodes that do not come back. Otherwise the
+      members try to reach it for 72 hours. A node that still runs joins again.
+
+          $ txconsul force-leave -prune web-7
+    """
+    if len(call.rest) != 1:
+        call.print_error("A single node name must be specified to force leave.\n")
+        return SHOW_HELP
+    params = {name: "1" for name in ("prune", "wan") if call.flags[name]}
+    call.client().call("PUT", api_path("/v1/agent/force-leave", call.rest[0]), params, lead="Error force leaving")
+    return None

@@ -1,0 +1,1 @@
+"""C{txconsul connect}, C{config} and C{intention}."""

@@ -1,0 +1,65 @@
+"""C{txconsul connect ca}: the authority that signs the mesh's certificates."""
+
+from __future__ import annotations
+
+import json
+
+from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.go_error_messages import file_error
+from txconsul.cli.input_data import parsed_json, read_text
+from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.language.go.flags import BOOL, STRING, Flag
+
+_PATH = "/v1/connect/ca/configuration"
+
+
+@command(*CLIENT_FLAGS, *SERVER_FLAGS)
+def get_config(call: Call) -> None:
+    """
+    Usage: txconsul connect ca get-config [options]
+
+      Shows the configuration of the mesh's certificate authority as JSON. A private
+      key that was configured is part of it.
+    """
+    client = call.client("Error initializing client: ")
+    config = client.call("GET", _PATH, call.stale, lead="Error querying CA configuration").fields()
+    call.print(json.dumps(config, indent="\t", ensure_ascii=False))
+
+
+@command(
+    Flag("config-file", STRING, "File with the configuration, as JSON."),
+    Flag(
+        "force-without-cross-signing",
+        BOOL,
+        "Change the root certificate even if the old one cannot cross-sign it. Services refuse each other's"
+        " connections until they have the new one.",
+    ),
+    *CLIENT_FLAGS,
+    *SERVER_FLAGS,
+)
+def set_config(call: Call) -> None:
+    """
+    Usage: txconsul connect ca set-config [options]
+
+      Changes the configuration of the mesh's certificate authority. A new key makes
+      a new root certificate, which the old one cross-signs.
+
+          $ txconsul connect ca set-config -config-file=ca.json
+
+      with a file such as:
+
+          { "Provider": "consul", "Config": { "LeafCertTTL": "24h" } }
+    """
+    client = call.client("Error initializing client: ")
+    name = call.required("config-file", "The -config-file flag is required")
+    try:
+        config = parsed_json(read_text(name), call.print_error)
+    except OSError as error:
+        raise Failed(f"Error reading config file: {file_error(error, name)}") from None
+    except Failed as error:
+        raise Failed(f"Error parsing config file: {error}") from None
+    if not isinstance(config, dict):
+        raise Failed("Error parsing config file: it holds no object")
+    config["ForceWithoutCrossSigning"] = call.flags["force-without-cross-signing"]
+    client.call("PUT", _PATH, body=config, lead="Error setting CA configuration").read()
+    call.print("Configuration updated!")

@@ -1,0 +1,158 @@
+"""C{txconsul config}: configuration entries."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.go_error_messages import go_quoted
+from txconsul.cli.settings import HTTP_FLAGS
+from txconsul.codec.apipath import api_path
+from txconsul.language.go.flags import BOOL, STRING, UINT, Flag
+
+_CONNECTING = "Error connect to Consul agent: "
+
+
+@command(
+    Flag("filter", STRING, "Filter expression. Only service-defaults can be filtered."),
+    Flag("kind", STRING, "Kind of the entries. Required."),
+    *HTTP_FLAGS,
+)
+def list_(call: Call) -> None:
+    """
+    Usage: txconsul config list [options] -kind=KIND
+
+      Lists the names of all configuration entries of a kind.
+
+          $ txconsul config list -kind=service-defaults
+    """
+    kind, expression = call.required("kind"), call.flags["filter"]
+    client = call.client(_CONNECTING)
+    lead = f"Error listing config entries for kind {go_quoted(kind)}"
+    params = {"filter": expression} if expression else {}
+    entries = client.call("GET", api_path("/v1/config", kind), params, lead=lead).objects()
+    for entry in entries:
+        call.print(str(entry.get("Name", kind)))  # the entry of kind mesh has no name
+
+
+@command(
+    Flag("kind", STRING, "Kind of the entry. Required."),
+    Flag("name", STRING, "Name of the entry. Required."),
+    *HTTP_FLAGS,
+)
+def read(call: Call) -> None:
+    """
+    Usage: txconsul config read [options] -kind=KIND -name=NAME
+
+      Shows a configuration entry as JSON. The kinds "proxy-defaults" and "mesh"
+      have one entry each, named "global" and "mesh".
+
+          $ txconsul config read -kind=service-defaults -name=web
+    """
+    kind, name = call.required("kind"), call.required("name")
+    client = call.client(_CONNECTING)
+    entry = client.call(
+        "GET", api_path("/v1/config", kind, name), lead=f"Error reading config entry {kind}/{name}"
+    ).fields()
+    entry.pop("Hash", None)
+    first = {key: entry[key] for key in ("Kind", "Name") if key in entry}
+    call.print(json.dumps(first | entry, indent=4))
+
+
+_INSECURE = "services take traffic without mutual TLS, which anybody on the network can send"
+
+
+@command(
+    Flag("cas", BOOL, "Write only if the entry's ModifyIndex is that of -modify-index."),
+    Flag("modify-index", UINT, "The ModifyIndex for -cas. 0 means that the entry must not exist."),
+    *HTTP_FLAGS,
+)
+def write(call: Call) -> None:
+    """
+    Usage: txconsul config write [options] FILE
+
+      Writes a configuration entry from a file in HCL or JSON, or from standard
+      input if FILE is a dash.
+
+          $ txconsul config write web.hcl
+
+      Write only if the entry's ModifyIndex is still 118, or (with index 0) only if
+      the entry does not exist:
+
+          $ txconsul config write -cas -modify-index=118 web.hcl
+    """
+    from txconsul.cli.commands.mesh.config_entry_file import load_entry
+    from txconsul.codec.json import encode
+
+    if len(call.rest) != 1:
+        raise Failed("Must provide exactly one positional argument to specify the config entry to write")
+    entry: Any = load_entry(call.rest[0], call.stdin, call.print_error)
+    named = f"{entry.KIND}/{entry.entry_name}"
+    client = call.client(_CONNECTING)
+    params = {"cas": str(call.flags["modify-index"])} if call.flags["cas"] else {}
+    written = client.call(
+        "PUT", "/v1/config", params, body=encode(entry), lead=f"Error writing config entry {named}"
+    ).json()
+    if written is not True:
+        raise Failed(f"Config entry not updated: {named}")
+    call.print(f"Config entry written: {named}")
+    if getattr(entry, "mutual_tls_mode", "") == "permissive":
+        call.print_error(f"WARNING: MutualTLSMode=permissive is insecure: {_INSECURE}.")
+    elif getattr(entry, "allow_enabling_permissive_mutual_tls", False):
+        call.print_error(f"WARNING: AllowEnablingPermissiveMutualTLS=true allows insecure settings: {_INSECURE}.")
+
+
+@command(
+    Flag("cas", BOOL, "Delete only if the entry's ModifyIndex is that of -modify-index."),
+    Flag("filename", STRING, "File with the entry, instead of -kind and -name."),
+    Flag("kind", STRING, "Kind of the entry."),
+    Flag("modify-index", UINT, "The ModifyIndex for -cas."),
+    Flag("name", STRING, "Name of the entry."),
+    *HTTP_FLAGS,
+)
+def delete(call: Call) -> None:
+    """
+    Usage: txconsul config delete [options] -kind=KIND -name=NAME
+
+      Deletes a configuration entry. -filename names the entry in a file instead.
+
+          $ txconsul config delete -kind=service-defaults -name=web
+          $ txconsul config delete -filename=web.hcl
+
+      Delete only if the entry's ModifyIndex is still 118:
+
+          $ txconsul config delete -cas -modify-index=118 -filename=web.hcl
+    """
+    kind, name = _named(call)
+    client = call.client(_CONNECTING)
+    compares = call.flags["cas"]
+    params = {"cas": str(call.flags["modify-index"])} if compares else {}
+    deleted = client.call(
+        "DELETE", api_path("/v1/config", kind, name), params, lead=f"Error deleting config entry {kind}/{name}"
+    ).json()
+    if compares and deleted is not True:
+        raise Failed(f"Config entry not deleted: {kind}/{name}")
+    call.print(f"Config entry deleted: {kind}/{name}")
+
+
+def _named(call: Call) -> tuple[str, str]:
+    """Kind and name of the entry that the flags of L{delete} name."""
+    flags = call.flags
+    kind, name, file = flags["kind"], flags["name"], flags["filename"]
+    if file and (kind or name):
+        raise Failed("filename can't be used with kind or name")
+    if not (file or kind or name):
+        raise Failed("Must specify the -kind or -filename parameter")
+    if not file:
+        kind, name = call.required("kind"), call.required("name")
+    if flags["cas"] and not flags["modify-index"]:
+        raise Failed("Must specify a -modify-index greater than 0 with -cas")
+    if flags["modify-index"] and not flags["cas"]:
+        raise Failed("Cannot specify -modify-index without -cas")
+    if not file:
+        return kind, name
+    from txconsul.cli.commands.mesh.config_entry_file import load_entry
+
+    entry = load_entry(file, call.stdin)
+    return entry.KIND, entry.entry_name

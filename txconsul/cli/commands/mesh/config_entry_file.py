@@ -1,0 +1,52 @@
+"""
+Configuration entries in files or from standard input, as HCL or JSON.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Any, BinaryIO
+
+from txconsul.cli.command_call import Failed, failing
+from txconsul.cli.input_data import load_text, parsed_json
+from txconsul.codec.config_entry import entry_from
+from txconsul.language.hcl.key_line_numbers import KEYS_MAX, KeyLines
+from txconsul.language.hcl.scanner import HCLError
+from txconsul.language.hcl.values import parse
+from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.weak_decode import BadValue
+
+
+def load_entry(name: str, stdin: BinaryIO, warn: Callable[[str], object] | None = None) -> ConfigEntry:
+    """
+    The entry of a file; C{-} stands for standard input.
+
+    @param warn: called with warnings.
+    @raise Failed: it cannot be read, or is no entry.
+    """
+    if not name:
+        raise Failed("Failed to load data: Failed to load data: must specify a file path or '-' for stdin")
+    with failing("Failed to load data", Failed):
+        text = load_text(name if name == "-" else f"@{name}", stdin)
+    if not text.strip():
+        raise Failed(f"Failed to decode config entry input: {'it' if name == '-' else name} is empty")
+    try:
+        return entry_from(_parsed(text, name, warn))
+    except (BadValue, Failed, HCLError) as error:
+        place = "" if name == "-" else f"{name}: "
+        lines = _lines(text, str(error)) if isinstance(error, BadValue) else ""
+        raise Failed(f"Failed to decode config entry input: {place}{lines}{error}") from None
+
+
+def _lines(text: str, message: str) -> str:
+    """The lines of the keys that an error message names."""
+    keys = re.findall(r"""(?:key "|error decoding '|parse '|\* ')([^'"]+)""", message)
+    found = sorted({KeyLines(text).line(key) for key in keys[:KEYS_MAX]} - {0})
+    return f"line {', '.join(map(str, found))}: " if found else ""
+
+
+def _parsed(text: str, name: str, warn: Callable[[str], object] | None) -> Any:
+    """JSON is not parsed as HCL, since the two differ in details."""
+    is_json = text.lstrip().startswith("{") or (name.lower().endswith(".json") and text.strip())
+    return parsed_json(text, warn) if is_json else parse(text, warn=warn)

@@ -1,0 +1,275 @@
+"""C{txconsul intention}: which services may talk to each other."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from datetime import datetime
+from typing import Any
+
+from txconsul.cli.api_client import Client
+from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.go_error_messages import file_error, go_quoted
+from txconsul.cli.input_data import parsed_json, read_text
+from txconsul.cli.settings import HTTP_FLAGS
+from txconsul.cli.tables import table
+from txconsul.codec.apipath import api_path
+from txconsul.language.go.flags import BOOL, KEY_VALUES, Flag
+
+_PATH = "/v1/connect/intentions"
+
+
+def _read(client: Client, lead: str, *words: str) -> dict[str, Any] | None:
+    """
+    The intention with an ID, or for exactly this source and destination; None where there is none.
+
+    @param lead: how the error message begins.
+    """
+    path, params = _path_of(words)
+    answer = client.call("GET", path, params, allowed=(200, 404), lead=lead)
+    return answer.fields() if answer.status == 200 else None
+
+
+def _path_of(words: Sequence[str]) -> tuple[str, dict[str, str]]:
+    """Path and parameters of requests for one intention: by its ID, or by source and destination."""
+    if len(words) == 1:
+        return api_path(_PATH, words[0]), {}
+    source, destination = words
+    return f"{_PATH}/exact", {"source": source, "destination": destination}
+
+
+def _find(client: Client, words: list[str]) -> dict[str, Any]:
+    """
+    The intention that arguments name: by its ID, or by source and destination.
+
+    @raise Failed: there is none.
+    """
+    if len(words) not in (1, 2):
+        raise Failed("command requires exactly 1 or 2 arguments")
+    intention = _read(client, "Error reading the intention", *words)
+    if intention is not None:
+        return intention
+    if len(words) == 1:
+        raise Failed(f"Intention not found with ID {go_quoted(words[0])}")
+    raise Failed(f"Intention not found with source {go_quoted(words[0])} and destination {go_quoted(words[1])}")
+
+
+def _service(intention: dict[str, Any], side: str) -> str:
+    """The name of one side's service. @param side: C{Source} or C{Destination}."""
+    namespace = intention.get(f"{side}NS") or "default"
+    name = str(intention.get(f"{side}Name") or "")
+    return name if namespace == "default" else f"{namespace}/{name}"
+
+
+def _summary(intention: dict[str, Any]) -> str:
+    """An intention in one line."""
+    permissions = len(intention.get("Permissions") or ())
+    detail = f"{permissions} permission{'s' * (permissions > 1)}" if permissions else intention.get("Action") or ""
+    return f"{_service(intention, 'Source')} => {_service(intention, 'Destination')} ({detail})"
+
+
+_COLUMNS = ("ID", "SourceName", "Action", "DestinationName", "Precedence")
+
+
+@command(*HTTP_FLAGS)
+def list_(call: Call) -> int:
+    """
+    Usage: txconsul intention list [options]
+
+      Lists all intentions by their precedence, the highest first. Exit status 2
+      means that there are none.
+    """
+    found = call.client().call("GET", _PATH, lead="Failed to retrieve the intentions list").objects()
+    if not found:
+        call.print_error("There are no intentions.")
+        return 2
+    rows = [[str(intention.get(column, "")) for column in _COLUMNS] for intention in found]
+    call.print(table([["ID", "Source", "Action", "Destination", "Precedence"], *rows]))
+    return 0
+
+
+#: Go's zero time: only intentions with an ID have a creation time.
+_NEVER = "Monday, 01-Jan-01 00:00:00 UTC"
+
+
+@command(*HTTP_FLAGS)
+def get(call: Call) -> None:
+    """
+    Usage: txconsul intention get [options] SOURCE DESTINATION
+           txconsul intention get [options] ID
+
+      Shows an intention.
+
+          $ txconsul intention get web db
+    """
+    intention = _find(call.client(), call.rest)
+    rows = [("Source:", _service(intention, "Source")), ("Destination:", _service(intention, "Destination"))]
+    rows += [(f"{field}:", str(intention[field])) for field in ("Action", "ID", "Description") if intention.get(field)]
+    rows += [(f"Meta[{key}]:", str(value)) for key, value in sorted((intention.get("Meta") or {}).items())]
+    call.print(table([*rows, ("Created At:", _local(intention.get("CreatedAt")))]))
+    if intention.get("Permissions"):
+        call.print("Permissions:\n" + json.dumps(intention["Permissions"], indent=2, ensure_ascii=False))
+
+
+def _local(time: str | None) -> str:
+    """A time in the format of RFC 850, in the local time zone."""
+    if not time:
+        return _NEVER
+    try:
+        return datetime.fromisoformat(time).astimezone().strftime("%A, %d-%b-%y %H:%M:%S %Z")
+    except (ValueError, OverflowError):
+        return time
+
+
+@command(
+    Flag("allow", BOOL, "Allow connections, which is the default."),
+    Flag("deny", BOOL, "Deny connections."),
+    Flag("file", BOOL, "The arguments are files with an intention each."),
+    Flag("replace", BOOL, "Replace an intention for the same services."),
+    Flag("meta", KEY_VALUES, "Metadata of the intention, as key=value. May be repeated."),
+    *HTTP_FLAGS,
+)
+def create(call: Call) -> None:
+    """
+    Usage: txconsul intention create [options] SOURCE DESTINATION
+           txconsul intention create [options] -file FILE...
+
+      Allows or denies connections from one service to another. The name "*"
+      stands for all services. An intention with an exact name has precedence.
+
+          $ txconsul intention create web db
+          $ txconsul intention create -deny "*" db
+
+      With -file, each argument is a file with one intention as JSON:
+
+          $ txconsul intention create -file web-db.json api-db.json
+
+      If an intention for the same services exists, this is an error, or with
+      -replace the new one replaces it.
+    """
+    if call.flags["allow"] and call.flags["deny"]:
+        raise Failed("Only one of -allow or -deny may be specified.")
+    if call.flags["file"] and (given := [f"-{name}" for name in ("allow", "deny", "meta") if call.flags[name]]):
+        raise Failed(f"Only one of -file or {', '.join(given)} may be specified.")
+    intentions = _read_files(call.rest) if call.flags["file"] else [_from_arguments(call)]
+    client = call.client()
+    for intention in intentions:
+        if call.flags["replace"] and _replaced(client, intention):
+            continue
+        client.call("POST", _PATH, body=intention, lead=f"Error creating intention {go_quoted(_summary(intention))}")
+        call.print(f"Created: {_summary(intention)}")
+
+
+def _from_arguments(call: Call) -> dict[str, Any]:
+    if len(call.rest) != 2:
+        raise Failed("Error: Must specify two arguments: source and destination")
+    intention: dict[str, Any] = {"SourceType": "consul", "Action": "deny" if call.flags["deny"] else "allow"}
+    for side, given in zip(("Source", "Destination"), call.rest, strict=True):
+        *before, name = given.split("/")
+        if len(before) > 2:
+            raise Failed(f"Error: Invalid intention {side.lower()}: input can contain at most two '/'")
+        fields = dict(zip(("NS", "Partition"), reversed(before), strict=False))
+        intention |= {f"{side}{field}": value for field, value in {"Name": name, **fields}.items()}
+    if call.flags["meta"]:
+        intention["Meta"] = call.flags["meta"]
+    return intention
+
+
+def _read_files(names: list[str]) -> list[dict[str, Any]]:
+    found = []
+    for name in names:
+        try:
+            intention = parsed_json(read_text(name))
+        except OSError as error:
+            raise Failed(f"Error: {file_error(error, name)}") from None
+        except Failed as error:
+            raise Failed(f"Error: {name}: {error}") from None
+        if not isinstance(intention, dict):
+            raise Failed(f"Error: {name}: it holds no object")
+        if intention.get("Permissions"):
+            raise Failed(
+                f"Error: cannot create L7 intention from file {go_quoted(name)} using this CLI;"
+                " use 'consul config write' instead"
+            )
+        found.append(intention)
+    return found
+
+
+def _replaced(client: Client, intention: dict[str, Any]) -> bool:
+    """Replace the intention for the same services. @return: whether there was one."""
+    source, destination = _service(intention, "Source"), _service(intention, "Destination")
+    which = f"with source {go_quoted(source)} and destination {go_quoted(destination)}"
+    old = _read(client, f"Error looking up intention for replacement {which}", source, destination)
+    if old is None:
+        return False
+    client.call("PUT", api_path(_PATH, old.get("ID") or ""), body=intention, lead=f"Error replacing intention {which}")
+    return True
+
+
+@command(*HTTP_FLAGS)
+def delete(call: Call) -> None:
+    """
+    Usage: txconsul intention delete [options] SOURCE DESTINATION
+           txconsul intention delete [options] ID
+
+      Deletes an intention. With SOURCE and DESTINATION, it is no error if there
+      is none.
+
+          $ txconsul intention delete web db
+    """
+    client = call.client()
+    if len(call.rest) not in (1, 2):
+        raise Failed("command requires exactly 1 or 2 arguments")
+    client.call("DELETE", *_path_of(call.rest), lead="Error deleting the intention")
+    call.print("Intention deleted.")
+
+
+@command(*HTTP_FLAGS)
+def check(call: Call) -> int:
+    """
+    Usage: txconsul intention check [options] SOURCE DESTINATION
+
+      Checks whether one service may connect to another: "Allowed" with exit
+      status 0, or "Denied" with 1. Status 2 means that the check failed.
+
+          $ txconsul intention check web db
+    """
+    if len(call.rest) != 2:
+        call.print_error("Error: command requires exactly two arguments: src and dst")
+        return 2
+    source, destination = call.rest
+    pair = {"source": source, "destination": destination, "source-type": "consul"}
+    try:
+        answer = call.client().call("GET", f"{_PATH}/check", pair, lead="Error checking the connection")
+        allowed = answer.fields().get("Allowed")
+    except Failed as error:
+        call.print_error(str(error))
+        return 2
+    call.print("Allowed" if allowed else "Denied")
+    return 0 if allowed else 1
+
+
+@command(
+    Flag("destination", BOOL, "List intentions whose destination is the service, which is the default."),
+    Flag("source", BOOL, "List intentions whose source is the service."),
+    *HTTP_FLAGS,
+)
+def match(call: Call) -> None:
+    """
+    Usage: txconsul intention match [options] SERVICE
+
+      Lists the intentions that apply to connections to a service, the highest
+      precedence first. With -source, those for connections from the service.
+
+          $ txconsul intention match db
+          $ txconsul intention match -source web
+    """
+    if len(call.rest) != 1:
+        raise Failed("Error: command requires exactly one argument: src or dst")
+    if call.flags["source"] and call.flags["destination"]:
+        raise Failed("Error: only one of -source or -destination may be specified")
+    name, by = call.rest[0], "source" if call.flags["source"] else "destination"
+    params = {"by": by, "name": name}
+    answer = call.client().call("GET", f"{_PATH}/match", params, lead="Error matching the connection")
+    for intention in answer.fields().get(name) or ():
+        call.print(_summary(intention))

@@ -1,0 +1,144 @@
+"""C{txconsul connect proxy}: run the service mesh's built-in proxy in this process."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.commands.mesh.sidecar_registration import SIDECAR_FLAGS, proxy_id
+from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.errors import InvalidRequest
+from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
+from txconsul.language.host_port import split_address
+
+if TYPE_CHECKING:
+    from txconsul.cli.settings import Settings as ClientSettings
+    from txconsul.proxy.agent_client import AgentAddress
+    from txconsul.proxy.settings import Public, Settings
+
+
+@command(
+    *SIDECAR_FLAGS,
+    Flag("service", STRING, "Name of the service, for a proxy without a registration."),
+    Flag("upstream", LIST, "With -service: NAME:PORT or NAME:ADDRESS:PORT. May be repeated."),
+    Flag("listen", STRING, "With -service: `address` and port for connections from the mesh."),
+    Flag("service-addr", STRING, "With -listen: `address` and port of the program."),
+    Flag("register", BOOL, "With -listen: register the proxy, so that other services find it."),
+    Flag("register-id", STRING, "With -register: suffix of the registration's ID, if the service has several proxies."),
+    Flag("log-level", STRING, "How much to log: trace, debug, info, warn or error.", default="info"),
+    Flag("log-json", BOOL, "Write the log as JSON."),
+    *CLIENT_FLAGS,
+    *SERVER_FLAGS,
+)
+def run(call: Call) -> int:
+    """
+    Usage: txconsul connect proxy [options]
+
+      Runs a proxy that connects a program to the service mesh, until an interrupt.
+      It accepts mutual TLS from services that the intentions allow. Connections to
+      an upstream's port go to an instance of that service. The token needs
+      service:write for the service.
+
+      Run the sidecar proxy that is registered for a service:
+
+          $ txconsul connect proxy -sidecar-for web
+
+      Run a proxy without a registration, for tests. It stands for "web", with the
+      upstream "db" at port 8181, and forwards port 8443 to the program's port 8080:
+
+          $ txconsul connect proxy -service web -upstream db:8181 \\
+              -listen :8443 -service-addr 127.0.0.1:8080 -register
+    """
+    from txconsul.agent.logs.formatting import LEVELS
+
+    if call.rest:
+        raise Failed("Should have no non-flag arguments.")
+    if call.flags["log-level"].lower() not in LEVELS:
+        raise Failed(f"Invalid log level: {call.flags['log-level']}. Valid log levels are {', '.join(LEVELS)}")
+    id, settings = proxy_id(call), None
+    if not id:
+        try:
+            settings = _settings_of_flags(call)
+        except InvalidRequest as error:
+            raise Failed(str(error)) from None
+    if call.flags["register"] and (settings is None or settings.public is None):
+        raise Failed("-register may only be specified with -service and -listen")
+    call.client()  # reports a wrong address of the agent before the proxy starts
+    _serve(call, id, settings)
+    return 0
+
+
+def _place(settings: ClientSettings) -> AgentAddress:
+    """The agent's address and credentials for the proxy."""
+    from twisted.internet.endpoints import quoteStringArgument
+
+    from txconsul.net.tls.certificates import identity
+    from txconsul.net.tls.client import ClientTLS
+    from txconsul.proxy.agent_client import AgentAddress
+
+    secure = None
+    host, port = (
+        ("localhost", 0)
+        if settings.unix
+        else split_address(settings.address, 443 if settings.scheme == "https" else 80)
+    )
+    if settings.scheme == "https":
+        own = identity(settings.client_cert, settings.client_key, settings.ca_file, settings.ca_path)
+        secure = ClientTLS(own, verify=settings.verify).creator(settings.server_name or host)
+    place = (
+        f"unix:path={quoteStringArgument(settings.address)}"
+        if settings.unix
+        else f"tcp:host={quoteStringArgument(host)}:port={port}"
+    )
+    return AgentAddress(place, settings.credentials, dict(settings.params), settings.prefix, secure)
+
+
+def _settings_of_flags(call: Call) -> Settings:
+    """The proxy's settings from the flags. @raise InvalidRequest: they are incomplete."""
+    from txconsul.proxy.settings import Settings, read_upstream
+
+    if not call.flags["service"]:
+        raise InvalidRequest("One of -sidecar-for, -proxy-id and -service says what the proxy is to do")
+    upstreams = tuple(map(read_upstream, call.flags["upstream"]))
+    return Settings(call.flags["service"], _public(call), upstreams)
+
+
+def _public(call: Call) -> Public | None:
+    from txconsul.proxy.settings import Public
+
+    listen, program = call.flags["listen"], call.flags["service-addr"]
+    if not listen:
+        return None
+    if not program:
+        raise InvalidRequest("-service-addr must be specified with -listen so the proxy knows the service's address")
+    try:
+        address, port = split_address(listen)
+        return Public(address, port, split_address(program))
+    except ValueError as error:
+        raise InvalidRequest(str(error)) from None
+
+
+def _serve(call: Call, id: str, settings: Settings | None) -> None:
+    import time
+    from random import Random
+
+    from twisted.internet import reactor
+
+    from txconsul.agent.logs.formatting import begin
+    from txconsul.net.direct import DirectNetwork
+    from txconsul.process import handle_signals, monotonic, raise_file_limit
+    from txconsul.proxy.agent_client import AgentClient
+    from txconsul.proxy.proxy import Proxy
+    from txconsul.proxy.registration import Registration
+
+    running: Any = reactor
+    monotonic(running)
+    begin(call.flags["log-level"], call.flags["log-json"], None)
+    agent = AgentClient(DirectNetwork(running), _place(call.settings()))
+    proxy = Proxy(agent, Random(), time.time, settings=settings, id=id, files=raise_file_limit())
+    if call.flags["register"] and settings is not None and settings.public is not None:
+        Registration(agent, settings.service, settings.public, call.flags["register-id"]).setServiceParent(proxy)
+    running.callWhenRunning(proxy.startService)
+    running.callWhenRunning(handle_signals, running, lambda: None)
+    running.addSystemEventTrigger("before", "shutdown", proxy.stopService)
+    running.run()

@@ -1,0 +1,42 @@
+"""
+The registration of the proxy that C{connect envoy} and C{connect proxy} run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from txconsul.cli.command_call import Call, Failed
+from txconsul.language.go.flags import STRING, Flag
+
+SIDECAR_FLAGS = (
+    Flag("sidecar-for", STRING, "ID of the service whose proxy this is. Also set by CONNECT_SIDECAR_FOR."),
+    Flag("proxy-id", STRING, "ID of the proxy's own registration. Also set by CONNECT_PROXY_ID."),
+)
+
+
+def proxy_id(call: Call) -> str:
+    """The proxy's service ID; empty where the flags name none. @raise Failed: it cannot be found."""
+    id: str = call.flags["proxy-id"] or call.environment.get("CONNECT_PROXY_ID", "")
+    service = call.flags["sidecar-for"] or call.environment.get("CONNECT_SIDECAR_FOR", "")
+    if id or not service:
+        return id
+
+    def is_sidecar(registration: dict[str, Any]) -> bool:
+        owner = str((registration.get("Proxy") or {}).get("DestinationServiceID", ""))
+        return registration.get("Kind") == "connect-proxy" and owner.lower() == service.lower()
+
+    return only_registration(call, is_sidecar, f"sidecar proxy registered for {service}")
+
+
+def only_registration(call: Call, is_wanted: Callable[[dict[str, Any]], bool], what: str) -> str:
+    """The ID of the agent's only service of this description. @raise Failed: there is none, or several."""
+    answer = call.client().call("GET", "/v1/agent/services", lead=f"Failed looking for a {what}")
+    found = [id for id, registration in answer.fields().items() if is_wanted(registration)]
+    if not found:
+        raise Failed(f"No {what}")
+    if len(found) > 1:
+        ids = ", ".join(sorted(found))
+        raise Failed(f"More than one {what}.\n    Start proxy with -proxy-id and one of the following IDs: {ids}")
+    return found[0]

@@ -1,0 +1,161 @@
+"""C{txconsul operator autopilot}."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from txconsul.cli.api_client import Client, Params
+from txconsul.cli.command_call import Call, command
+from txconsul.cli.go_error_messages import go_quoted
+from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.language.duration import format_duration
+from txconsul.language.go.flags import OPTIONAL_BOOL, OPTIONAL_DURATION, OPTIONAL_STRING, OPTIONAL_UINT, STRING, Flag
+
+_PATH = "/v1/operator/autopilot/configuration"
+_SETTINGS = (
+    "CleanupDeadServers",
+    "LastContactThreshold",
+    "MaxTrailingLogs",
+    "MinQuorum",
+    "ServerStabilizationTime",
+    "RedundancyZoneTag",
+    "DisableUpgradeMigration",
+    "UpgradeVersionTag",
+)
+#: Settings that are shown in quotes, since they may be empty.
+_QUOTED = frozenset({"RedundancyZoneTag", "UpgradeVersionTag"})
+
+
+def _fetch_config(client: Client, params: Params) -> dict[str, object]:
+    """
+    Autopilot's settings, as in the API.
+
+    @raise Failed: the request fails.
+    """
+    return client.call("GET", _PATH, params, lead="Error querying Autopilot configuration").fields()
+
+
+@command(*CLIENT_FLAGS, *SERVER_FLAGS)
+def get_config(call: Call) -> None:
+    """
+    Usage: txconsul operator autopilot get-config [options]
+
+      Shows autopilot's settings: how the leader adds and removes servers.
+    """
+    config = _fetch_config(call.client("Error initializing client: "), call.stale)
+    for name in _SETTINGS:
+        value = config.get(name, "")
+        if name in _QUOTED:
+            value = go_quoted(str(value))
+        call.print(f"{name} = {str(value).lower() if isinstance(value, bool) else value}")
+
+
+_FIELDS = {
+    "cleanup-dead-servers": "CleanupDeadServers",
+    "max-trailing-logs": "MaxTrailingLogs",
+    "min-quorum": "MinQuorum",
+    "last-contact-threshold": "LastContactThreshold",
+    "server-stabilization-time": "ServerStabilizationTime",
+    "redundancy-zone-tag": "RedundancyZoneTag",
+    "disable-upgrade-migration": "DisableUpgradeMigration",
+    "upgrade-version-tag": "UpgradeVersionTag",
+}
+_DURATIONS = frozenset({"last-contact-threshold", "server-stabilization-time"})
+
+
+@command(
+    Flag("cleanup-dead-servers", OPTIONAL_BOOL, "Remove failed servers from the Raft configuration."),
+    Flag("max-trailing-logs", OPTIONAL_UINT, "How many log entries a healthy server may be behind the leader."),
+    Flag("min-quorum", OPTIONAL_UINT, "How many voters autopilot keeps, even if some of them have failed."),
+    Flag("last-contact-threshold", OPTIONAL_DURATION, "How long ago a healthy server's last contact may be."),
+    Flag("server-stabilization-time", OPTIONAL_DURATION, "How long a server must be healthy to become a voter."),
+    Flag("redundancy-zone-tag", OPTIONAL_STRING, "Stored, but without effect. Only Consul Enterprise uses it."),
+    Flag("disable-upgrade-migration", OPTIONAL_BOOL, "Stored, but without effect. Only Consul Enterprise uses it."),
+    Flag("upgrade-version-tag", OPTIONAL_STRING, "Stored, but without effect. Only Consul Enterprise uses it."),
+    *CLIENT_FLAGS,
+    *SERVER_FLAGS,
+)
+def set_config(call: Call) -> int:
+    """
+    Usage: txconsul operator autopilot set-config [options]
+
+      Changes autopilot's settings: how the leader adds and removes servers. The
+      settings that no flag names stay. The command fails if another change happens
+      at the same time.
+    """
+    client = call.client("Error initializing client: ")
+    config = _fetch_config(client, {})
+    for flag, name in _FIELDS.items():
+        value = call.flags[flag]
+        if value is not None:
+            config[name] = format_duration(value) if flag in _DURATIONS else value
+    params = {"cas": str(config.get("ModifyIndex", 0))}
+    answer = client.call("PUT", _PATH, params, body=config, lead="Error setting Autopilot configuration")
+    if answer.read().strip() == b"true":
+        call.print("Configuration updated!")
+        return 0
+    call.print("Configuration could not be atomically updated, please try again")
+    return 1
+
+
+_GROUP = {
+    "Healthy": "Healthy",
+    "Failure Tolerance": "FailureTolerance",
+    "Optimistic Failure Tolerance": "OptimisticFailureTolerance",
+    "Leader": "Leader",
+}
+_SERVER = {
+    "Name": "Name",
+    "Address": "Address",
+    "Version": "Version",
+    "Status": "Status",
+    "Node Type": "NodeType",
+    "Node Status": "NodeStatus",
+    "Healthy": "Healthy",
+    "Last Contact": "LastContact",
+    "Last Term": "LastTerm",
+    "Last Index": "LastIndex",
+}
+
+
+@command(Flag("format", STRING, "Output format: pretty or json.", default="pretty"), *CLIENT_FLAGS, *SERVER_FLAGS)
+def state(call: Call) -> None:
+    """
+    Usage: txconsul operator autopilot state [options]
+
+      Shows the health of each server, and how many servers may fail.
+    """
+    client = call.client("Error initializing client: ")
+    state = client.call(
+        "GET", "/v1/operator/autopilot/state", call.stale, lead="Error querying Autopilot state"
+    ).fields()
+    if call.wants_json():
+        call.print(json.dumps(state, indent=4, ensure_ascii=False))
+    else:
+        call.print("\n".join(_pretty(state)) + "\n")
+
+
+def _pretty(state: Mapping[str, Any]) -> Iterator[str]:
+    for title, name in _GROUP.items():
+        yield f"{title + ':':<30}{_text(state.get(name))}"
+    yield "Voters:"
+    for id in state.get("Voters") or ():
+        yield f"   {id}"
+    yield "Servers:"
+    for id, server in sorted((state.get("Servers") or {}).items()):
+        yield f"   {id}"
+        for title, name in _SERVER.items():
+            yield f"      {title + ':':<17}{_text(server.get(name))}"
+        if server.get("ReadReplica"):
+            yield f"      {'Read Replica:':<17}true"
+        meta = server.get("Meta") or {}
+        if meta:
+            yield "      Meta"
+            for key, value in sorted(meta.items()):
+                yield f"         {go_quoted(key)}: {go_quoted(value)}"
+
+
+def _text(value: object) -> str:
+    return str(value).lower() if isinstance(value, bool) else str(value)

@@ -1,0 +1,204 @@
+"""C{txconsul operator raft}."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from txconsul.cli.api_client import ApiError
+from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.go_error_messages import go_quoted
+from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.cli.tables import table
+from txconsul.errors import TxconsulError
+from txconsul.language.go.flags import BOOL, STRING, Flag
+
+if TYPE_CHECKING:
+    from txconsul.records.raft.log import Configuration
+    from txconsul.storage.directory import DataDirectory
+
+_COLUMNS = ("Node", "ID", "Address", "State", "Voter", "RaftProtocol", "Commit Index", "Trails Leader By")
+
+
+def peers_table(configuration: Mapping[str, Any]) -> str:
+    """
+    The servers, and how far each is behind the leader.
+
+    @param configuration: the answer of C{/v1/operator/raft/configuration}.
+    """
+    servers = configuration.get("Servers")
+    servers = [server for server in servers if isinstance(server, dict)] if isinstance(servers, list) else []
+    last = next((_last_index(server) for server in servers if server.get("Leader")), 0)
+    return table([_COLUMNS, *(_row(server, last) for server in servers)])
+
+
+def _last_index(server: Mapping[str, Any]) -> int:
+    index = server.get("LastIndex")
+    return index if isinstance(index, int) else 0
+
+
+def _row(server: Mapping[str, Any], last: int) -> list[str]:
+    behind = last - _last_index(server)
+    return [
+        *(str(server.get(name, "")) for name in ("Node", "ID", "Address")),
+        "leader" if server.get("Leader") else "follower",
+        str(bool(server.get("Voter"))).lower(),
+        str(server.get("ProtocolVersion") or "<=1"),
+        str(_last_index(server)),
+        "-" if server.get("Leader") else f"{behind} commit{'' if behind == 1 else 's'}",
+    ]
+
+
+@command(*CLIENT_FLAGS, *SERVER_FLAGS)
+def list_peers(call: Call) -> None:
+    """
+    Usage: txconsul operator raft list-peers [options]
+
+      Lists the servers that replicate the state: the leader, the voters, and how
+      far each is behind the leader. Without a leader, use -stale.
+    """
+    client = call.client("Error initializing client: ")
+    lead = "Error getting peers: Failed to retrieve raft configuration"
+    found = client.call("GET", "/v1/operator/raft/configuration", call.stale, lead=lead).fields()
+    call.print(peers_table(found))
+
+
+@command(
+    Flag("address", STRING, "Address of the server, IP:port."),
+    Flag("id", STRING, "ID of the server."),
+    *CLIENT_FLAGS,
+    *SERVER_FLAGS,
+)
+def remove_peer(call: Call) -> None:
+    """
+    Usage: txconsul operator raft remove-peer [options]
+
+      Removes a server from the Raft configuration, by its address or its ID, if it
+      is lost for good. Autopilot adds a server again that is still a member of the
+      cluster: use 'txconsul force-leave' for it.
+    """
+    client = call.client("Error initializing client: ")
+    given = {name: call.flags[name] for name in ("address", "id") if call.flags[name]}
+    if not given:
+        raise Failed("Error removing peer: an address or id is required for the peer to remove")
+    if len(given) > 1:
+        raise Failed("Error removing peer: cannot give both an address and id")
+    client.call("DELETE", "/v1/operator/raft/peer", given, lead="Error removing peer")
+    ((name, value),) = given.items()
+    call.print(f"Removed peer with {name} {go_quoted(value)}")
+
+
+_FAILED = "Error transfering leadership: Failed to transfer leadership"
+
+
+@command(Flag("id", STRING, "ID of the new leader."), *CLIENT_FLAGS, *SERVER_FLAGS)
+def transfer_leader(call: Call) -> None:
+    """
+    Usage: txconsul operator raft transfer-leader [options]
+
+      Transfers the leadership to the server with the given ID, or to one that is
+      up to date. Writes wait for a moment, and none is lost.
+    """
+    client = call.client("Error initializing client: ")
+    id = call.flags["id"]
+    try:
+        answer = client.call("POST", "/v1/operator/raft/transfer-leader", {"id": id} if id else {}).fields()
+    except ApiError as error:
+        raise Failed(f"{_FAILED} {error}") from None
+    if not answer.get("Success"):
+        raise Failed(_FAILED)
+    call.print("Success")
+
+
+_COMPARE = """\
+Nothing was changed. Compare this with the other servers that are left: the
+newest data has the one whose newest entry is of the highest term and, of those
+with the same term, has the highest index. Have that one go on with -alone.
+Data that no server which is left has, is lost."""
+_NEXT = """\
+When its agent is started, this server leads a group of its own, with all data
+that it has. Then, for each other server, whether it was left or is new:
+
+  1. Make sure that its agent does not run.
+  2. Move its data directory to a safe place. Servers that still have their old
+     data could elect a leader among themselves.
+  3. Start its agent, which must join this one (retry_join). It is given the
+     data, and a vote when it was well for a while.
+
+'txconsul operator raft list-peers' shows how far that is."""
+
+
+@command(
+    Flag("address", STRING, "With -alone: the new address of the server, IP:port, if it has changed."),
+    Flag("alone", BOOL, "Make this server the only one at its next start, with all its data."),
+    Flag("data-dir", STRING, "Data directory of an agent that does not run."),
+)
+def recover(call: Call) -> None:
+    """
+    Usage: txconsul operator raft recover [options]
+
+      Recovers a cluster that has lost more than half of its servers for good, and
+      therefore cannot elect a leader. Stop the agents of the other servers. Then
+      show on each machine how new the server's data is:
+
+          $ txconsul operator raft recover -data-dir=/var/lib/txconsul
+
+      Choose the server with the newest data, run this, and start its agent:
+
+          $ txconsul operator raft recover -data-dir=/var/lib/txconsul -alone
+
+      Then move the data directories of all other servers to a safe place, and start
+      their agents. They join the first one.
+    """
+    path = call.required("data-dir", "Must specify -data-dir")
+    if call.flags["address"] and not call.flags["alone"]:
+        raise Failed("-address is of use with -alone only")
+    from txconsul.storage.directory import DataDirectory, load_node_id
+
+    directory = DataDirectory(path)
+    if not (directory.path / "format").exists():
+        raise Failed(f"{directory.path} is no data directory of txconsul")
+    try:
+        directory.open()
+        try:
+            node_id = load_node_id(directory.node_id) or ""
+            latest = _show_data(call, directory, node_id)
+            if call.flags["alone"]:
+                _write_peers_file(directory, node_id, call.flags["address"], latest)
+        finally:
+            directory.close()
+    except TxconsulError as error:
+        raise Failed(str(error)) from None
+    call.print(_NEXT if call.flags["alone"] else _COMPARE)
+
+
+def _show_data(call: Call, directory: DataDirectory, node_id: str) -> Configuration:
+    """Show how new the data is, and the servers of the Raft configuration. @return: that configuration."""
+    from txconsul.consensus.startup import last_known
+    from txconsul.records.operator.snapshot import SnapshotMeta
+    from txconsul.records.raft.log import Suffrage
+    from txconsul.storage.disk_thread import Inline
+    from txconsul.storage.segments import SegmentLog
+    from txconsul.storage.snapshots import SnapshotStore
+
+    metas = SnapshotStore(str(directory.snapshots), Inline()).list()
+    log, latest = last_known(SegmentLog(str(directory.raft), Inline()), metas[0] if metas else SnapshotMeta())
+    if not log.last:
+        raise Failed(f"The server of {directory.path} has no data: there is nothing to recover")
+    call.print(f"Server {node_id}\nNewest entry: term {log.last_term}, index {log.last}\n")
+    rows = [[server.id, server.address, str(server.suffrage == Suffrage.VOTER).lower()] for server in latest.servers]
+    call.print(table([["ID", "Address", "Voter"], *rows]) + "\n")
+    return latest
+
+
+def _write_peers_file(directory: DataDirectory, node_id: str, address: str, latest: Configuration) -> None:
+    """Write the peers file, which the next start reads."""
+    from txconsul.agent.server.peers_file import Peer, PeersFile
+
+    address = address or next((server.address for server in latest.servers if server.id == node_id), "")
+    if not address:
+        raise Failed("Its group did not know this server: say with -address where it is reached")
+    try:
+        PeersFile(directory.raft).write([Peer(node_id, address)])
+    except ValueError as error:
+        raise Failed(str(error)) from None

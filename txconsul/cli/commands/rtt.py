@@ -1,0 +1,101 @@
+"""C{txconsul rtt}: estimate the round trip time between two nodes."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from txconsul.cli.api_client import Client
+from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.command_table import SHOW_HELP
+from txconsul.cli.go_error_messages import go_quoted
+from txconsul.cli.settings import CLIENT_FLAGS
+from txconsul.codec import json
+from txconsul.errors import TxconsulError
+from txconsul.language.go.flags import BOOL, Flag
+from txconsul.records.catalog.coordinates import Coordinate, Position
+from txconsul.serf.coordinate import closest_segment, compatible, distance
+
+_MILLISECOND = 1_000_000
+
+
+@command(Flag("wan", BOOL, "Compare servers of all datacenters instead of nodes of one."), *CLIENT_FLAGS)
+def run(call: Call) -> int | None:
+    """
+    Usage: txconsul rtt [options] node1 [node2]
+
+      Estimates the round trip time between two nodes from their network
+      coordinates, without a new measurement. The second node is by default that of
+      the agent.
+
+          $ txconsul rtt web-1 web-2
+
+      With -wan the nodes are servers of any datacenters, named NODE.DATACENTER.
+      Coordinates of the WAN and those of a datacenter cannot be compared.
+    """
+    nodes = list(call.rest)
+    if not 1 <= len(nodes) <= 2:
+        call.print_error("One or two node names must be specified\n")
+        return SHOW_HELP
+    client = call.client()
+    wan = call.flags["wan"]
+    if len(nodes) == 1:
+        nodes.append(_own_name(client, wan))
+    pair = _of_servers(client, nodes) if wan else _of_nodes(client, nodes)
+    positions: list[Position] = []
+    for name, position in zip(nodes, pair, strict=True):
+        if position is None:
+            raise Failed(f"Could not find a coordinate for node {go_quoted(name)}")
+        positions.append(position)
+    one, other = positions
+    if not compatible(one, other):
+        raise Failed(f"The coordinates of {nodes[0]} and {nodes[1]} have different numbers of dimensions")
+    call.print(
+        f"Estimated {nodes[0]} <-> {nodes[1]} rtt: {distance(one, other) / _MILLISECOND:.3f} ms"
+        f" (using {'WAN' if wan else 'LAN'} coordinates)"
+    )
+    return None
+
+
+def _own_name(client: Client, wan: bool) -> str:
+    config = client.call("GET", "/v1/agent/self", lead="Unable to look up agent info").fields().get("Config")
+    if not isinstance(config, dict):
+        raise Failed("Unable to look up agent info: it has no Config")
+    name = str(config.get("NodeName", ""))
+    return f"{name}.{config.get('Datacenter', '')}" if wan else name
+
+
+def _of_nodes(client: Client, nodes: list[str]) -> tuple[Position | None, Position | None]:
+    """The coordinates of two nodes in the same segment."""
+    found: tuple[dict[str, Position], dict[str, Position]] = ({}, {})
+    for entry in _read(_objects(client, "/v1/coordinate/nodes")):
+        for name, positions in zip(nodes, found, strict=True):
+            if entry.node.lower() == name.lower() and entry.coord is not None:
+                positions[entry.segment] = entry.coord
+    return closest_segment(*found)
+
+
+def _of_servers(client: Client, nodes: list[str]) -> tuple[Position | None, Position | None]:
+    """The coordinates of two servers in the same area."""
+    names = [tuple(name.split(".")) for name in nodes]
+    if any(len(parts) != 2 for parts in names):
+        raise Failed("Node names must be specified as <node name>.<datacenter> with -wan")
+    areas: dict[str, dict[tuple[str, str], Position]] = {}
+    for each in _objects(client, "/v1/coordinate/datacenters"):
+        datacenter, area = str(each.get("Datacenter", "")), areas.setdefault(str(each.get("AreaID", "")), {})
+        for entry in _read(each.get("Coordinates") or []):
+            if entry.coord is not None:
+                area[entry.node.lower(), datacenter] = entry.coord
+    for area in areas.values():
+        one, other = (area.get((name.lower(), datacenter)) for name, datacenter in names)
+        if one is not None and other is not None:
+            return one, other
+    return None, None
+
+
+def _objects(client: Client, path: str) -> list[dict[str, Any]]:
+    return client.call("GET", path, lead="Error getting coordinates").objects()
+
+
+def _read(entries: Any) -> list[Coordinate]:
+    with failing("Error getting coordinates", TxconsulError, TypeError):
+        return [json.from_json(Coordinate, entry) for entry in entries]

@@ -1,0 +1,128 @@
+"""C{txconsul snapshot decode}: show a snapshot's records as JSON, without an agent."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from ipaddress import ip_address
+from typing import Any
+
+from txconsul.cli.command_call import Call, command, failing
+from txconsul.cli.commands.snapshot.file import named_file, open_snapshot
+from txconsul.cli.commands.snapshot.inspect import StateReader, type_name
+from txconsul.codec import json
+from txconsul.codec.gomsgpack import BadMessage, from_wire, unpack, unpack_first
+from txconsul.records.acl.objects import ACLAuthMethod, ACLBindingRule, ACLPolicy, ACLRole, ACLToken
+from txconsul.records.base import Record
+from txconsul.records.catalog.coordinates import Coordinate
+from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.catalog.prepared_queries import PreparedQuery
+from txconsul.records.command import Command
+from txconsul.records.kv.keys import DirEntry
+from txconsul.records.kv.sessions import Session
+from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CARoot
+from txconsul.records.mesh.federation import FederationStateRequest
+from txconsul.records.mesh.virtual_ip import FreeVirtualIP, ServiceVirtualIP
+from txconsul.records.operator.autopilot import AutopilotConfig, SystemMetadataEntry
+
+#: The record of each type. Other types are shown without one.
+_RECORDS: dict[int, type[Record]] = {
+    Command.REGISTER: RegisterRequest,
+    Command.KVS: DirEntry,
+    Command.SESSION: Session,
+    Command.TOMBSTONE: DirEntry,
+    Command.ACL_TOKEN_SET: ACLToken,
+    Command.ACL_POLICY_SET: ACLPolicy,
+    Command.ACL_ROLE_SET: ACLRole,
+    Command.ACL_BINDING_RULE_SET: ACLBindingRule,
+    Command.ACL_AUTH_METHOD_SET: ACLAuthMethod,
+    Command.PREPARED_QUERY: PreparedQuery,
+    Command.AUTOPILOT: AutopilotConfig,
+    Command.CONNECT_CA: CARoot,
+    Command.CONNECT_CA_PROVIDER_STATE: CAConsulProviderState,
+    Command.CONNECT_CA_CONFIG: CAConfiguration,
+    Command.FEDERATION_STATE: FederationStateRequest,
+    Command.SYSTEM_METADATA: SystemMetadataEntry,
+}
+
+
+@command(repeats_errors=True)
+def run(call: Call) -> None:
+    """
+    Usage: txconsul snapshot decode [options] FILE
+
+      Shows each record of a snapshot as a line of JSON:
+
+          $ txconsul snapshot decode monday.snap
+          {"Data":{"Index":23, ...},"Type":"SnapshotHeader"}
+          {"Data":{"Key":"app/one", ...},"Type":"KVS"}
+
+      Values of keys are in base64, as in the HTTP API. Beware: a snapshot contains
+      secrets, such as tokens and the private keys of the mesh's authority.
+
+      FILE may also be a state.bin in a server's data directory, with its meta.json
+      in the same folder.
+    """
+    name = named_file(call)
+    with open_snapshot(name) as (meta, state):
+        call.print(_line("SnapshotHeader", meta))
+        reader = StateReader(state.read)
+        readers = _readers()
+        with failing("Error extracting snapshot data", BadMessage):
+            reader.value("the header")
+            while (number := reader.type_byte()) is not None:
+                name = type_name(number)
+                value = reader.value(f"msg type {name}")
+                call.print(_line(name, readers.get(number, _plain)(value)))
+
+
+def _readers() -> dict[int, Callable[[Any], Any]]:
+    """By record type, the function from a decoded value to what is shown."""
+    readers: dict[int, Callable[[Any], Any]] = {number: from_wire(record) for number, record in _RECORDS.items()}
+    readers[Command.COORDINATE_BATCH_UPDATE] = _coordinates
+    readers[Command.SERVICE_VIRTUAL_IP] = _with_address(ServiceVirtualIP)
+    readers[Command.FREE_VIRTUAL_IP] = _with_address(FreeVirtualIP)
+    readers[Command.CONFIG_ENTRY] = _config_entry
+    return readers
+
+
+def _coordinates(value: Any) -> list[Coordinate]:
+    if type(value) is not list:
+        raise BadMessage("coordinates that are no list")
+    return list(map(from_wire(Coordinate), value))
+
+
+def _with_address(record: type[Record]) -> Callable[[Any], Any]:
+    """Virtual IP addresses are sixteen bytes in the snapshot, and text in the output."""
+    read, show = from_wire(record), json.to_json(record)
+
+    def shown(value: Any) -> Any:
+        found: Any = read(value)
+        address = ip_address(found.ip) if found.ip and len(found.ip) in (4, 16) else None
+        return {**show(found), "IP": str(getattr(address, "ipv4_mapped", None) or address or "")}
+
+    return shown
+
+
+def _config_entry(value: Any) -> Any:
+    """Decode a request that is packed into bytes, after the name of its kind."""
+    if type(value) is not bytes:
+        raise BadMessage("a config entry that is no bytes")
+    return _plain(unpack(unpack_first(value)[1]))
+
+
+def _line(name: str, data: Any) -> bytes:
+    return json.encode({"Data": data, "Type": name})
+
+
+def _plain(value: Any) -> Any:
+    """Make JSON's types of a msgpack value whose record type is unknown."""
+    match value:
+        case bytes():
+            return value.decode("utf-8", "replace")
+        case dict():
+            return {str(_plain(name)): _plain(item) for name, item in value.items()}
+        case list():
+            return [_plain(item) for item in value]
+        case bool() | int() | float() | None:
+            return value
+    return str(value)

@@ -1,0 +1,115 @@
+"""
+Reads and checks snapshot files.
+
+The modules of the servers' storage are imported when a file is opened, since they import Twisted.
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import BinaryIO
+
+from txconsul.cli.command_call import Call, Failed, failing
+from txconsul.cli.go_error_messages import file_error, system_error
+from txconsul.errors import Corrupt, TxconsulError
+from txconsul.records.command import Command
+from txconsul.records.operator.snapshot import SnapshotMeta
+
+_GZIP_MAGIC = b"\x1f\x8b"
+#: The field of keys that expire.
+_EXPIRY = b"ExpiresAt"
+_PIECE_BYTES = 1 << 20
+
+
+def named_file(call: Call) -> str:
+    """The command's only argument, a file name. @raise Failed: there is none, or more."""
+    if not call.rest:
+        raise Failed("Missing FILE argument")
+    if len(call.rest) > 1:
+        raise Failed(f"Too many arguments (expected 1, got {len(call.rest)})")
+    return call.rest[0]
+
+
+@contextmanager
+def open_snapshot(name: str) -> Iterator[tuple[SnapshotMeta, BinaryIO]]:
+    """
+    Open a snapshot: its metadata, and its state as a file.
+
+    @param name: an archive, whose checksums are verified, or a C{state.bin} of a server, with its C{meta.json} in the
+        same folder.
+    @raise Failed: the file cannot be read, or is no snapshot.
+    """
+    with _open(name, "Error opening snapshot file: ") as file:
+        if os.path.basename(name).lower() == "state.bin":
+            yield _meta_beside(name), file
+            return
+        with tempfile.TemporaryFile() as spool:
+            yield _read(file, spool, "Error reading snapshot: "), spool
+
+
+def verify_snapshot(name: str) -> int:
+    """
+    Verify an archive's checksums.
+
+    @return: the number of keys in it that expire.
+    @raise Failed: the archive is damaged.
+    """
+    with _open(name, "Error opening snapshot file for verify: ") as file, tempfile.TemporaryFile() as spool:
+        _read(file, spool, "Error verifying snapshot file: ")
+        return _expiring_keys(spool)
+
+
+def _expiring_keys(state: BinaryIO) -> int:
+    """Decoding a million keys takes seconds, so this is done only if the field's name occurs at all."""
+    rest = b""
+    while piece := state.read(_PIECE_BYTES):
+        if _EXPIRY in rest + piece:
+            break
+        rest = piece[-len(_EXPIRY) :]
+    else:
+        return 0
+    from txconsul.codec.gomsgpack import stream
+
+    state.seek(0)
+    values = stream(state.read)
+    with failing("Error verifying snapshot file", Corrupt):
+        next(values)  # the header
+        return sum([type_ == Command.KVS and _EXPIRY in value for type_, value in zip(values, values, strict=False)])
+
+
+def _read(file: BinaryIO, spool: BinaryIO, lead: str) -> SnapshotMeta:
+    """Copy an archive's state into C{spool}, and rewind that."""
+    from txconsul.storage.snapshot_archive import open_archive
+
+    begin = file.read(len(_GZIP_MAGIC))
+    if begin != _GZIP_MAGIC:
+        reason = "gzip: invalid header" if len(begin) == len(_GZIP_MAGIC) else "unexpected EOF" if begin else "EOF"
+        raise Failed(f"{lead}failed to decompress snapshot: {reason}")
+    file.seek(0)
+    try:
+        meta, _ = open_archive(file, spool)
+    except Corrupt as error:
+        raise Failed(f"{lead}{error}") from None
+    except OSError as error:  # the file cannot be read, or the disk is full
+        raise Failed(f"{lead}{system_error(error)}") from None
+    return meta
+
+
+def _open(name: str, lead: str) -> BinaryIO:
+    try:
+        return open(os.fsencode(name), "rb")
+    except OSError as error:
+        raise Failed(lead + file_error(error, name)) from None
+
+
+def _meta_beside(name: str) -> SnapshotMeta:
+    from txconsul.storage.snapshots import decode_meta
+
+    beside = os.path.join(os.path.dirname(name), "meta.json")
+    with _open(beside, "Error reading meta.json from internal snapshot dir: ") as file:
+        data = file.read()
+    with failing("Error parsing meta.json from internal snapshot dir", TxconsulError):
+        return decode_meta(data)

@@ -1,0 +1,253 @@
+"""
+C{txconsul snapshot inspect}: count a snapshot's records and bytes, without an agent.
+
+A state file is a header and then, for each record, a type byte and a msgpack value. The header's bytes count with the
+first record.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from types import SimpleNamespace
+from typing import Any
+
+import msgpack
+
+from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.commands.snapshot.file import named_file, open_snapshot
+from txconsul.cli.go_error_messages import to_bytes
+from txconsul.cli.tables import align
+from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage
+from txconsul.language.go.flags import BOOL, INT, STRING, Flag
+from txconsul.records.command import Command
+from txconsul.records.operator.snapshot import SnapshotMeta
+
+#: Consul's names of the types.
+_NAMES: dict[int, str] = {
+    Command.ACL_LEGACY: "ACL",
+    Command.ACL_TOKEN_SET: "ACLToken",
+    Command.ACL_POLICY_SET: "ACLPolicy",
+    Command.ACL_ROLE_SET: "ACLRole",
+    Command.ACL_BINDING_RULE_SET: "ACLBindingRule",
+    Command.ACL_AUTH_METHOD_SET: "ACLAuthMethod",
+    Command.KVS: "KVS",
+    Command.PEERING_WRITE: "Peering",
+    Command.PEERING_TRUST_BUNDLE_WRITE: "PeeringTrustBundle",
+    Command.PEERING_SECRETS_WRITE: "PeeringSecret",
+    Command.RESOURCE_OPERATION: "Resource",
+    Command.UPDATE_VIRTUAL_IP: "UpdateManualVirtualIPRequestType",
+    34: "KindServiceName",  # reserved; not in Command
+}
+_NAMES |= {
+    command: "".join(word if word in ("ACL", "CA", "IP") else word.capitalize() for word in command.name.split("_"))
+    for command in Command
+    if command not in _NAMES
+}
+
+#: Bytes to read at once.
+_READ_BYTES = 1 << 18
+
+
+@dataclass
+class Group:
+    """The number and size of some records."""
+
+    name: str
+    size: int = 0
+    count: int = 0
+
+
+@dataclass(frozen=True)
+class KeyGrouping:
+    """
+    How to group keys.
+
+    @ivar depth: the number of parts between slashes in a group's name.
+    @ivar prefix: only keys with this prefix are counted.
+    """
+
+    depth: int = 2
+    prefix: bytes = b""
+
+
+@dataclass
+class Survey:
+    """
+    What a state file holds.
+
+    @ivar types: by the type's name.
+    @ivar keys: by the first parts of the key; empty unless L{KeyGrouping} were given.
+    @ivar size: bytes of all records.
+    """
+
+    types: dict[str, Group] = field(default_factory=dict)
+    keys: dict[str, Group] = field(default_factory=dict)
+    size: int = 0
+
+    @property
+    def keys_size(self) -> int:
+        """Bytes of the keys that were grouped."""
+        return sum(group.size for group in self.keys.values())
+
+
+def survey(read: Callable[[int], bytes], groups: KeyGrouping | None) -> Survey:
+    """
+    Read a state file from its beginning.
+
+    @param read: returns up to so many bytes, none at the end.
+    @param groups: None to count no keys.
+    @raise BadMessage: the file is malformed or cut off.
+    """
+    found = Survey()
+    reader = StateReader(read)
+    reader.value("the header")
+    while (number := reader.type_byte()) is not None:
+        name = type_name(number)
+        value = reader.value(f"msg type {name}")
+        size = reader.offset - found.size
+        found.size = reader.offset
+        _add(found.types, name, size)
+        if groups is not None and number == Command.KVS and isinstance(value, dict):
+            key = value.get(b"Key")
+            if isinstance(key, bytes) and key.startswith(groups.prefix):
+                beginning = b"/".join(key.split(b"/")[: groups.depth])
+                _add(found.keys, beginning.decode("utf-8", "surrogateescape"), size)
+    return found
+
+
+def type_name(number: int) -> str:
+    """Consul's name of a record type."""
+    return _NAMES.get(number, f"Unknown({number})")
+
+
+def _add(groups: dict[str, Group], name: str, size: int) -> None:
+    group = groups.setdefault(name, Group(name))
+    group.size += size
+    group.count += 1
+
+
+class StateReader:
+    """Reads type bytes and values from a stream."""
+
+    def __init__(self, read: Callable[[int], bytes]) -> None:
+        self._unpacker = msgpack.Unpacker(
+            SimpleNamespace(read=read),
+            raw=True,
+            strict_map_key=False,
+            read_size=_READ_BYTES,
+            max_buffer_size=MESSAGE_BYTES_MAX,
+        )
+
+    @property
+    def offset(self) -> int:
+        """The number of bytes read."""
+        place: int = self._unpacker.tell()
+        return place
+
+    def type_byte(self) -> int | None:
+        """The next record's type, or None at the end."""
+        byte: bytes = self._unpacker.read_bytes(1)
+        return byte[0] if byte else None
+
+    def value(self, what: str) -> Any:
+        """The next value. @param what: for the error message. @raise BadMessage: it is malformed or cut off."""
+        try:
+            return self._unpacker.unpack()
+        except msgpack.OutOfData:
+            raise BadMessage(f"failed to decode {what}, error unexpected EOF") from None
+        except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
+            raise BadMessage(f"failed to decode {what}, error {error or type(error).__name__}") from None
+
+
+#: Consul's settings of Go's tabwriter for this command.
+_WIDTH_MIN, _PADDING = 8, 6
+_RULE = "----"
+
+
+@command(
+    Flag("format", STRING, "Output format, {pretty|json}.", default="pretty"),
+    Flag("kvdepth", INT, "With -kvdetails: the number of parts between slashes that keys are grouped by.", default=2),
+    Flag("kvdetails", BOOL, "Show also the size of keys, grouped by the first parts of their names."),
+    Flag("kvfilter", STRING, "With -kvdetails: only keys with this prefix."),
+    repeats_errors=True,
+)
+def run(call: Call) -> None:
+    """
+    Usage: txconsul snapshot inspect [options] FILE
+
+      Shows a snapshot's index and term, and its number of records and bytes of each
+      type. No agent is needed.
+
+          $ txconsul snapshot inspect monday.snap
+
+      Show the size of keys, grouped by the first three parts of their names:
+
+          $ txconsul snapshot inspect -kvdetails -kvdepth=3 monday.snap
+
+      FILE may also be a state.bin in a server's data directory, with its meta.json
+      in the same folder.
+    """
+    name = named_file(call)
+    depth = call.flags["kvdepth"]
+    if depth < 0:
+        raise Failed("-kvdepth must not be negative")
+    groups = KeyGrouping(depth, to_bytes(call.flags["kvfilter"])) if call.flags["kvdetails"] else None
+    with open_snapshot(name) as (meta, state), failing("Error extracting snapshot data", BadMessage):
+        found = survey(state.read, groups)
+    with failing("Error outputting enhanced snapshot data", Failed):
+        call.print(_json(meta, found) if call.wants_json() else _pretty(meta, found))
+
+
+def _sorted(groups: Iterable[Group]) -> list[Group]:
+    return sorted(groups, key=lambda group: (-group.size, group.name))
+
+
+def _json(meta: SnapshotMeta, found: Survey) -> str:
+    def rows(groups: Iterable[Group]) -> list[dict[str, str | int]]:
+        return [{"Name": group.name, "Sum": group.size, "Count": group.count} for group in _sorted(groups)]
+
+    shown = {
+        "Meta": {"ID": meta.id, "Size": meta.size, "Index": meta.index, "Term": meta.term, "Version": meta.version},
+        "Stats": rows(found.types.values()),
+        "StatsKV": rows(found.keys.values()) or None,
+        "TotalSize": found.size,
+        "TotalSizeKV": found.keys_size,
+    }
+    return json.dumps(shown, indent=3, ensure_ascii=False)
+
+
+def _pretty(meta: SnapshotMeta, found: Survey) -> bytes:
+    lines = [
+        f" ID\t{meta.id}",
+        f" Size\t{meta.size}",
+        f" Index\t{meta.index}",
+        f" Term\t{meta.term}",
+        f" Version\t{meta.version}",
+        "",
+        *_table("Type", found.types.values(), found.size),
+    ]
+    if found.keys:
+        lines += ["", *_table("Key Name", found.keys.values(), found.keys_size)]
+    return align(to_bytes("\n".join(lines)), width_min=_WIDTH_MIN, padding=_PADDING)
+
+
+def _table(title: str, groups: Iterable[Group], total: int) -> list[str]:
+    rule = f" {_RULE}\t{_RULE}\t{_RULE}"
+    rows = [f" {group.name}\t{group.count}\t{_size(group.size)}" for group in _sorted(groups)]
+    return [f" {title}\tCount\tSize", rule, *rows, rule, f" Total\t\t{_size(total)}"]
+
+
+def _size(count: int) -> str:
+    """
+    A number of bytes in the largest unit that it fills.
+
+    >>> _size(0), _size(1023), _size(1536), _size(1 << 20)
+    ('0', '1023B', '1.5KB', '1MB')
+    """
+    if not count:
+        return "0"
+    power = min((count.bit_length() - 1) // 10, 4)
+    text = f"{count / (1 << 10 * power):.1f}".removesuffix(".0")
+    return text + ("B", "KB", "MB", "GB", "TB")[power]

@@ -1,0 +1,161 @@
+"""C{txconsul snapshot save} and C{restore}."""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Iterator
+from typing import Any, BinaryIO
+
+from txconsul.cli.api_client import Answer, Client
+from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.commands.snapshot.file import named_file, verify_snapshot
+from txconsul.cli.go_error_messages import file_error, go_quoted, system_error
+from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.language.go.flags import OPTIONAL_STRING, Flag
+
+#: Bytes of a snapshot to read and write at once.
+_CHUNK_BYTES = 1 << 18
+
+
+@command(
+    *CLIENT_FLAGS,
+    *SERVER_FLAGS,
+    Flag(
+        "append-filename",
+        OPTIONAL_STRING,
+        "Put words into the file's name before its extension; any of version, dc, node and status, with commas "
+        "between them: the leader's version, the agent's datacenter, its name, whether it is the leader.",
+    ),
+)
+def save(call: Call) -> None:
+    """
+    Usage: txconsul snapshot save [options] FILE
+
+      Writes a snapshot of the servers' state to a file: keys, sessions, catalog,
+      prepared queries, tokens and policies. The file gets its name after a check.
+
+      Where ACLs are enabled the token needs management rights.
+
+          $ txconsul snapshot save monday.snap
+
+      Take the state from any server, if there is no leader. It may be older:
+
+          $ txconsul snapshot save -stale monday.snap
+    """
+    file = named_file(call)
+    client = call.client()
+    name = _file_name(client, file, (call.flags["append-filename"] or "").split(","))
+    unverified = name + ".unverified"
+    try:
+        answer = client.call("GET", "/v1/snapshot", call.stale, lead="Error saving snapshot")
+        _write(answer, unverified)
+        expiring = verify_snapshot(unverified)
+        _rename(unverified, name)
+    finally:
+        _remove(unverified)
+    call.print(f"Saved and verified snapshot to index {answer.index}")
+    if expiring:
+        call.print_error(f"Warning: {expiring} keys in this snapshot expire. A server of Consul would keep them.")
+
+
+def _write(answer: Answer, name: str) -> None:
+    """Write the file for its owner only, since it contains tokens."""
+    try:
+        descriptor = os.open(os.fsencode(name), os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+        with open(descriptor, "wb") as file:
+            while piece := answer.read(_CHUNK_BYTES):
+                file.write(piece)
+            file.flush()
+            os.fsync(file.fileno())
+    except OSError as error:
+        raise Failed(f"Error writing unverified snapshot file: {file_error(error, name)}") from None
+
+
+def _rename(old: str, new: str) -> None:
+    try:
+        os.replace(os.fsencode(old), os.fsencode(new))
+        folder = os.open(os.path.dirname(os.fsencode(new)) or b".", os.O_RDONLY)
+        try:
+            os.fsync(folder)
+        finally:
+            os.close(folder)
+    except OSError as error:
+        raise Failed(f"Error renaming {go_quoted(old)} to {go_quoted(new)}: {system_error(error)}") from None
+
+
+def _remove(name: str) -> None:
+    try:
+        os.remove(os.fsencode(name))
+    except OSError as error:
+        # On a read-only file system, also a file that does not exist cannot be removed.
+        if os.path.lexists(os.fsencode(name)):
+            raise Failed(f"Error removing {name}: {system_error(error)}") from None
+
+
+def _file_name(client: Client, name: str, words: list[str]) -> str:
+    """
+    The file's name with the words of C{-append-filename}.
+
+    @raise Failed: a request fails.
+    """
+    stem, extension = os.path.splitext(name)
+    if "version" in words:
+        lead = "Error fetching version of Consul agent Leader"
+        health = client.call("GET", "/v1/operator/autopilot/health", allowed=(200, 429), lead=lead).json()
+        versions = [server.get("Version", "") for server in _list(health, "Servers") if server.get("Leader")]
+        stem += f"-{versions[0] if versions else ''}"
+    if not {"dc", "node", "status"}.intersection(words):
+        return stem + extension
+    lead = "Error connecting to Consul agent and fetching datacenter/version"
+    agent = client.call("GET", "/v1/agent/self", lead=lead).json()
+    leads = _map(_map(agent, "Stats"), "consul").get("leader") == "true"
+    values = {
+        "dc": _map(agent, "Config").get("Datacenter", ""),
+        "node": _map(agent, "Config").get("NodeName", ""),
+        "status": "leader" if leads else "follower",
+    }
+    return "-".join([stem, *(str(values[word]) for word in values if word in words)]) + extension
+
+
+def _map(value: Any, key: str) -> dict[str, Any]:
+    found = value.get(key) if isinstance(value, dict) else None
+    return found if isinstance(found, dict) else {}
+
+
+def _list(value: Any, key: str) -> list[dict[str, Any]]:
+    found = value.get(key) if isinstance(value, dict) else None
+    return [item for item in found if isinstance(item, dict)] if isinstance(found, list) else []
+
+
+@command(*CLIENT_FLAGS, *SERVER_FLAGS)
+def restore(call: Call) -> None:
+    """
+    Usage: txconsul snapshot restore [options] FILE
+
+      Replaces the servers' whole state with a snapshot. All later writes are lost,
+      and sessions and locks are those of the snapshot.
+
+      Use it for new servers after a disaster. No server should fail while it runs.
+      Where ACLs are enabled the token needs management rights.
+
+          $ txconsul snapshot restore monday.snap
+    """
+    name = named_file(call)
+    client = call.client()
+    try:
+        with open(os.fsencode(name), "rb") as file:
+            headers = {"Content-Type": "application/octet-stream"}
+            status = os.fstat(file.fileno())
+            if stat.S_ISREG(status.st_mode):  # a pipe is sent in chunks
+                headers["Content-Length"] = str(status.st_size)
+            lead = "Error restoring snapshot"
+            client.call("PUT", "/v1/snapshot", body=_pieces(file), headers=headers, lead=lead).read()
+    except OSError as error:
+        raise Failed(f"Error opening snapshot file: {file_error(error, name)}") from None
+    call.print("Restored snapshot")
+
+
+def _pieces(file: BinaryIO) -> Iterator[bytes]:
+    while piece := file.read(_CHUNK_BYTES):
+        yield piece

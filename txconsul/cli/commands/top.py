@@ -1,0 +1,93 @@
+"""C{txconsul top}."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.settings import CLIENT_FLAGS
+from txconsul.cli.tables import table
+from txconsul.language.duration import SECOND
+from txconsul.language.go.flags import BOOL, DURATION, Flag
+from txconsul.records.operator.doctor import COUNTED_SECONDS_MAX
+
+#: The most rows of a table.
+_ROWS_MAX = 15
+_INTERVAL = 2 * SECOND
+#: Moves the cursor to the top left corner, and clears the screen below it.
+_CLEAR = "\x1b[H\x1b[J"
+
+
+def tables(counts: Mapping[str, Any]) -> str:
+    """
+    Requests by endpoint and by client, those with the most CPU time first.
+
+    @param counts: the answer of C{/v1/txconsul/requests}.
+    """
+    rows = [row for row in counts.get("Requests") or [] if isinstance(row, dict)]
+    seconds = float(counts.get("Seconds") or 1)
+    requests = sum(row["Requests"] for row in rows)
+    blocking = sum(row["Blocking"] for row in rows)
+    head = (
+        f"{requests / seconds:.1f} requests/s, {blocking} blocking {'query' if blocking == 1 else 'queries'}, "
+        f"{_percent(counts.get('CPUTime') or 0, seconds)} CPU of the whole agent"
+    )
+    return "\n\n".join([head, _table("Endpoint", rows, seconds), _table("Client", rows, seconds)])
+
+
+def _table(column: str, rows: Iterable[Mapping[str, Any]], seconds: float) -> str:
+    sums: dict[str, list[int]] = {}
+    for row in rows:
+        total = sums.setdefault(_printable(str(row[column])), [0, 0, 0])
+        for place, name in enumerate(("CPUTime", "Requests", "Blocking")):
+            total[place] += row[name]
+    busiest = sorted(sums.items(), key=lambda item: ([-value for value in item[1]], item[0]))
+    shown = [
+        [name, f"{requests / seconds:.1f}", str(blocking), _percent(cpu, seconds)]
+        for name, (cpu, requests, blocking) in busiest[:_ROWS_MAX]
+    ]
+    text = table([[column, "Requests/s", "Blocking", "CPU"], *shown])
+    more = len(busiest) - _ROWS_MAX
+    return f"{text}\n({more} more)" if more > 0 else text
+
+
+def _percent(nanoseconds: int, seconds: float) -> str:
+    return f"{100 * nanoseconds / SECOND / seconds:.1f}%"
+
+
+def _printable(text: str) -> str:
+    return "".join([character if character.isprintable() else "?" for character in text])
+
+
+@command(
+    *CLIENT_FLAGS,
+    Flag(
+        "interval",
+        DURATION,
+        "How long requests are counted for one table: whole seconds, 60s at most.",
+        default=_INTERVAL,
+    ),
+    Flag("once", BOOL, "Print the tables once, and end."),
+)
+def run(call: Call) -> None:
+    """
+    Usage: txconsul top [options]
+
+      Shows which endpoints and clients keep the agent busy: HTTP requests per
+      second, blocking queries that wait, and CPU time. The tables are renewed
+      until the command is interrupted. The token needs operator:read.
+    """
+    call.limit_arguments(0)
+    interval, part = divmod(call.flags["interval"], SECOND)
+    if part or not 1 <= interval <= COUNTED_SECONDS_MAX:
+        raise Failed(f"-interval must be whole seconds from 1s to {COUNTED_SECONDS_MAX}s")
+    client = call.client()
+    clear = _CLEAR if call.writes_to_terminal and not call.flags["once"] else ""
+    while True:
+        counts = client.call(
+            "GET", "/v1/txconsul/requests", {"seconds": str(interval)}, lead="Error counting the requests"
+        ).fields()
+        call.print(clear + tables(counts) + ("" if clear or call.flags["once"] else "\n"))
+        if call.flags["once"]:
+            return

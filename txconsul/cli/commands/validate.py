@@ -1,0 +1,44 @@
+"""C{txconsul validate}: check configuration files, without an agent."""
+
+from __future__ import annotations
+
+from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.language.go.flags import BOOL, STRING, Flag
+
+
+@command(
+    Flag("config-format", STRING, "Format of all files whatever their extension: 'hcl' or 'json'."),
+    Flag("quiet", BOOL, "Show nothing if there is no error."),
+    repeats_errors=True,
+)
+def run(call: Call) -> None:
+    """
+    Usage: txconsul validate [options] FILE_OR_DIRECTORY...
+
+      Reads configuration files and folders as an agent does when it starts, and
+      shows the first error. Exit status 0 means that an agent can start with them.
+      Files, folders and users that are missing on this machine cause only warnings.
+
+      Name all files of the agent together: one file may need the settings of
+      another.
+
+          $ txconsul validate /etc/txconsul.d
+    """
+    if not call.rest:
+        raise Failed("Must specify at least one config file or directory")
+    form = call.flags["config-format"]
+    if form not in ("", "hcl", "json"):
+        raise Failed("-config-format must be either 'hcl' or 'json")
+    from twisted.internet.task import Clock
+
+    from txconsul.agent.configuration import ConfigurationError
+    from txconsul.agent.configuration.flags import AgentFlags
+    from txconsul.agent.startup_validation import configured
+
+    with failing("Config validation failed", ConfigurationError):
+        configuration = configured(AgentFlags(config_files=tuple(call.rest), config_format=form), Clock(), here=False)
+    if call.flags["quiet"]:
+        return
+    for warning in configuration.warnings:
+        call.print_error(warning)
+    call.print("Configuration is valid!")

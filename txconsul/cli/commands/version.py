@@ -1,0 +1,43 @@
+"""C{txconsul version}: the program's version, and that of the Consul it is compatible with."""
+
+from __future__ import annotations
+
+from txconsul import CONSUL_VERSION, RELEASE_DATE, __version__
+from txconsul.cli.command_call import Call, command
+from txconsul.language.go.flags import STRING, Flag
+
+#: Versions of Consul's protocol: the default, the oldest and the newest.
+_DEFAULT, _MIN, _MAX = 2, 2, 3
+
+
+@command(Flag("format", STRING, "Output format, {pretty|json}.", default="pretty"))
+def run(call: Call) -> None:
+    """
+    Usage: txconsul version [options]
+
+      Shows the version of Consul that this program is compatible with, its own
+      version, and its protocol versions.
+    """
+    call.print(_json() if call.wants_json() else _pretty())
+
+
+def _pretty() -> str:
+    return (
+        f"Consul v{CONSUL_VERSION}\n"
+        f"Revision txconsul-{__version__}\n"
+        f"Protocol {_DEFAULT} spoken by default, understands {_MIN} to {_MAX} "
+        f"(agent will automatically use protocol >{_DEFAULT} when speaking to compatible agents)\n"
+    )
+
+
+def _json() -> str:
+    import json
+
+    shown = {
+        "Version": CONSUL_VERSION,
+        "Revision": f"txconsul-{__version__}",
+        "Prerelease": "",
+        "BuildDate": RELEASE_DATE,
+        "RPC": {"Default": _DEFAULT, "Min": _MIN, "Max": _MAX},
+    }
+    return json.dumps(shown, indent=3)

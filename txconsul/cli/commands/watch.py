@@ -1,0 +1,208 @@
+"""C{txconsul watch}: run a program on each change of some data."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from txconsul.children import CannotStart
+from txconsul.cli.api_client import ApiError, Client
+from txconsul.cli.child_process import ended, run_child, shell_words
+from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.command_table import SHOW_HELP
+from txconsul.cli.go_error_messages import file_error, go_quoted
+from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible
+from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
+from txconsul.language.go.strconv import parse_bool
+from txconsul.watches.change_detection import BadAnswer, Change, Cursor, Progress
+from txconsul.watches.plan import AGENT_TYPES, BadWatch, Plan, parse
+from txconsul.watches.result_json import render
+
+
+@command(
+    Flag("type", STRING, "What to watch: key, keyprefix, services, nodes, service, checks or event. Required."),
+    Flag("key", STRING, "With type key: the key."),
+    Flag("prefix", STRING, "With type keyprefix: the prefix."),
+    Flag("service", STRING, "With type service: its name. With type checks: only checks of this service."),
+    Flag("tag", LIST, "With type service: only instances with this tag. May be repeated."),
+    Flag("passingonly", STRING, "With type service: true for only instances whose checks all pass."),
+    Flag("state", STRING, "With type checks: only checks in this state."),
+    Flag("name", STRING, "With type event: only events of this name."),
+    Flag("filter", STRING, "Filter expression."),
+    Flag("shell", BOOL, "Let a shell run the program: /bin/sh, or that of the variable SHELL.", default=True),
+    Flag(
+        "cursor-file",
+        STRING,
+        "`file` that remembers the last change, so that a restart does not repeat it. Consul does not have this flag.",
+    ),
+    *CLIENT_FLAGS,
+    *SERVER_FLAGS,
+)
+def run(call: Call) -> int:
+    """
+    Usage: txconsul watch [options] -type=TYPE [program...]
+
+      Runs the program on each change of the data that -type names. The program
+      gets the new data as JSON on standard input, and its index in the variable
+      CONSUL_INDEX. Without a program, the command shows the data once and ends.
+
+          $ txconsul watch -type=key -key=shop/limits/cart ./reload-cart
+          $ txconsul watch -type=service -service=web -passingonly=true
+
+      The program also runs for the first data. With -cursor-file it does so only
+      if the data has changed since the last run of this command:
+
+          $ txconsul watch -type=nodes -cursor-file=nodes.cursor ./on-nodes
+
+      The command ends at a signal, or when the program fails. If the agent cannot
+      be reached, it tries again after 5 seconds, and then less and less often, up
+      to 3 minutes.
+    """
+    if not call.flags["type"]:
+        call.print_error("Watch type must be specified\n")
+        return SHOW_HELP
+    client = call.client("")
+    try:
+        plan = parse(_parameters(call))
+    except BadWatch as error:
+        raise Failed(str(error)) from None
+    if plan.type.startswith(AGENT_TYPES):
+        raise Failed(f"Type {plan.type} is not supported in the CLI tool")
+    cursors = CursorFile(call.flags["cursor-file"])
+    progress = Progress(plan, cursors.load())
+    # a request without token and leader, to report a wrong address at once
+    client.call("GET", "/v1/status/leader", lead="Error querying Consul agent").read()
+
+    def handle(change: Change) -> bool:
+        if call.rest:
+            _run_program(call, change, interruptions)
+        else:
+            call.print(render(change.data, indent=4))
+        cursors.save(change.cursor)
+        return bool(call.rest)
+
+    def failed(error: Exception, seconds: float) -> None:
+        shown = f"type={plan.type} error={go_quoted(str(error))} retry={_duration(seconds)}"
+        call.log("ERROR", "watch", f"Watch errored: {shown}")
+
+    with interruptible() as interruptions, suppress(Interrupted):
+        follow(client, plan, progress, handle, failed, time.sleep)
+    return 0
+
+
+def follow(
+    client: Client,
+    plan: Plan,
+    progress: Progress,
+    handle: Callable[[Change], bool],
+    failed: Callable[[Exception, float], object],
+    wait: Callable[[float], object],
+) -> None:
+    """
+    Wait for changes, and pass each to C{handle}, until it returns false.
+
+    @param failed: called with the error of a request, and the seconds until the next one.
+    """
+    allowed = (200, 404) if plan.absent else (200,)
+    while True:
+        try:
+            answer = client.call("GET", plan.path, progress.question(), allowed=allowed)
+            change = progress.answered(answer.status, answer.index, answer.read())
+        except (ApiError, BadAnswer) as error:
+            seconds = progress.failed()
+            failed(error, seconds)
+            wait(seconds)
+            continue
+        if change is not None and not handle(change):
+            return
+
+
+def _parameters(call: Call) -> dict[str, Any]:
+    """The parameters of the watch. Token and datacenter belong to the client."""
+    names = ("type", "key", "prefix", "service", "filter", "tag", "state", "name")
+    found: dict[str, Any] = {name: call.flags[name] for name in names if call.flags[name]}
+    if call.flags["stale"]:
+        found["stale"] = True
+    passing = call.flags["passingonly"]
+    if passing:
+        try:
+            found["passingonly"] = parse_bool(passing)
+        except ValueError as error:
+            raise Failed(f"Failed to parse passingonly flag: {error}") from None
+    return found
+
+
+def _run_program(call: Call, change: Change, interruptions: Interruptions) -> None:
+    words = shell_words(call.rest, call.environment) if call.flags["shell"] else call.rest
+    environment = {**call.environment, "CONSUL_INDEX": str(change.index)}
+    with failing("Error starting handler", CannotStart):
+        problem = ended(run_child(words, environment, render(change.data) + b"\n", interruptions))
+    if problem:
+        raise Failed(f"Error executing handler: {problem}")
+
+
+def _duration(seconds: float) -> str:
+    from txconsul.language.duration import SECOND, format_duration
+
+    return format_duration(int(seconds * SECOND))
+
+
+#: More than any cursor has.
+_BYTES_MAX = 4096
+
+
+class CursorFile:
+    """
+    The file that remembers the last change a watch has handled.
+
+    @param name: empty for no file.
+    """
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def load(self) -> Cursor:
+        """
+        The cursor in the file, or that of a new watch if there is no file.
+
+        @raise Failed: the file cannot be read, or has no cursor.
+        """
+        if not self._name:
+            return Cursor()
+        try:
+            with open(os.fsencode(self._name), "rb") as file:
+                data = file.read(_BYTES_MAX)
+        except FileNotFoundError:
+            return Cursor()
+        except OSError as error:
+            raise Failed(f"Error reading cursor file: {file_error(error, self._name)}") from None
+        try:
+            cursor = Cursor.read(json.loads(data))
+        except (ValueError, RecursionError):
+            cursor = Cursor()
+        if cursor == Cursor():
+            raise Failed(f"Error reading cursor file: {self._name} holds no cursor")
+        return cursor
+
+    def save(self, cursor: Cursor) -> None:
+        """
+        Replace the file in one step.
+
+        @raise Failed: it cannot be written.
+        """
+        if not self._name:
+            return
+        temporary = os.fsencode(f"{self._name}.new")
+        try:
+            with open(temporary, "wb") as file:
+                file.write(json.dumps(cursor.write()).encode() + b"\n")
+                file.flush()
+                os.fsync(file.fileno())
+            os.replace(temporary, os.fsencode(self._name))
+        except OSError as error:
+            raise Failed(f"Error writing cursor file: {file_error(error, self._name)}") from None

@@ -1,0 +1,140 @@
+"""
+What the ACL methods need of their server.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import TYPE_CHECKING, Any, NoReturn, Protocol
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, succeed
+
+from txconsul.errors import InvalidRequest, TxconsulError
+from txconsul.records.acl.objects import ACLAuthMethod
+from txconsul.records.acl.requests import ACLReplicationStatus
+from txconsul.records.base import Record
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
+
+
+class ACLDisabled(TxconsulError):
+    """ACLs are disabled."""
+
+    status = 401
+    text = "ACL support disabled"
+
+
+class Identity(Record, frozen=True):
+    """
+    A user or workload, as an auth method identified it.
+
+    @ivar fields: what selectors of binding rules can refer to.
+    @ivar variables: what the names of binding rules can contain.
+    """
+
+    fields: Record
+    variables: Mapping[str, str]
+
+
+class AuthMethods(Protocol):
+    """The types of auth methods; L{txconsul.providers.auth_methods.AuthMethods} implements it."""
+
+    @property
+    def types(self) -> list[str]:
+        """The names of the types, in their order."""
+
+    def check(self, method: ACLAuthMethod) -> Deferred[None]:
+        """Check a new auth method. It fails with L{InvalidRequest} if it cannot work."""
+
+    def empty_identity(self, method: ACLAuthMethod) -> Identity:
+        """
+        An identity with all fields and variables of this method, all of them empty.
+
+        @raise InvalidRequest: the method's configuration is not valid.
+        """
+
+    def identify(self, method: ACLAuthMethod, bearer_token: str) -> Deferred[Identity]:
+        """Verify a bearer token. It fails with L{InvalidRequest} if that is not valid."""
+
+
+class _NoMethods:
+    """No types at all."""
+
+    types: list[str] = []
+
+    def check(self, method: ACLAuthMethod, bearer_token: str = "") -> NoReturn:
+        """See L{AuthMethods}."""
+        raise InvalidRequest(f"no auth method registered with type: {method.type}")
+
+    empty_identity = identify = check
+
+
+class ACLContext:
+    """
+    What the ACL methods need of their server, beside its state.
+
+    @ivar default_policy: C{allow} or C{deny}: what holds where no rule matches.
+    @ivar down_policy: what client agents do when no server can be reached.
+    @ivar replicates_tokens: outside the primary datacenter: whether the tokens of that one are copied here.
+    @ivar replication_token: the secret for requests to the primary datacenter; empty for none.
+    @ivar reset_index: the index with which an operator allows a second bootstrap; 0 for none.
+    @ivar forget_reset: makes that index void.
+    @ivar methods: the types of auth methods.
+    @ivar replication: the state of the replication from the primary datacenter; set by what replicates.
+    """
+
+    def __init__(
+        self,
+        default_policy: str = "allow",
+        down_policy: str = "extend-cache",
+        *,
+        is_primary: bool = True,
+        replicates_tokens: bool = False,
+        replication_token: Callable[[], str] = str,
+        reset_index: Callable[[], Awaitable[int]] = lambda: succeed(0),
+        forget_reset: Callable[[], Awaitable[None]] = lambda: succeed(None),
+        methods: AuthMethods | None = None,
+    ) -> None:
+        self.default_policy = default_policy
+        self.down_policy = down_policy
+        self.replicates_tokens = replicates_tokens
+        self._is_primary = is_primary
+        self.replication_token = replication_token
+        self.reset_index = reset_index
+        self.forget_reset = forget_reset
+        self.methods: AuthMethods = methods or _NoMethods()
+        self.replication: Callable[[], ACLReplicationStatus] = ACLReplicationStatus
+
+    @property
+    def has_tokens(self) -> bool:
+        """Whether this datacenter has tokens. Secondary ones can leave them to the primary."""
+        return self._is_primary or (self.replicates_tokens and bool(self.replication_token()))
+
+
+def enabled(request: Any, server: ServerContext) -> Any:
+    """
+    The request, if ACLs are enabled. See L{txconsul.door.method_registry.Directed}.
+
+    @raise ACLDisabled: they are not.
+    """
+    if server.token_resolver is None:
+        raise ACLDisabled()
+    return request
+
+
+def at_tokens(request: Any, server: ServerContext) -> Any:
+    """The request, sent to the primary datacenter if this one has no tokens."""
+    enabled(request, server)
+    if server.acl.has_tokens or request.datacenter == server.primary:
+        return request
+    return replace(request, datacenter=server.primary)
+
+
+def with_tokens(request: Any, server: ServerContext) -> Any:
+    """The request, unchanged. @raise InvalidRequest: it is for this datacenter, which has no tokens."""
+    enabled(request, server)
+    if not server.acl.has_tokens and request.datacenter in ("", server.status.datacenter):
+        raise InvalidRequest("Token replication is required for auth methods to function")
+    return request

@@ -1,0 +1,303 @@
+"""
+What endpoints need of the agent around the server.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any, Protocol, TypeVar
+
+import msgspec
+from twisted.internet.defer import Deferred, succeed
+
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.method_registry import Answer
+from txconsul.errors import Unavailable
+from txconsul.interfaces import ICaller
+from txconsul.metrics.metrics import Exposed
+from txconsul.records.agent import CheckDefinition
+from txconsul.records.catalog.coordinates import DatacenterMap, Position
+from txconsul.records.catalog.services import NodeService, ServiceDefinition
+from txconsul.records.event import UserEvent
+from txconsul.records.health import HealthCheck
+from txconsul.records.operator.doctor import AgentReport, Examination, RequestCounts
+
+
+class Pool(Protocol):
+    """One pool; L{txconsul.gossip.pool.GossipPool} implements it."""
+
+    @property
+    def core(self) -> Any:
+        """The Serf node, read only. The pool must be open."""
+
+    def fire(self, name: str, payload: bytes, *, coalesce: bool = True) -> None:
+        """Send a user event to all members. @raise RequestRefused: name and payload are too long."""
+
+    def change_keys(self, operation: str, key: bytes = b"", *, relay_factor: int = 0) -> Deferred[Any]:
+        """
+        Change or list the gossip keys of all members.
+
+        @param operation: C{install}, C{use}, C{remove} or C{list}.
+        @return: a Deferred of L{txconsul.serf.keyring_queries.KeyResults}.
+        """
+
+    def do(self, verb: Callable[[Any, float], Any]) -> Any:
+        """Call C{verb(node, now)}. @return: its result."""
+
+
+class Pools(Protocol):
+    """The pools of an agent; C{txconsul.agent.pools.pools.Pools} implements it."""
+
+    @property
+    def lan(self) -> Pool:
+        """The pool of the datacenter."""
+
+    @property
+    def wan(self) -> Pool | None:
+        """The pool of all datacenters' servers; None if the agent is not in it."""
+
+    def when_open(self) -> Deferred[None]:
+        """@return: a Deferred firing when all pools are open; never if one cannot be."""
+
+    @property
+    def position(self) -> Position | None:
+        """The agent's coordinate in its datacenter; None before the pool is open."""
+
+    def join(self, addresses: Sequence[str], *, wan: bool = False) -> Deferred[int]:
+        """
+        Join a pool by these addresses. @return: fires with the number of members that answered; fails if none did.
+        """
+
+    def force_leave(self, name: str, *, wan: bool = False, prune: bool = False) -> Deferred[None]:
+        """
+        Remove a failed member.
+
+        @return: a Deferred that fires when the other members know it.
+        @raise InvalidRequest: there is no member of this name.
+        """
+
+    def places(self) -> list[DatacenterMap]:
+        """The coordinates of servers that this agent knows, by datacenter."""
+
+
+class EventBuffer(Protocol):
+    """The last user events for this agent; L{txconsul.agent.pools.recent_user_events.UserEvents} implements it."""
+
+    def new_id(self) -> str:
+        """A random UUID's text."""
+
+    def recent(self, name: str = "") -> list[UserEvent]:
+        """The events, the oldest first; only those of a name, if one is given."""
+
+    def watch(self, woken: Callable[[], object]) -> Callable[[], None]:
+        """Call back at each new event. @return: call this to stop that."""
+
+
+class Facts(Protocol):
+    """What C{/v1/agent/self} and its neighbours say of an agent and its machine."""
+
+    def document(self) -> dict[str, Any]:
+        """Its configuration, and statistics."""
+
+    def members(self, wan: bool = False) -> Iterable[dict[str, Any]] | None:
+        """The members of its gossip pool, itself included. @param wan: those of the WAN pool; None without one."""
+
+    def version(self) -> dict[str, str]:
+        """The version of the program."""
+
+    def host(self) -> Deferred[dict[str, Any]]:
+        """The machine: memory, processors, disk."""
+
+    def metrics(self) -> dict[str, Any]:
+        """All metrics."""
+
+    def exposed_metrics(self) -> list[Exposed]:
+        """The same for Prometheus: counters are sums since the start."""
+
+    def follow_metrics(self) -> Iterator[Any]:
+        """All metrics, after each interval of ten seconds; as L{follow_log}."""
+
+    def follow_log(self, level: str, json: bool) -> Iterator[Any]:
+        """
+        The log from now on, as the body of an answer: bytes, or a Deferred of the next ones. It ends when the
+        agent stops.
+
+        @raise BadRequest: there is no such level.
+        """
+
+    def profile(self, name: str, seconds: int, as_text: bool) -> bytes | Deferred[bytes]:
+        """
+        A profile of the process; see L{ProfileRequest<txconsul.records.catalog.requests.ProfileRequest>}.
+
+        @raise NotFound: there is no such profile, or the configuration allows none.
+        """
+
+
+class LocalPermissions(Protocol):
+    """
+    Each method raises L{txconsul.errors.PermissionDenied} unless a token may write all services and checks that one
+    kind of request changes. L{txconsul.agent.local.permissions.Permissions} implements it.
+    """
+
+    def register_service(
+        self,
+        definition: ServiceDefinition,
+        replace_checks: bool,
+        authorizer: Authorizer,
+        resolve: Callable[[str], Authorizer],
+    ) -> None:
+        """@param resolve: returns the permissions of a sidecar's token."""
+
+    def deregister_service(self, id: str, authorizer: Authorizer) -> None:
+        """For a service with its checks and its sidecar."""
+
+    def register_check(self, definition: CheckDefinition, authorizer: Authorizer) -> None:
+        """For a new check, and the one that it replaces."""
+
+    def change_check(self, id: str, authorizer: Authorizer) -> None:
+        """For an update or a deregistration."""
+
+    def set_maintenance(self, service_id: str, authorizer: Authorizer) -> None:
+        """For a service; for the node if the ID is empty."""
+
+
+#: The result of a change: a Deferred that fires when it is in the data directory; None if there is nothing to store.
+Stored = Deferred[None] | None
+
+
+class LocalServices(Protocol):
+    """
+    The services and checks of an agent; L{txconsul.agent.local.registrations.Registrations} is one.
+
+    @ivar node: the node's name.
+    """
+
+    node: str
+
+    @property
+    def permissions(self) -> LocalPermissions:
+        """Decides which token may make a change."""
+
+    def services(self) -> dict[str, NodeService]:
+        """All services, by id."""
+
+    def checks(self) -> dict[str, HealthCheck]:
+        """All checks, by id."""
+
+    def unmerged(self, service_id: str) -> NodeService | None:
+        """A proxy without the values of config entries; None if no entries apply to it."""
+
+    def watch(self, service_id: str, woken: Callable[[], object]) -> Callable[[], None]:
+        """Call back at each change of a service. @return: call this to stop that."""
+
+    def register_service(self, definition: ServiceDefinition, token: str, replace_checks: bool) -> Stored:
+        """Add a service, or replace it."""
+
+    def deregister_service(self, id: str) -> Stored:
+        """Remove a service."""
+
+    def register_check(self, definition: CheckDefinition, token: str) -> Stored:
+        """Add a check, or replace it."""
+
+    def deregister_check(self, id: str) -> Stored:
+        """Remove a check."""
+
+    def update_check(self, id: str, status: str, output: str) -> Stored:
+        """Set the status of a TTL check."""
+
+    def set_service_maintenance(self, service_id: str, enable: bool, reason: str, token: str) -> Stored:
+        """Enable or disable maintenance mode of a service."""
+
+    def set_node_maintenance(self, enable: bool, reason: str, token: str) -> Stored:
+        """Enable or disable maintenance mode of the node."""
+
+
+class OwnTokens(Protocol):
+    """The tokens of an agent's own requests; L{txconsul.agent.tokens.AgentTokens} is one."""
+
+    def set(self, name: str, token: str) -> Stored:
+        """Replace the token for one purpose."""
+
+
+class Leaves(Protocol):
+    """Leaf certificates; L{txconsul.agent.mesh.leaf_certificates.LeafCertificates} holds them for an agent."""
+
+    def of_service(self, name: str, token: str, min_index: int, seconds: float) -> Answer | Deferred[Answer]:
+        """
+        A service's certificate with its key: an L{IssuedCert}.
+
+        @param token: the token of the request.
+        @param min_index: wait for a certificate that is newer than this; 0 for the present one.
+        @param seconds: how long to wait before the old one is returned; 0 for the default.
+        @return: the answer says whether it was cached. It fails if no certificate can be signed.
+        """
+
+
+class Examiner(Protocol):
+    """Collects reports for a diagnosis; L{txconsul.agent.introspection.operator_doctor.Examiner} implements it."""
+
+    def report(self) -> Deferred[AgentReport]:
+        """What this agent knows of itself and of its connections."""
+
+    def examine(self, token: str) -> Deferred[Examination]:
+        """The reports of this agent and of all servers. @param token: for the requests to them."""
+
+
+class Introduction(msgspec.Struct, frozen=True):
+    """
+    How an agent recognizes servers.
+
+    @ivar authorities: who signed their certificates, as PEM.
+    @ivar verify_server_hostname: whether those bear the name of a server.
+    """
+
+    authorities: tuple[str, ...]
+    verify_server_hostname: bool
+
+
+P = TypeVar("P")
+
+
+def needed(part: P | None, problem: str) -> P:
+    """A part of the agent. @raise Unavailable: it has none, or not yet; C{problem} says so."""
+    if part is None:
+        raise Unavailable(problem)
+    return part
+
+
+@dataclass(frozen=True, slots=True)
+class AgentContext:
+    """
+    One agent. What it does not have is None.
+
+    @ivar pools: the gossip pools that it belongs to.
+    @ivar services: the services and checks that it runs.
+    @ivar events: the user events that it received.
+    @ivar tokens: those that it uses for its own requests.
+    @ivar cache: its cache, as an L{ICaller}.
+    @ivar leaves: the certificates of its services.
+    @ivar introduction: what client agents get with their first certificate; None where this agent gives them none.
+    @ivar intention_policy: C{allow} or C{deny}: whether others may connect to its services where no intention matches;
+        empty where C{acl.default_policy} decides.
+    @ivar synced: a Deferred that fires when its last changes are in the catalog, or cannot be written soon; None where
+        they are there already.
+    @ivar examiner: examines the datacenter for a diagnosis.
+    @ivar count_requests: counts the HTTP requests of so many seconds.
+    @ivar leave: leaves the pools, then stops the agent; a Deferred that fires when it has left.
+    @ivar reload: reads the configuration again, and applies what changed; a Deferred that fires when it is done.
+    """
+
+    pools: Pools | None = None
+    services: LocalServices | None = None
+    events: EventBuffer | None = None
+    tokens: OwnTokens | None = None
+    cache: ICaller | None = None
+    leaves: Leaves | None = None
+    introduction: Callable[[], Introduction] | None = None
+    intention_policy: str = ""
+    synced: Callable[[], Deferred[None] | None] = lambda: None
+    examiner: Examiner | None = None
+    count_requests: Callable[[int], Deferred[RequestCounts]] | None = None
+    leave: Callable[[], Deferred[None]] = lambda: succeed(None)
+    reload: Callable[[], Deferred[None] | None] = lambda: None

@@ -1,0 +1,204 @@
+"""
+What a token permits. Every endpoint gets an authorizer, checks it before it acts, and filters its answer by it.
+
+The questions are those of Consul's rules, C{authorizer.require("write", "key", key)}; L{txconsul.acl.authorizer} has
+the list.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import cache
+from typing import Protocol, TypeVar
+
+from twisted.internet.defer import Deferred
+
+from txconsul.acl.authorizer import Authorizer as Decision
+from txconsul.acl.resource_types import NAMED
+from txconsul.acl.rules import read_rules
+from txconsul.errors import PermissionDenied, Unavailable
+from txconsul.language.go.quote import quote
+from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET
+
+_WRITE_PREFIX = "write-prefix"
+
+R = TypeVar("R")
+
+
+class Authorizer:
+    """
+    Permits everything. L{TokenAuthorizer} has the rights of one token.
+
+    @ivar accessor: the accessor ID of the token; empty for none. C{description}: what it is for.
+    @ivar secret: the token itself, for requests to other servers.
+    @ivar reads_all: whether everything may be read, so that answers can be shared.
+    @ivar default: whether something is allowed that no rule matches.
+    @ivar decision: the same object for all tokens with the same rights; None if everything is allowed.
+    @ivar filtered: whether rows were left out of the answer.
+    @ivar reports_filtered: whether the answer says so; the anonymous token never learns that.
+    """
+
+    accessor = secret = description = ""
+    default = reads_all = True
+    decision: Decision | None = None
+    filtered = reports_filtered = False
+
+    @property
+    def hidden(self) -> bool:
+        """Whether the answer says that rows were left out."""
+        return self.filtered and self.reports_filtered
+
+    def may(self, verb: str, resource: str, name: str | bytes = "") -> bool:
+        """Whether this is allowed. See L{txconsul.acl.authorizer.Authorizer.may}."""
+        return True
+
+    def require(self, verb: str, resource: str, name: str | bytes = "") -> None:
+        """@raise PermissionDenied: this is not allowed."""
+
+    def permitted(self, rows: list[R], visible: Callable[[Authorizer, R], bool]) -> list[R]:
+        """
+        The rows that may be read. C{filtered} is set if some are left out.
+
+        @param visible: decides for one row; see L{txconsul.endpoints.acl.filters}.
+        """
+        return rows
+
+    def for_answer(self) -> Authorizer:
+        """The same rights, with a C{filtered} of its own for one answer."""
+        return self
+
+    def for_imported(self) -> Authorizer:
+        """The rights to services that a cluster peer exports; rules do not name these."""
+        return self
+
+    def require_key_list(self, prefix: bytes) -> None:
+        """May keys under this prefix be listed? Checked only if C{acl.enable_key_list_policy} is set."""
+
+
+#: The authorizer of all requests while ACLs are disabled.
+ALLOW_ALL = Authorizer()
+
+
+class TokenAuthorizer(Authorizer):
+    """
+    The rights of one token.
+
+    @ivar key_lists: whether listing keys needs a right of its own (C{acl.enable_key_list_policy}).
+    """
+
+    def __init__(
+        self,
+        accessor: str,
+        decision: Decision,
+        reads_all: bool | None = None,
+        *,
+        secret: str = "",
+        description: str = "",
+        key_lists: bool = False,
+    ) -> None:
+        self.accessor = accessor
+        self.secret = secret
+        self.description = description
+        self.reports_filtered = secret not in ("", ANONYMOUS_SECRET)
+        self.key_lists = key_lists
+        self.default = decision.default
+        self.decision: Decision = decision
+        if reads_all is None:
+            reads_all = all(decision.may_every("read", resource) for resource in NAMED)
+        self.reads_all = reads_all
+        self._for_imported: TokenAuthorizer | None = None
+
+    def may(self, verb: str, resource: str, name: str | bytes = "") -> bool:
+        """See L{Authorizer}."""
+        return self.decision.may(verb, resource, _text(name))
+
+    def require(self, verb: str, resource: str, name: str | bytes = "") -> None:
+        """See L{Authorizer}."""
+        if not self.may(verb, resource, name):
+            raise self.refusal(verb, resource, name)
+
+    def permitted(self, rows: list[R], visible: Callable[[Authorizer, R], bool]) -> list[R]:
+        """See L{Authorizer}."""
+        if self.reads_all:
+            return rows
+        found = [row for row in rows if visible(self, row)]
+        if len(found) != len(rows):
+            self.filtered = True
+        return found
+
+    def for_answer(self) -> Authorizer:
+        """See L{Authorizer}."""
+        if self.reads_all:
+            return self
+        return TokenAuthorizer(self.accessor, self.decision, False, secret=self.secret, key_lists=self.key_lists)
+
+    def for_imported(self) -> Authorizer:
+        """
+        See L{Authorizer}. A token that may write any service here sees all imported ones, since that service may use
+        them. Others need the right to read all nodes and services.
+        """
+        if self._for_imported is None:
+            runs = self.decision.may_some("write", "service")
+            seen = [what for what in ("node", "service") if runs or self.decision.may_every("read", what)]
+            self._for_imported = TokenAuthorizer(self.accessor, _reading(*seen), secret=self.secret)
+        return self._for_imported
+
+    def require_key_list(self, prefix: bytes) -> None:
+        """See L{Authorizer}."""
+        if self.key_lists:
+            self.require("list", "key", prefix)
+
+    def refusal(self, verb: str, resource: str, name: str | bytes) -> PermissionDenied:
+        """Consul's error for a missing right."""
+        anonymous = self.accessor == ANONYMOUS
+        who = "anonymous token" if anonymous else f"token with AccessorID '{self.accessor}'"
+        what = "write" if verb == _WRITE_PREFIX else verb
+        on = f' on "{_text(name)}"' if name else ""
+        hint = ". The anonymous token is used implicitly when a request does not specify a token." if anonymous else ""
+        return PermissionDenied(f"Permission denied: {who} lacks permission '{resource}:{what}'{on}{hint}")
+
+
+@cache
+def _reading(*what: str) -> Decision:
+    """The right to read everything of these kinds, and nothing else."""
+    return Decision(
+        (read_rules("".join([f'{resource}_prefix "" {{ policy = "read" }} ' for resource in what])),), default=False
+    )
+
+
+def _text(name: str | bytes) -> str:
+    return name.decode("utf-8", "surrogateescape") if isinstance(name, bytes) else name
+
+
+def recovery(node: str, token: str) -> TokenAuthorizer:
+    """The rights of the recovery token: write to the agent of a node, and read all nodes."""
+    rules = f'agent {quote(node)} {{ policy = "write" }} node_prefix "" {{ policy = "read" }}'
+    return TokenAuthorizer(f"agent-recovery:{node}", Decision((read_rules(rules),), default=False), secret=token)
+
+
+class TokenUnresolved(Unavailable):
+    """
+    The rights of a token are being requested from servers.
+
+    @ivar known: fires when they are known, or fails as the request for them.
+    """
+
+    def __init__(self, known: Deferred[None]) -> None:
+        super().__init__("It is not known yet what the token may do")
+        self.known = known
+
+
+class TokenResolver(Protocol):
+    """Finds the rights of tokens."""
+
+    def authorizer(self, token: str) -> Authorizer:
+        """
+        The rights of a token.
+
+        @param token: its secret; empty for none.
+        @raise PermissionDenied: there is no such token.
+        @raise TokenUnresolved: call this again when the rights are known.
+        """
+
+    def recover_with(self, token: str) -> None:
+        """Set the recovery token, which may control this agent even if no server can be reached; empty for none."""

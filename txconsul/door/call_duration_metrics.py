@@ -1,0 +1,61 @@
+"""
+The duration of every call, by method: C{rpc.server.call}. It is measured only if C{telemetry.prefix_filter} names it.
+
+Source: Consul's "Agent telemetry reference", Server Workload.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.python.failure import Failure
+
+from txconsul.door.dispatcher import Door
+from txconsul.door.method_registry import Endpoint
+from txconsul.door.server_context import ServerContext
+from txconsul.metrics.instruments import Sample
+from txconsul.records.query import ITSELF, Context
+
+#: The name of the metric.
+CALL = "rpc.server.call"
+
+
+class MeasuredDoor(Door):
+    """A L{Door} that also measures its calls."""
+
+    def __init__(self, server: ServerContext, methods: dict[str, Endpoint]) -> None:
+        super().__init__(server, methods)
+        self._kinds = {name: "write" if endpoint.writes else "read" for name, endpoint in methods.items()}
+        self._calls: dict[tuple[str, bool, bool, bool], Sample] = {}
+        server.metrics.sample(CALL)
+
+    def call(self, method: str, request: Any, context: Context) -> Any:
+        """See L{Door.call}."""
+        began = self._seconds()
+        try:
+            answer = super().call(method, request, context)
+        except Exception:
+            self._called(Failure(), method, context, began)
+            raise
+        if type(answer) is Deferred:
+            return answer.addBoth(self._called, method, context, began)
+        return self._called(answer, method, context, began)
+
+    def _called(self, result: Any, method: str, context: Context, began: float) -> Any:
+        if method in self._kinds:  # clients can send any other name
+            failed = isinstance(result, Failure) and not result.check(CancelledError)
+            key = method, failed, context is ITSELF, self.server.status.is_leader
+            (self._calls.get(key) or self._sample(*key)).add((self._seconds() - began) * 1000)
+        return result
+
+    def _sample(self, method: str, failed: bool, internal: bool, leads: bool) -> Sample:
+        sample = self._calls[method, failed, internal, leads] = self.server.metrics.sample(
+            CALL,
+            method=method,
+            errored=str(failed).lower(),
+            request_type=self._kinds[method],
+            rpc_type="internal" if internal else "net/rpc",
+            leader=str(leads).lower(),
+        )
+        return sample

@@ -1,0 +1,462 @@
+"""
+The one way in: every request, from HTTP, DNS, RPC or the agent itself, is a call of the door.
+
+place -> check the token -> read or write -> add what is known of the answer. Consistency modes, blocking queries,
+retries while there is no leader, and the encoding of commands are here and nowhere else. What can be answered now is
+returned; only what must wait is a Deferred.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from types import GeneratorType
+from typing import Any
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, gatherResults
+from twisted.python.failure import Failure
+from zope.interface import implementer
+
+from txconsul.door.authorizer import Authorizer, TokenUnresolved
+from txconsul.door.blocking_query import BlockingQuery
+from txconsul.door.cached_reads import Found
+from txconsul.door.method_registry import Answer, Endpoint, NoCommit, Read, Rule, ServerMethod, Write
+from txconsul.door.request_metrics import RequestMetrics, measured
+from txconsul.door.request_routing import Destination, place
+from txconsul.door.retries import Retry, blocking_seconds, may_repeat
+from txconsul.door.server_context import SLICE_SECONDS, ServerContext
+from txconsul.driver import TimeSlicer
+from txconsul.errors import (
+    InvalidRequest,
+    NoKnownServers,
+    NoLeader,
+    NoPathToDatacenter,
+    NotCaughtUp,
+    NotReadyForConsistentReads,
+    NotYetWritten,
+    RequestRefused,
+    TxconsulError,
+    UnknownMethod,
+)
+from txconsul.interfaces import ICaller
+from txconsul.language.duration import SECOND
+from txconsul.metrics.instruments import Sample
+from txconsul.records.command import Command
+from txconsul.records.query import Context, Relayed
+from txconsul.state.commands import encode_command
+from txconsul.state.db.watches import Key, table
+
+# Enum members that each request needs: looking them up in their class is slow.
+_READ, _PRIMARY, _HERE = Rule.READ, Rule.PRIMARY, Destination.HERE
+
+#: What an answer here needs may be there soon: the request waits. Users do not see these errors.
+_NOT_YET = (NotCaughtUp, NotYetWritten, TokenUnresolved)
+
+#: Rights depend on these, and so do answers.
+_ACL_KEYS = (table("acl-tokens"), table("acl-policies"), table("acl-roles"))
+
+
+@implementer(ICaller)
+class Door:
+    """
+    The door of one server.
+
+    @param methods: every method by its name.
+    @ivar counts: the metrics of the door.
+    @ivar asked: the number of calls of each method.
+    """
+
+    def __init__(self, server: ServerContext, methods: dict[str, Endpoint]) -> None:
+        self.server = server
+        self._methods = methods = dict(methods)
+        self._waiting: list[Deferred[None]] = []
+        self.counts = RequestMetrics(server.metrics, methods)
+        self.asked = self.counts.asked
+        self._queries = self.counts.queries
+        self._timers = self.counts.timers
+        self._seconds = server.clock.seconds
+        #: The long work of forwarded calls does not wait behind that of this agent's own clients.
+        self._forwarded_slices = TimeSlicer(server.clock, SLICE_SECONDS)
+        for name, timer in self._timers.items():
+            endpoint = methods[name]
+            if isinstance(endpoint, Read):
+                methods[name] = measured(endpoint, timer, self._seconds)
+
+    def call(self, method: str, request: Any, context: Context) -> Any:
+        """
+        Call a method; see L{ICaller}.
+
+        @return: for a read, an L{Answer}; for others, their value; or a Deferred of it.
+        """
+        endpoint = self._methods.get(method)
+        if endpoint is None:
+            raise UnknownMethod(method)
+        self.asked[method] += 1
+        return self._place(endpoint, request, context, None)
+
+    def watch(self, asked: Iterable[tuple[str, Any]], callback: Callable[[], object]) -> Callable[[], None] | None:
+        """
+        Call back, once, when the answer to any of some reads may have changed.
+
+        @param asked: methods and requests, as they were called.
+        @param callback: called in the turn of the change. It must not raise.
+        @return: call this to cancel. None if it cannot be known whether an answer has changed.
+        """
+        keys: list[Key] = []
+        for method, request in asked:
+            endpoint = self._methods[method]
+            touching: Iterable[Key] | None = None
+            if isinstance(endpoint, Read):
+                touching = endpoint.watch_keys(self.server.store, request)
+            elif isinstance(endpoint, ServerMethod) and endpoint.watch is not None:
+                touching = endpoint.watch(self.server, request)
+            if touching is None:
+                return None
+            keys.extend(touching)
+        if self.server.token_resolver is not None:
+            keys.extend(_ACL_KEYS)
+        watches = self.server.store.watches
+        wait = watches.wait(keys, callback)
+        return lambda: watches.cancel(wait)
+
+    def leader_changed(self) -> None:
+        """
+        Place the requests again that wait for a leader. Call this also when the server has caught up, after the
+        server's C{status} has changed.
+        """
+        waiting, self._waiting = self._waiting, []
+        for waiter in waiting:
+            if not waiter.called:  # the answer to one request may cancel another
+                waiter.callback(None)
+
+    def close(self) -> None:
+        """The server stops: blocking queries are answered at once, and no new ones wait."""
+        self.server.closing = True
+        self.leader_changed()
+        self.server.store.watches.wake_all()
+        if self.server.kv_events is not None:
+            self.server.kv_events.wake_all()
+
+    # ---- placing ----
+
+    def _place(self, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None) -> Any:
+        if endpoint.redirect is not None and self.server.status.is_server:
+            directed = endpoint.redirect(request, self.server)
+            if directed is not request:  # it must not be forwarded as it came
+                request, context = directed, Context(token=context.token, source=context.source)
+        stale = endpoint.rule is _READ and request.options.allow_stale
+        if stale and request.options.max_stale_duration and type(context) is not Relayed and endpoint.group.max_stale:
+            return self._fresh_enough(endpoint, request, context, retry)
+        if endpoint.rule is _PRIMARY:
+            request = replace(request, datacenter=self.server.primary)
+        where = place(endpoint.rule, request.datacenter, stale, self.server.status)
+        if where is _HERE:
+            try:
+                if isinstance(endpoint, Write):
+                    return self._write(endpoint, request, context, retry)
+                if isinstance(endpoint, Read) or endpoint.rule is _READ:
+                    return self._read(endpoint, request, context, retry)
+                return self._timed(endpoint, request, self.server.authorize(context, endpoint))
+            except _NOT_YET:
+                return self._try_again(Failure(), endpoint, request, context, retry)
+        return self._forward(endpoint, request, context, retry, where)
+
+    def _try_again(
+        self, failure: Failure, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None
+    ) -> Any:
+        """Answer a request later. @param failure: one of L{_NOT_YET}."""
+        if isinstance(failure.value, TokenUnresolved):
+            return failure.value.known.addCallback(lambda _: self._place(endpoint, request, context, retry))
+        return self._hold(endpoint, request, context, retry, failure)
+
+    def _forward(
+        self, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None, where: Destination
+    ) -> Any:
+        """Forward a request. The caller gets the answer as if the method had run here."""
+        forwarder = self.server.forwarder
+        if forwarder is None:
+            if where is Destination.DATACENTER:
+                raise NoPathToDatacenter()
+            return self._hold(endpoint, request, context, retry)
+        if where is Destination.NOWHERE:
+            return self._hold(endpoint, request, context, retry)
+        if where is Destination.DATACENTER and context.token and not self.server.status.caught_up:
+            return self._hold(
+                endpoint, request, context, retry
+            )  # it is not known yet whether the token exists only here
+        if where is Destination.DATACENTER and self._is_local(context.token):
+            # other datacenters do not have this token, and would refuse any request with it
+            context = Context(source=context.source)
+            if getattr(request, "token", ""):
+                request = replace(request, token="")
+        began = self._seconds()
+        try:
+            answer = forwarder.send(where, endpoint.name, request, context)
+        except TxconsulError as error:
+            return self._not_answered(Failure(error), endpoint, request, context, retry, where, began)
+        return answer.addErrback(self._not_answered, endpoint, request, context, retry, where, began)
+
+    def _is_local(self, secret: str) -> bool:
+        token = self.server.store.tables.acl.tokens.rows.get(secret)
+        return token is not None and token.local
+
+    def _not_answered(
+        self,
+        failure: Failure,
+        endpoint: Endpoint,
+        request: Any,
+        context: Context,
+        retry: Retry | None,
+        where: Destination,
+        began: float,
+    ) -> Any:
+        """Try again after a pause, or as soon as there is another leader, if the request may be repeated."""
+        server = self.server
+        if isinstance(failure.value, NoKnownServers) and server.clock.seconds() < server.searching_until:
+            retry = retry or Retry(server.searching_until, server.hold_timeout)
+            return self._hold(endpoint, request, context, retry, failure)
+        options = getattr(request, "options", None)
+        if not isinstance(failure.value, TxconsulError) or not may_repeat(
+            failure.value, where, options is not None and not isinstance(endpoint, Write)
+        ):
+            failure.raiseException()
+        if retry is None:
+            longest = blocking_seconds(options, server.default_query_time, server.max_query_time)
+            retry = Retry(began + server.hold_timeout + longest, server.hold_timeout)
+        return self._hold(endpoint, request, context, retry, failure)
+
+    def _fresh_enough(self, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None) -> Any:
+        """Read from this server; if the answer is older than the request allows, read from the leader."""
+        at_most = request.options.max_stale_duration / SECOND
+        options = replace(request.options, max_stale_duration=0)
+
+        def mark(answer: Any) -> Any:
+            return replace(answer, from_leader=True)
+
+        def check(answer: Any) -> Any:
+            if type(answer) is not Answer or answer.last_contact <= at_most:
+                return answer
+            fresh = replace(request, options=replace(options, allow_stale=False))
+            found = self._place(endpoint, fresh, context, None)
+            return found.addCallback(mark) if type(found) is Deferred else mark(found)
+
+        answer = self._place(endpoint, replace(request, options=options), context, retry)
+        return answer.addCallback(check) if type(answer) is Deferred else check(answer)
+
+    def _hold(
+        self,
+        endpoint: Endpoint,
+        request: Any,
+        context: Context,
+        retry: Retry | None,
+        failure: Failure | None = None,
+    ) -> Any:
+        """
+        Try again when there is a leader, until the deadline.
+
+        @param failure: why a first attempt failed. Then the request is also tried again after a pause.
+        """
+        server, clock = self.server, self.server.clock
+        now = clock.seconds()
+        if retry is None:
+            retry = Retry(now + server.hold_timeout, server.hold_timeout)
+        if server.closing:
+            raise NoLeader()
+        obstacle = server.consensus.obstacle
+        if obstacle and type(context) is Relayed:
+            raise self._no_leader()  # another server may be able to answer
+        if now >= retry.until:
+            if failure is not None and not (obstacle and failure.check(NoLeader)):
+                failure.raiseException()
+            raise self._no_leader()
+        led: Deferred[None] = Deferred(lambda d: self._waiting.remove(d) if d in self._waiting else None)
+        self._waiting.append(led)
+        pause = retry.until - now
+        if failure is None:
+            timer = clock.callLater(pause, led.cancel)
+        else:
+            timer = clock.callLater(min(pause, retry.pause(server.rng)), self._paused, led)
+
+        def woken(_: object) -> Any:
+            if timer.active():
+                timer.cancel()
+            return self._place(endpoint, request, context, retry)
+
+        def given_up(reason: Failure) -> Any:
+            if timer.active():
+                timer.cancel()
+                return reason  # the client cancelled the request
+            raise self._no_leader()
+
+        answer: Deferred[Any] = led.addCallbacks(woken, given_up)  # type: ignore[assignment]
+        return answer
+
+    def _no_leader(self) -> NoLeader:
+        obstacle = self.server.consensus.obstacle
+        return NoLeader(f"{NoLeader.text}: {obstacle}" if obstacle else None)
+
+    def _paused(self, led: Deferred[None]) -> None:
+        self._waiting.remove(led)
+        led.callback(None)
+
+    # ---- reading ----
+
+    def _read(self, endpoint: Read | ServerMethod, request: Any, context: Context, retry: Retry | None) -> Any:
+        """
+        Read when the state here is as fresh as the request wants; forward the request if this server is no longer the
+        leader.
+        """
+        if not self.server.status.caught_up:  # only this server can answer it, but not yet
+            raise NotCaughtUp()
+        options = request.options
+        consensus = self.server.consensus
+        if options.require_consistent or not (options.allow_stale or consensus.lease_valid()):
+            began = self._seconds()
+            waiting = consensus.verify()
+            if waiting is None:
+                self.counts.consistent_reads.add((self._seconds() - began) * 1000)
+            else:
+                waiting.addCallback(self._measured, self.counts.consistent_reads, began)
+                waiting.addTimeout(self.server.hold_timeout, self.server.clock, _not_ready)
+                arguments = (endpoint, request, context, retry)
+                return waiting.addCallbacks(self._verified, self._not_verified, arguments, {}, arguments)
+        return self._evaluate(endpoint, request, context)
+
+    def _verified(
+        self, _: object, endpoint: Read | ServerMethod, request: Any, context: Context, retry: Retry | None
+    ) -> Any:
+        try:
+            return self._evaluate(endpoint, request, context)
+        except _NOT_YET:
+            return self._try_again(Failure(), endpoint, request, context, retry)
+
+    def _not_verified(
+        self, failure: Failure, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None
+    ) -> Any:
+        """Another server may be the leader."""
+        failure.trap(NoLeader)
+        return self._hold(endpoint, request, context, retry, failure)
+
+    def _evaluate(self, endpoint: Read | ServerMethod, request: Any, context: Context) -> Any:
+        authorizer = self.server.authorize(context, endpoint)
+        if isinstance(endpoint, ServerMethod):
+            return self._timed(endpoint, request, authorizer)
+        server = self.server
+        work = self._forwarded_slices.result if type(context) is Relayed else None
+        found: Any = server.views.read(endpoint, request, authorizer, work)
+        if type(found) is Deferred:
+            found.addCallback(self._counted, endpoint, request)
+            if request.options.min_query_index > 0 and not server.closing:
+                return BlockingQuery(server, endpoint, request, context, False, found).done
+            return found.addCallback(lambda result: server.answer(*result))
+        index, value, view, hidden = found
+        if endpoint.counted_as:
+            self._queries[endpoint.counted_as].count(request, value)
+        if 0 < request.options.min_query_index >= index and not server.closing:
+            absent = endpoint.absent is not None and endpoint.absent(value)
+            return BlockingQuery(server, endpoint, request, context, absent).done
+        return server.answer(index, value, view, hidden)
+
+    def _counted(self, found: Found, endpoint: Read, request: Any) -> Found:
+        if endpoint.counted_as:
+            self._queries[endpoint.counted_as].count(request, found[1])
+        return found
+
+    def _timed(self, endpoint: ServerMethod, request: Any, authorizer: Authorizer) -> Any:
+        """Run a server method, and measure it if it has a timer."""
+        began = self._seconds()
+        answer = endpoint.function(self.server, request, authorizer)
+        timer = self._timers.get(endpoint.name)
+        if type(answer) is Deferred:
+            return answer.addCallback(self._measured, timer, began)
+        return self._measured(answer, timer, began)
+
+    # ---- writing ----
+
+    def _write(self, endpoint: Write, request: Any, context: Context, retry: Retry | None) -> Any:
+        server = self.server
+        began = self._seconds()
+        authorizer = self.server.authorize(context, endpoint)
+        asked = endpoint, request, context, retry
+        prepared = endpoint.function(server.store, request, authorizer, server.leader)
+        if type(prepared) is GeneratorType:
+            prepared = self._slices(context).result(prepared)
+            if type(prepared) is Deferred:
+                return prepared.addCallback(self._propose, authorizer, began, asked)
+        return self._propose(prepared, authorizer, began, asked)
+
+    def _propose(
+        self, prepared: Any, authorizer: Authorizer, began: float, asked: tuple[Write, Any, Context, Retry | None]
+    ) -> Any:
+        if type(prepared) is NoCommit:
+            return prepared.value
+        server, endpoint = self.server, asked[0]
+        if endpoint.before is not None and (commands := endpoint.before(server.store, prepared)):
+            return self._propose_first(commands, asked)
+        done = server.consensus.propose(encode_command(endpoint.command, prepared), prepared)
+        if server.token_resolver is not None:
+            done = self._record_pending(prepared, done)
+        if endpoint.after is not None:
+            after = endpoint.after
+            done.addCallback(lambda result: after(prepared, result, server.leader))
+        if endpoint.visible is not None:
+            shown = endpoint.visible
+            done.addCallback(lambda value: self._slices(asked[2]).result(shown(value, authorizer)))
+        done.addCallbacks(
+            self._measured,
+            self._not_written,
+            callbackArgs=(self._timers.get(endpoint.name), began),
+            errbackArgs=asked,
+        )
+        return done
+
+    def _propose_first(
+        self, commands: list[tuple[Command, Any]], asked: tuple[Write, Any, Context, Retry | None]
+    ) -> Deferred[Any]:
+        """Commit a part of a write, and then place it again. It goes on if the caller cancels the request."""
+        propose = self.server.consensus.propose
+        proposals = [propose(encode_command(command, record), record) for command, record in commands]
+        committed = gatherResults(proposals, consumeErrors=True)
+        committed.addCallbacks(
+            lambda _: self._place(*asked), lambda failure: self._not_written(failure.value.subFailure, *asked)
+        )
+        done: Deferred[Any] = Deferred()
+        committed.chainDeferred(done)
+        return done
+
+    def _record_pending(self, command: object, proposal: Deferred[Any]) -> Deferred[Any]:
+        """Keep a command among the pending writes until it has a result, also if the caller cancels the request."""
+        pending = self.server.leader.pending
+        entries = [] if proposal.called else pending.add(self.server.store, command)
+        if not entries:
+            return proposal
+
+        def remove(result: Any) -> Any:
+            pending.remove(entries)
+            return result
+
+        done: Deferred[Any] = Deferred()
+        proposal.addBoth(remove).chainDeferred(done)
+        return done
+
+    def _slices(self, context: Context) -> TimeSlicer:
+        return self._forwarded_slices if type(context) is Relayed else self.server.slices
+
+    def _measured(self, result: Any, timer: Sample | None, began: float) -> Any:
+        if timer is not None:
+            timer.add((self._seconds() - began) * 1000)
+        return result
+
+    def _not_written(
+        self, failure: Failure, endpoint: Write, request: Any, context: Context, retry: Retry | None
+    ) -> Any:
+        if failure.check(NoLeader):  # it was not proposed, so it is safe to repeat
+            return self._hold(endpoint, request, context, retry)
+        if endpoint.refusal and isinstance(failure.value, RequestRefused):
+            raise InvalidRequest(f"{endpoint.refusal}: {failure.value}")
+        return failure
+
+
+def _not_ready(result: object, seconds: float) -> None:
+    """Leadership could not be verified in time."""
+    raise NotReadyForConsistentReads()

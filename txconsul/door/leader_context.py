@@ -1,0 +1,118 @@
+"""
+What only the leader knows and the log does not have: lock delays, session timers, pending writes, time, and new IDs.
+
+Write methods get this beside the store. Lock delays depend on the leader's clock only, so that replicas never disagree;
+a new leader starts without any, as Consul's does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from txconsul.door.pending_writes import PendingWrites
+from txconsul.records.catalog.coordinates import Coordinate
+from txconsul.records.kv.sessions import Session
+
+
+class SessionTimers(Protocol):
+    """Destroys sessions when their TTL has passed."""
+
+    def renew(self, session: Session) -> None:
+        """Restart the TTL of a session; nothing happens for a session without one."""
+
+    def forget(self, session_id: str) -> None:
+        """The session was destroyed."""
+
+
+class Positions(Protocol):
+    """Writes network coordinates to the catalog."""
+
+    def take(self, coordinate: Coordinate) -> None:
+        """Write this coordinate soon. It is dropped if there are too many."""
+
+
+class ExpirySupport(Protocol):
+    """Knows whether keys can expire in this group of servers."""
+
+    def other_servers(self) -> list[str]:
+        """The addresses of the servers that do not know when keys expire: Consul's own."""
+
+
+#: The number of delays at which expired ones are first removed.
+_SWEEP_MIN = 64
+
+
+class LockDelays:
+    """The keys that may not be locked yet, because their last holder lost its session."""
+
+    def __init__(self) -> None:
+        self._until: dict[bytes, float] = {}
+        self._sweep_at = _SWEEP_MIN
+
+    def add(self, key: bytes, seconds: float, now: float) -> None:
+        """Delay the next lock of a key."""
+        self._until[key] = now + seconds
+        if len(self._until) >= self._sweep_at:  # doubling keeps the cost constant for each delay
+            self._until = {key: until for key, until in self._until.items() if until > now}
+            self._sweep_at = max(_SWEEP_MIN, 2 * len(self._until))
+
+    def holds(self, key: bytes, now: float) -> bool:
+        """Whether the key may not be locked yet."""
+        until = self._until.get(key)
+        if until is None:
+            return False
+        if until > now:
+            return True
+        del self._until[key]
+        return False
+
+
+class LeaderContext:
+    """
+    The leader's side of a write.
+
+    @ivar now: monotonic seconds.
+    @ivar timers: session timers. They use the door, which needs this, so they are set when the server is complete.
+    @ivar positions: likewise.
+    @ivar expiry: likewise.
+    @ivar pending: the writes that are not applied yet. They are only recorded while ACLs are enabled.
+    @ivar new_id: makes a random UUID.
+    @ivar wall: the time of day, in ns since 1970.
+    @ivar session_ttl_min: nanoseconds.
+    @ivar any_key: keys with dot segments or a leading slash may be written.
+    """
+
+    timers: SessionTimers
+    positions: Positions
+    expiry: ExpirySupport
+
+    def __init__(
+        self,
+        clock: Callable[[], float],
+        new_id: Callable[[], str],
+        session_ttl_min: int,
+        datacenter: str,
+        any_key: bool = False,
+        *,
+        wall: Callable[[], int],
+    ) -> None:
+        self._clock = clock
+        self.wall = wall
+        self.new_id = new_id
+        self.lock_delays = LockDelays()
+        self.pending = PendingWrites()
+        self.session_ttl_min = session_ttl_min
+        self.datacenter = datacenter
+        self.any_key = any_key
+
+    def fresh_id(self, is_known: Callable[[str], bool]) -> str:
+        """A new ID. @param is_known: whether an ID is in use."""
+        while is_known(fresh := self.new_id()):
+            pass
+        return fresh
+
+    @property
+    def now(self) -> float:
+        """Monotonic seconds."""
+        return self._clock()

@@ -1,0 +1,160 @@
+"""
+Long reads are done in steps of a few hundred microseconds.
+
+A read whose answer may be long is a generator: at each C{yield}, other requests may run, and it returns the answer. The
+state may change meanwhile. So such a read first takes the index and all rows, which are immutable, and then works on
+them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterable, Iterator
+from heapq import merge
+from itertools import islice
+from operator import itemgetter
+from random import Random
+from typing import Any, TypeVar
+
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.rtt_sort import distance_of
+from txconsul.records.base import Record
+from txconsul.records.catalog.services import NodeService
+from txconsul.records.filter import Filter, filter_for
+from txconsul.state.db.sorted_rows import Range
+from txconsul.state.store import Store
+
+R = TypeVar("R")
+
+#: Rows in one step.
+STEP_ROWS = 100
+#: Rows that are sorted or shuffled in one step.
+_SORTED_ROWS = 1000
+
+#: Long work, with the type of its result.
+Steps = Generator[None, None, R]
+#: The same for a read: C{(index, value)}.
+Rows = Steps[tuple[int, Any]]
+
+
+def in_steps(rows: Iterable[R]) -> Iterator[list[R]]:
+    """The same rows, in lists for one step each."""
+    rest = iter(rows)
+    while some := [*islice(rest, STEP_ROWS)]:
+        yield some
+
+
+def gather(rows: Iterable[R]) -> Steps[list[R]]:
+    """A list of rows that are made as they are needed."""
+    gathered: list[R] = []
+    for some in in_steps(rows):
+        gathered += some
+        if len(some) == STEP_ROWS:
+            yield
+    return gathered
+
+
+def make(convert: Callable[[Any], R], rows: Iterable[Any]) -> Steps[list[R]]:
+    """The result of a function for each row."""
+    if isinstance(rows, list) and len(rows) <= STEP_ROWS:
+        return [*map(convert, rows)]
+    found: list[R] = []
+    for some in in_steps(rows):
+        found += map(convert, some)
+        yield
+    return found
+
+
+def ordered(rows: list[R], key: Callable[[R], Any]) -> Steps[list[R]]:
+    """As C{sorted}."""
+    if len(rows) <= _SORTED_ROWS:
+        return sorted(rows, key=key)
+    runs = []
+    for start in range(0, len(rows), _SORTED_ROWS):
+        runs.append(sorted(rows[start : start + _SORTED_ROWS], key=key))
+        yield
+    return (yield from gather(merge(*runs, key=key)))
+
+
+def shuffle(rows: list[R], rng: Random) -> Steps[None]:
+    """As C{rng.shuffle}."""
+    random = rng.random
+    for place in range(1, len(rows)):
+        other = int(random() * (place + 1))
+        rows[place], rows[other] = rows[other], rows[place]
+        if place % _SORTED_ROWS == 0:
+            yield
+
+
+def by_id(services: Range[NodeService]) -> Steps[dict[str, NodeService]]:
+    """The services of a node by their ids."""
+    if len(services) <= STEP_ROWS:
+        return {row.id: row for row in services.rows()}
+    found: dict[str, NodeService] = {}
+    for some in in_steps(services):
+        found.update([(service.id, service) for service in some])
+        yield
+    return found
+
+
+def permitted(authorizer: Authorizer, rows: Any, visible: Callable[[Authorizer, Any], bool]) -> Steps[Any]:
+    """The rows that may be read; see L{Authorizer.permitted}. The order stays."""
+    if authorizer.reads_all:
+        return rows
+    found: list[Any] = []
+    for some in in_steps(rows):
+        found += authorizer.permitted(some, visible)
+        yield
+    return found
+
+
+def filter_of(request: Any, record: type[Record]) -> Filter | None:
+    """
+    The request's filter, for rows of this class.
+
+    @raise BadExpression: it is not valid. As in Consul, this is checked before anything is read.
+    """
+    expression = request.options.filter
+    return filter_for(expression, record) if expression else None
+
+
+def choose(chosen: Filter | None, rows: Iterable[R]) -> Steps[list[R]]:
+    """The rows that a filter selects."""
+    if chosen is None:
+        if isinstance(rows, list):
+            return rows
+        return rows.rows() if isinstance(rows, Range) else [*rows]
+    found: list[R] = []
+    for some in chosen.selecting(in_steps(rows), lambda row: row):
+        found += some
+        yield
+    return found
+
+
+def choose_values(chosen: Filter | None, rows: dict[str, R]) -> Steps[dict[str, R]]:
+    """The same for rows by their names."""
+    if chosen is None:
+        return rows
+    found: dict[str, R] = {}
+    for some in chosen.selecting(in_steps(rows.items()), itemgetter(1)):
+        found.update(some)
+        yield
+    return found
+
+
+def nearest(
+    store: Store, request: Any, chosen: Filter | None, rows: Iterable[R], node: Callable[[R], str]
+) -> Steps[list[R]]:
+    """
+    The rows that a filter selects, the nearest to the request's C{source} first; see L{txconsul.door.rtt_sort}.
+    """
+    found = yield from choose(chosen, rows)
+    distance = distance_of(store, request.source, request.datacenter) if request.source.node else None
+    return (yield from by_distance(distance, found, node))
+
+
+def by_distance(distance: Callable[[str], float] | None, rows: list[R], node: Callable[[R], str]) -> Steps[list[R]]:
+    """The rows, the nearest first. @param distance: see L{distance_of}; None keeps the order."""
+    if distance is None:
+        return rows
+    measured = yield from make(lambda row: (distance(node(row)), row), rows)
+    return [row for _, row in (yield from ordered(measured, itemgetter(0)))]

@@ -1,0 +1,319 @@
+"""
+The table of all methods. A method is declared once, by a decorator that says everything about it: its request, where
+it may run, what changes its answer, its reply by RPC, and how it is measured, cached and limited.
+
+C{@read} is a pure function of the state: the door adds blocking, staleness, consistency and metadata. C{@write} checks
+or completes a request before it is proposed to Raft. C{@server} is any other method; it may return a Deferred.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Generator, Iterable
+from dataclasses import KW_ONLY, dataclass, field, replace
+from enum import Enum
+from inspect import iscoroutinefunction
+from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, TypeVar, cast
+
+import msgspec
+from twisted.internet.defer import Deferred
+
+from txconsul.errors import TxconsulError
+from txconsul.records.base import Record
+from txconsul.records.command import Command
+from txconsul.state.db.watches import imported
+
+if TYPE_CHECKING:
+    from txconsul.caching.entry import CachedType
+    from txconsul.door.authorizer import Authorizer
+    from txconsul.door.cached_reads import View
+    from txconsul.door.leader_context import LeaderContext
+    from txconsul.state.db.watches import Key
+    from txconsul.state.store import Store
+
+F = TypeVar("F", bound=Callable[..., Any])
+#: C{(request, server) -> request}: called before a request is placed. It may choose the datacenter, or refuse.
+Directed = Callable[[Any, Any], Any]
+
+
+class Rule(Enum):
+    """Where a method may run, as it is declared."""
+
+    READ = "read"  # on the leader; with allow_stale, on any server that has caught up
+    WRITE = "write"  # on the leader
+    PRIMARY = "primary"  # on the leader of the primary datacenter, whichever is named
+    SERVER = "server"  # on the server that is called
+    AGENT = "agent"  # on the agent that is called, whichever datacenter is named
+
+
+class CacheStatus(msgspec.Struct, frozen=True):
+    """
+    How the agent's cache answered.
+
+    @ivar hit: the answer was in the cache.
+    @ivar age: in seconds; 0 while it is kept current.
+    """
+
+    hit: bool
+    age: float
+
+
+class Answer(msgspec.Struct, frozen=True):
+    """
+    What a read returns.
+
+    @ivar index: the index of the state that the value is from.
+    @ivar last_contact: seconds since the answering server's last contact with its leader.
+    @ivar view: has the value and its renderings, if they are cached.
+    @ivar hidden: rows were left out that the token may not read.
+    @ivar from_leader: the leader was asked because another server's answer was too old.
+    """
+
+    index: int
+    value: Any
+    last_contact: float = 0.0
+    known_leader: bool = True
+    view: View | None = None
+    cached: CacheStatus | None = None
+    from_leader: bool = False
+    hidden: bool = False
+
+
+class LocalAnswer(msgspec.Struct, frozen=True):
+    """
+    What an agent returns about itself.
+
+    @ivar hidden: something was left out that the token may not read.
+    """
+
+    value: Any
+    hidden: bool = False
+
+
+class NoCommit(msgspec.Struct, frozen=True):
+    """The reply of a write that needs no commit."""
+
+    value: Any
+
+
+class Group(NamedTuple):
+    """
+    What the methods of one group (C{KVS}, C{Catalog}) have in common.
+
+    @ivar max_stale: C{?max_stale} holds: an answer that is older is asked of the leader instead. In other groups, as in
+        Consul, an old answer is better than none while there is no leader.
+    @ivar rate_limited: C{limits.request_limits} applies.
+    @ivar feature: C{connect} or C{peering}: the feature without which these methods refuse.
+    """
+
+    max_stale: bool = False
+    rate_limited: bool = True
+    feature: str = ""
+
+
+_PLAIN = Group()
+#: Groups that differ from the default.
+GROUPS = {
+    "Catalog": Group(max_stale=True),
+    "ConnectCA": Group(feature="connect"),
+    "DiscoveryChain": Group(feature="connect"),
+    "Health": Group(max_stale=True),
+    "Intention": Group(feature="connect"),
+    # operators need these two to repair an overloaded datacenter
+    "Operator": Group(max_stale=True, rate_limited=False),
+    "Status": Group(rate_limited=False),
+    "Peering": Group(feature="peering"),
+    "PreparedQuery": Group(max_stale=True),
+    # snapshots have connections of their own
+    "Snapshot": Group(rate_limited=False),
+}
+
+
+def _undeclared(*arguments: object) -> Any:
+    raise TypeError("a method is called before its decorator got the function")
+
+
+class Rows(NamedTuple):
+    """
+    A reply with a list of records.
+
+    @ivar field: the list's key in the reply.
+    @ivar none_is_nil: an empty list is written as nil, as Consul does for this method.
+    """
+
+    field: str
+    record: type[Record]
+    none_is_nil: bool = False
+
+
+class Row(NamedTuple):
+    """A reply with one record, or none. @ivar field: the record's key in the reply."""
+
+    field: str
+    record: type[Record]
+
+
+#: What a method replies by RPC: a list of records or a single one, with what is known of the answer; or a value alone:
+#: a record, C{str}, C{bool}, or nothing (C{NoneType}).
+Reply = Rows | Row | type[Any]
+
+
+def _deferring(function: Callable[..., Coroutine[Deferred[Any], Any, Any]]) -> Callable[..., Deferred[Any]]:
+    """A coroutine function as one that returns a Deferred."""
+    return lambda *arguments: Deferred.fromCoroutine(function(*arguments))
+
+
+@dataclass(frozen=True, slots=True)
+class Method:
+    """
+    What is known of every method. An instance is the decorator that declares it.
+
+    @ivar name: as in Consul's RPC, C{Group.Method}.
+    @ivar redirect: see L{Directed}.
+    @ivar checks_token: whether the token is looked up first. Otherwise the method can be called without one, and with
+        one that does not exist: agents and monitoring do so before they have a token.
+    @ivar timer: the metric that measures how long a call takes; empty for none. Of reads, only long ones can have it.
+    @ivar cached_as: how agents cache answers; None if they do not.
+    @ivar reply: what other servers get; None for what they cannot call, or get in a form of its own: see
+        C{txconsul.rpc_api.methods}.
+    @ivar function: what the decorator is applied to.
+    """
+
+    name: str
+    request: type[Record]
+    _: KW_ONLY
+    redirect: Directed | None = None
+    checks_token: bool = True
+    timer: str = ""
+    cached_as: CachedType | None = None
+    reply: Reply | None = None
+    function: Callable[..., Any] = field(default=_undeclared, repr=False)
+
+    def __call__(self, function: F) -> F:
+        """Declare the method."""
+        if self.name in METHODS:
+            raise ValueError(f"two methods are named {self.name}")
+        called = _deferring(function) if iscoroutinefunction(function) else function
+        METHODS[self.name] = cast("Endpoint", replace(self, function=called))
+        return function
+
+    @property
+    def group(self) -> Group:
+        """See L{Group}."""
+        return GROUPS.get(self.name.partition(".")[0], _PLAIN)
+
+
+@dataclass(frozen=True, slots=True)
+class Read(Method):
+    """
+    C{(store, request, authorizer) -> (index, value)}. Where that may take long, a generator that returns it: see
+    L{txconsul.door.long_reads}.
+
+    @ivar watch: C{request -> keys}: the parts of the state that the answer depends on.
+    @ivar watch_state: C{(store, request) -> keys}: further ones, which depend on the state itself.
+    @ivar absent: whether a value says that there is nothing. As in Consul, a blocking query that found nothing twice
+        goes on waiting though the index has grown.
+    @ivar view_index: C{(store, request) -> index}: the value, which has a length, is cached as a L{View}; this is its
+        present index. 0 if this value is not to be cached; negative if it is worth that only for tokens that may not
+        read everything.
+    @ivar order_keys: C{request -> keys}: what changes only the order of a cached value. Blocking queries do not wait
+        for it.
+    @ivar counted_as: C{catalog} or C{health}: requests are also counted by the name of the service.
+    @ivar rule: L{Rule.AGENT} for what only other endpoints of the same server read.
+    @ivar of_peer: the request's C{peer_name} names the cluster peer whose imported services are read.
+    """
+
+    #: Whether it counts as a write for rate limits.
+    writes: ClassVar[bool] = False
+
+    watch: Callable[[Any], Iterable[Key]]
+    absent: Callable[[Any], bool] | None = None
+    _: KW_ONLY
+    view_index: Callable[[Store, Any], int] | None = None
+    order_keys: Callable[[Any], Iterable[Key]] | None = None
+    counted_as: str = ""
+    rule: Rule = Rule.READ
+    watch_state: Callable[[Store, Any], Iterable[Key]] | None = None
+    of_peer: bool = False
+
+    def source(self, store: Store, request: Any) -> Store:
+        """The store that is read: that of the peer, if the request names one."""
+        return store.seen_of_peer(request.peer_name) if self.of_peer else store
+
+    def watch_keys(self, store: Store, request: Any) -> Iterable[Key]:
+        """Everything that the answer depends on now."""
+        store = self.source(store, request)
+        keys = self.watch(request)
+        if self.watch_state is not None:
+            keys = (*keys, *self.watch_state(store, request))
+        peer = store.tables.peer
+        return [imported(peer, key) for key in keys] if peer else keys
+
+
+@dataclass(frozen=True, slots=True)
+class Write(Method):
+    """
+    C{(store, request, authorizer, leader) -> request | NoCommit}; it may raise. Where that may take long, a generator
+    that returns it, as for a read.
+
+    @ivar before: C{(store, request) -> [(command, record)]}: commands that do a part of a large write. They are
+        committed first, and then the write is authorized and prepared again.
+    @ivar after: C{(request, result, leader) -> value}: makes the reply when the request is committed.
+    @ivar visible: C{(value, authorizer) -> steps}: these return what of the reply the token may read.
+    @ivar refusal: how the error begins for a command that the state refused; empty for its own text alone.
+    @ivar rule: L{Rule.PRIMARY} for what all datacenters share.
+    """
+
+    writes: ClassVar[bool] = True
+
+    command: Command
+    _: KW_ONLY
+    before: Callable[[Store, Any], list[tuple[Command, Any]]] | None = None
+    after: Callable[[Any, Any, LeaderContext], Any] | None = None
+    refusal: str = ""
+    rule: Rule = Rule.WRITE
+    visible: Callable[[Any, Authorizer], Generator[None, None, Any]] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ServerMethod(Method):
+    """
+    C{(server, request, authorizer) -> value | Deferred}, or a coroutine function, where C{server} is the door's
+    L{ServerContext}.
+
+    @ivar rule: with L{Rule.WRITE}, it runs on the leader; with L{Rule.READ}, it is placed as a read is, and sees
+        as fresh a state, but answers at once.
+    @ivar watch: C{(server, request) -> keys}: what touches the answer. None, itself or what it returns, where that is
+        not known.
+    @ivar changes: whether it counts as a write for rate limits; None if that follows from the rule.
+    """
+
+    rule: Rule = Rule.SERVER
+    watch: Callable[[Any, Any], Iterable[Key] | None] | None = None
+    _: KW_ONLY
+    changes: bool | None = None
+
+    @property
+    def writes(self) -> bool:
+        """Whether it counts as a write for rate limits."""
+        return self.rule is Rule.WRITE if self.changes is None else self.changes
+
+
+Endpoint = Read | Write | ServerMethod
+
+#: Every method by its name.
+METHODS: dict[str, Endpoint] = {}
+
+#: The decorators that declare methods.
+read, write, server = Read, Write, ServerMethod
+
+
+def without(methods: dict[str, Endpoint], feature: str, error: type[TxconsulError]) -> dict[str, Endpoint]:
+    """The same methods, where those that need a feature refuse with an error: it is switched off."""
+
+    def refuse(server: Any, request: Any, authorizer: Authorizer) -> Any:
+        raise error()
+
+    return {
+        name: ServerMethod(name, method.request, function=refuse) if method.group.feature == feature else method
+        for name, method in methods.items()
+    }

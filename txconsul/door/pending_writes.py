@@ -1,0 +1,170 @@
+"""
+The names that rows get from writes that are proposed, but not applied yet.
+
+A write is authorized before it is proposed, and applied after all earlier ones. These may give its rows to other
+owners, so L{txconsul.endpoints.acl.write_permissions} checks their names together with the stored ones.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Hashable, Iterable, Iterator
+from typing import Any, NamedTuple
+
+from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest
+from txconsul.records.catalog.prepared_queries import PreparedQueryRequest
+from txconsul.records.catalog.services import NodeService
+from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.records.health import HealthCheck
+from txconsul.records.mesh.intentions import IntentionRequest
+from txconsul.records.txn import TxnOp, TxnRequest
+from txconsul.state.mesh.intentions import KIND as INTENTIONS
+from txconsul.state.prepared_queries import query_key
+from txconsul.state.store import Store
+
+#: The kinds of entries, each followed by the parts of its key. The values are names, unless another type is given.
+NODE = "node"  # node name
+NODE_ID = "node-id"  # node ID
+DELETED_NODE = "deleted-node"  # node name
+SERVICE = "service"  # node name, service ID
+DESTINATION = "destination"  # node name, ID of the proxy
+CHECK = "check"  # node name, check ID; the value is a CheckOwner
+CONFIG_ENTRY = "config-entry"  # kind, name
+QUERY = "query"  # the query's key
+
+#: A key in lower case, and its value.
+Entry = tuple[tuple[str, ...], Hashable]
+
+_STORING_VERBS = ("set", "cas")
+
+
+class CheckOwner(NamedTuple):
+    """The fields of a check that decide who may write it."""
+
+    node: str
+    service_id: str
+    service_name: str
+
+    @classmethod
+    def of(cls, check: HealthCheck) -> CheckOwner:
+        """The fields of this check."""
+        return cls(check.node, check.service_id, check.service_name)
+
+
+class PendingWrites:
+    """An index of the leader's writes between their proposal and their result."""
+
+    def __init__(self) -> None:
+        self._values: dict[tuple[str, ...], Counter[Hashable]] = {}
+
+    def get(self, *key: str) -> list[Any]:
+        """The distinct values for a kind of entry and its key, in any letter case."""
+        return [*self._values.get(_key(*key), ())] if self._values else []
+
+    def changes_node(self, store: Store, node: Node, skip_update: bool = False) -> bool:
+        """
+        Whether a write of this node may change anything when it is applied.
+
+        @param skip_update: the node is only written if it does not exist.
+        """
+        stored = store.tables.nodes.rows.get(node.node.lower())
+        if stored is None or self.get(DELETED_NODE, node.node):
+            return True
+        return not skip_update and (_content(node) != _content(stored) or bool(self.get(NODE, node.node)))
+
+    def add(self, store: Store, command: object) -> list[Entry]:
+        """Record a command that is being proposed. @return: the argument for L{remove}."""
+        entries = []
+        # one by one, since an operation of a transaction builds on those before it
+        for key, value in self._entries(store, command):
+            self._values.setdefault(key, Counter())[value] += 1
+            entries.append((key, value))
+        return entries
+
+    def remove(self, entries: Iterable[Entry]) -> None:
+        """The command was applied, or this server is no longer waiting for it."""
+        for key, value in entries:
+            values = self._values[key]
+            values[value] -= 1
+            if not values[value]:
+                del values[value]
+                if not values:
+                    del self._values[key]
+
+    def _entries(self, store: Store, command: object) -> Iterator[Entry]:
+        if isinstance(command, RegisterRequest):
+            yield from self._node_entries(store, node_of(command), command.skip_node_update)
+            if command.service is not None:
+                yield from _service_entries(command.node, command.service)
+            yield from map(_check_entry, command.checks or ())
+        elif isinstance(command, DeregisterRequest):
+            if not (command.service_id or command.check_id):
+                yield _key(DELETED_NODE, command.node), command.node
+        elif isinstance(command, TxnRequest):
+            for op in command.ops or ():
+                yield from self._operation_entries(store, op)
+        elif isinstance(command, ConfigEntryRequest):
+            yield _key(CONFIG_ENTRY, command.entry.KIND, command.entry.entry_name), command.entry.entry_name
+        elif isinstance(command, IntentionRequest):
+            if command.mutation is not None and (name := command.mutation.destination.name):
+                yield _key(CONFIG_ENTRY, INTENTIONS, name), name
+        elif isinstance(command, PreparedQueryRequest) and command.query is not None:
+            query = command.query
+            if command.op != "delete" and (query.name or query.template.type):
+                yield _key(QUERY, query_key(query.id)), query.name
+
+    def _operation_entries(self, store: Store, op: TxnOp) -> Iterator[Entry]:
+        if op.node is not None and op.node.verb in _STORING_VERBS:
+            yield from self._node_entries(store, op.node.node, skip_update=False)
+        elif op.node is not None and op.node.verb != "get":
+            yield _key(DELETED_NODE, op.node.node.node), op.node.node.node
+        elif op.service is not None and op.service.verb in _STORING_VERBS:
+            yield from _service_entries(op.service.node, op.service.service)
+        elif op.check is not None and op.check.verb in _STORING_VERBS:
+            yield _check_entry(op.check.check)
+
+    def _node_entries(self, store: Store, node: Node, skip_update: bool) -> Iterator[Entry]:
+        if not self.changes_node(store, node, skip_update):
+            return
+        yield _key(NODE, node.node), node.node
+        if node.id:
+            for name in self.names_with_id(store, node.id):
+                if name.lower() != node.node.lower():
+                    yield _key(DELETED_NODE, name), name
+            yield _key(NODE_ID, node.id), node.node
+
+    def names_with_id(self, store: Store, id: str) -> list[str]:
+        """The names of the nodes that have this ID, or may get it."""
+        stored = store.tables.node_by_id(id)
+        return [*([] if stored is None else [stored.node]), *self.get(NODE_ID, id)]
+
+
+def node_of(request: RegisterRequest) -> Node:
+    """The node that a registration describes."""
+    return Node(
+        id=request.id,
+        node=request.node,
+        address=request.address,
+        datacenter=request.datacenter,
+        tagged_addresses=request.tagged_addresses,
+        meta=request.node_meta,
+        locality=request.locality,
+    )
+
+
+def _key(*parts: str) -> tuple[str, ...]:
+    return tuple([part.lower() for part in parts])
+
+
+def _content(node: Node) -> tuple[object, ...]:
+    return node.id, node.address, node.datacenter, node.tagged_addresses, node.meta, node.locality
+
+
+def _service_entries(node: str, service: NodeService) -> Iterator[Entry]:
+    yield _key(SERVICE, node, service.id), service.service
+    if service.kind == "connect-proxy":
+        yield _key(DESTINATION, node, service.id), service.proxy.destination_service_name
+
+
+def _check_entry(check: HealthCheck) -> Entry:
+    return _key(CHECK, check.node, check.check_id), CheckOwner.of(check)

@@ -1,0 +1,95 @@
+"""
+Metrics of requests, under Consul's names.
+
+Calls are counted by method. Methods that are declared with a timer are measured; reads of services are also counted by
+the service's name.
+
+Source: Consul's "Agent telemetry reference".
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+from txconsul.door.method_registry import Rule
+from txconsul.metrics.instruments import CounterFamily, Sample
+from txconsul.metrics.metrics import Metrics
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from txconsul.door.authorizer import Authorizer
+    from txconsul.door.long_reads import Rows
+    from txconsul.door.method_registry import Endpoint, Read
+    from txconsul.records.catalog.requests import ServiceSpecificRequest
+    from txconsul.state.store import Store
+
+
+def measured(read: Read, timer: Sample, seconds: Callable[[], float]) -> Read:
+    """The same long read, which also measures how long it takes. Other reads have no cost from this."""
+
+    def function(store: Store, request: Any, authorizer: Authorizer) -> Rows:
+        began = seconds()
+        found: tuple[int, Any] = yield from read.function(store, request, authorizer)
+        timer.add((seconds() - began) * 1000)
+        return found
+
+    return replace(read, function=function)
+
+
+class ServiceQueries:
+    """Counters of C{catalog} or C{health} reads, by service."""
+
+    def __init__(self, metrics: Metrics, kind: str) -> None:
+        self._service = self._families(metrics, f"{kind}.service")
+        self._connect = self._families(metrics, f"{kind}.connect")
+        self._ingress = self._families(metrics, f"{kind}.ingress")
+
+    def _families(self, metrics: Metrics, name: str) -> tuple[CounterFamily, CounterFamily, CounterFamily]:
+        return (
+            metrics.counters(f"{name}.query", "service"),
+            metrics.counters(f"{name}.query-tags", "service", "tag"),
+            metrics.counters(f"{name}.not-found", "service"),
+        )
+
+    def count(self, request: ServiceSpecificRequest, found: Any) -> None:
+        """Count a request and its result."""
+        asked = self._connect if request.connect else self._ingress if request.ingress else self._service
+        query, query_tags, not_found = asked
+        name = request.service_name
+        query.add(name)
+        if request.service_tags:
+            query_tags.add(name, ",".join(request.service_tags))
+        if not found:
+            not_found.add(name)
+
+
+class RequestMetrics:
+    """
+    The metrics of one door.
+
+    @ivar asked: the number of calls of each method.
+    @ivar timers: by method, in milliseconds.
+    @ivar queries: reads of services, by what L{Read<txconsul.door.method_registry.Read>} names in C{counted_as}.
+    """
+
+    def __init__(self, metrics: Metrics, methods: Mapping[str, Endpoint]) -> None:
+        self.asked: dict[str, int] = dict.fromkeys(methods, 0)
+        self.timers: dict[str, Sample] = {
+            name: metrics.sample(method.timer) for name, method in methods.items() if method.timer
+        }
+        metrics.together("acl.apply", [timer for timer in self.timers.values() if timer.identity.name[:4] == "acl."])
+        metrics.sample("acl.ResolveToken")  # token resolvers use these three; the series exist without ACLs too
+        metrics.counter("acl.token.cache_hit")
+        metrics.counter("acl.token.cache_miss")
+        self.consistent_reads = metrics.sample("rpc.consistentRead")
+        self.queries = {kind: ServiceQueries(metrics, kind) for kind in ("catalog", "health")}
+        reads = [name for name, method in methods.items() if method.rule is Rule.READ]
+        distant = [name for name, method in methods.items() if method.rule is not Rule.AGENT]
+        metrics.counted("rpc.query", lambda: self._sum(reads))
+        metrics.counted("client.rpc", lambda: self._sum(distant))
+
+    def _sum(self, methods: list[str]) -> int:
+        asked = self.asked
+        return sum([asked[method] for method in methods])

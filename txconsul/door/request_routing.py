@@ -1,0 +1,61 @@
+"""
+Where a request runs: one pure function, the same on every server that it passes.
+
+Source: Consul's consistency modes.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import NamedTuple
+
+from txconsul.door.method_registry import Rule
+
+
+class Destination(Enum):
+    """Where a request goes next."""
+
+    HERE = "here"
+    LEADER = "leader"
+    SERVER = "server"
+    DATACENTER = "datacenter"
+    NOWHERE = "nowhere"  # there is no leader: try again until the deadline
+
+
+class AgentStatus(NamedTuple):
+    """
+    What an agent knows of its own role.
+
+    @ivar caught_up: this server's state was as new as its leader's at least once since the start. Before that, the
+        state may be empty, or older than earlier answers of this server, and is not read.
+    """
+
+    datacenter: str
+    is_server: bool
+    is_leader: bool
+    leader_known: bool
+    caught_up: bool
+
+
+# Enum members that each request needs: looking them up in their class is slow.
+_AGENT, _SERVER, _READ, _HERE = Rule.AGENT, Rule.SERVER, Rule.READ, Destination.HERE
+
+
+def place(rule: Rule, datacenter: str, allow_stale: bool, status: AgentStatus) -> Destination:
+    """
+    Where a request goes next.
+
+    @param datacenter: the one that the request names; empty for this one.
+    @param allow_stale: it is a read that any server may answer.
+    """
+    if rule is _AGENT:
+        return _HERE
+    if not status.is_server:
+        return Destination.SERVER
+    if datacenter and datacenter != status.datacenter:
+        return Destination.DATACENTER
+    if status.is_leader or rule is _SERVER:
+        return _HERE
+    if allow_stale and rule is _READ and status.caught_up:
+        return _HERE
+    return Destination.LEADER if status.leader_known else Destination.NOWHERE

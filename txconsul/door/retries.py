@@ -1,0 +1,93 @@
+"""
+Retries of requests that failed: which may be repeated, and when.
+
+A request that was certainly not carried out may be repeated. So may a read whose answer was lost, but not a write that
+may have been carried out.
+
+Source: Consul's documentation of C{rpc_hold_timeout}, and its growing, jittered pauses.
+"""
+
+from __future__ import annotations
+
+from random import Random
+from typing import TYPE_CHECKING, Any, Protocol
+
+from txconsul.door.blocking_query import JITTER_SHARE, bounded_seconds
+from txconsul.door.request_routing import Destination
+from txconsul.errors import CallLost, LeaderNotTracked, NoLeader, RetryElsewhere, RetryLater, SenderLeads, Unreachable
+
+if TYPE_CHECKING:
+    from twisted.internet.defer import Deferred
+
+    from txconsul.records.query import Context
+
+#: The first pause is at most C{hold_timeout} divided by this; each further one may be twice as long.
+PAUSES = 16
+
+#: Errors of requests that were certainly not carried out.
+_NOT_DONE = (NoLeader, Unreachable, LeaderNotTracked)
+
+
+class RequestForwarder(Protocol):
+    """The way to other servers; L{txconsul.rpc_api.forwarder.Forwarder} implements it."""
+
+    def send(self, where: Destination, method: str, request: Any, context: Context) -> Deferred[Any]:
+        """
+        Forward a request, once.
+
+        @param where: the leader, any server, or another datacenter.
+        @return: a Deferred of what the door there returned. It fails as the door there did, or with L{Unreachable},
+            L{CallLost} or L{CallTimedOut<txconsul.errors.CallTimedOut>}. Cancelling it cancels the request there, too.
+        @raise Unavailable: no such server is known.
+        """
+
+
+class Retry:
+    """
+    The retries of one request.
+
+    @ivar until: the deadline, in the clock's seconds.
+    """
+
+    __slots__ = ("_limit", "_pause", "until")
+
+    def __init__(self, until: float, hold_timeout: float) -> None:
+        self.until = until
+        self._limit = hold_timeout / PAUSES
+        self._pause = 0.0
+
+    def pause(self, rng: Random) -> float:
+        """Seconds until the next attempt: random, and longer each time."""
+        self._pause += rng.random() * (self._limit - self._pause)
+        self._limit *= 2
+        return self._pause
+
+
+def may_repeat(error: Exception, where: Destination, reads: bool) -> bool:
+    """
+    Whether a failed request may be sent again. To another datacenter it is sent once, as by Consul, so that the client
+    learns at once that the datacenter cannot be reached.
+
+    @param where: where it was sent.
+    @param reads: it changes nothing.
+    """
+    if where is Destination.DATACENTER or isinstance(error, SenderLeads):
+        return False
+    if isinstance(error, _NOT_DONE):
+        return True
+    if isinstance(error, RetryLater):
+        return where is Destination.LEADER
+    if isinstance(error, RetryElsewhere):
+        return where is Destination.SERVER
+    return reads and isinstance(error, CallLost)
+
+
+def blocking_seconds(options: Any, default: float, longest: float) -> float:
+    """
+    The longest time that a blocking query may wait for a change; 0 for other requests.
+
+    @param options: the request's L{QueryOptions<txconsul.records.query.QueryOptions>}; None for none.
+    """
+    if options is None or options.min_query_index <= 0:
+        return 0.0
+    return bounded_seconds(options.max_query_time, default, longest) * (1 + JITTER_SHARE)

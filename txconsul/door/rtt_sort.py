@@ -1,0 +1,117 @@
+"""
+C{?near=}: sort by round-trip time.
+
+Rows are sorted by the estimated round trip between their node and the one that the request names. The sort is stable,
+and nodes without a coordinate come last, so that an answer without coordinates keeps its order. Coordinates change the
+order only, never an answer's index: they wake no blocking query.
+
+Source: Consul's documentation of network coordinates and of the C{near} parameter.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from math import inf
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from txconsul.records.catalog.coordinates import Position
+from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode
+from txconsul.records.health import HealthCheck
+from txconsul.records.query import QuerySource
+from txconsul.serf.coordinate import closest_segment, compatible, distance
+from txconsul.state.catalog.coordinates import Coordinates
+from txconsul.state.db.watches import Key, table
+from txconsul.state.store import Store
+
+#: The most nodes whose distances are cached. Each takes at most one number for each other node.
+SOURCES_KEPT = 16
+
+
+class _Distances(dict[str, float]):
+    """C{node name -> round trip from one node}, in ns, calculated when it is first needed."""
+
+    __slots__ = ("_coordinates", "_source")
+
+    def __init__(self, coordinates: Coordinates, source: Mapping[str, Position]) -> None:
+        super().__init__()
+        self._coordinates = coordinates
+        self._source = source
+
+    def __missing__(self, node: str) -> float:
+        here, there = closest_segment(self._source, self._coordinates.positions(node))
+        known = here is not None and there is not None and compatible(here, there)
+        self[node] = found = distance(here, there) if known else inf  # type: ignore[arg-type]
+        return found
+
+
+class _Kept:
+    """The distances from the nodes that were named last, while no coordinate changes."""
+
+    __slots__ = ("_by_source", "_index")
+
+    def __init__(self) -> None:
+        self._index = 0
+        self._by_source: dict[str, _Distances] = {}
+
+    def distances(self, coordinates: Coordinates, node: str) -> _Distances | None:
+        """The distances from a node; None if it has no coordinates."""
+        kept = self._by_source
+        if self._index != coordinates.index:
+            kept.clear()
+            self._index = coordinates.index
+        found = kept.pop(node, None)
+        if found is None:
+            source = coordinates.positions(node)
+            if not source:
+                return None
+            if len(kept) >= SOURCES_KEPT:
+                del kept[next(iter(kept))]
+            found = _Distances(coordinates, source)
+        kept[node] = found  # at the end: the least recently used is dropped first
+        return found
+
+
+#: By the store's coordinates: a restore replaces them, and drops their distances.
+_KEPT: WeakKeyDictionary[Coordinates, _Kept] = WeakKeyDictionary()
+
+
+def distance_of(store: Store, source: QuerySource, datacenter: str) -> Callable[[str], float] | None:
+    """
+    The round trip between a node and the source of a request; None if the source is unknown, or in another datacenter.
+
+    @param datacenter: the name of this one: coordinates of different datacenters cannot be compared.
+    """
+    if not source.node or source.datacenter != datacenter:
+        return None
+    coordinates = store.coordinates
+    kept = _KEPT.get(coordinates)
+    if kept is None:
+        kept = _KEPT[coordinates] = _Kept()
+    distances = kept.distances(coordinates, source.node.lower())
+    return None if distances is None else lambda node: distances[node.lower()]
+
+
+def order(request: Any) -> tuple[Key, ...]:
+    """What changes the order of an answer to a request with a C{source}."""
+    return (table("coordinates"),) if request.source.node else ()
+
+
+def node_name(row: Node) -> str:
+    """A node's own name."""
+    return row.node
+
+
+def service_node(row: ServiceNode) -> str:
+    """The name of an instance's node."""
+    return row.node
+
+
+def instance_node(row: CheckServiceNode) -> str:
+    """The name of the node of an instance with its checks."""
+    return row.node.node if row.node is not None else ""
+
+
+def check_node(row: HealthCheck) -> str:
+    """The name of a check's node."""
+    return row.node

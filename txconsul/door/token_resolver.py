@@ -1,0 +1,192 @@
+"""
+The rights of tokens, from the tokens, policies and roles in this server's state.
+
+They are cached for each token until the token, or any policy or role, changes. Tokens with the same policies share one
+decision (L{AuthorizerCache}).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
+
+from txconsul.acl.authorizer_cache import AuthorizerCache
+from txconsul.acl.token_policies import policies_of
+from txconsul.door.authorizer import Authorizer, TokenAuthorizer, TokenUnresolved, recovery
+from txconsul.errors import InvalidRequest, NotCaughtUp, NotYetWritten, PermissionDenied
+from txconsul.language.go.time import unpack_time
+from txconsul.metrics.metrics import Metrics
+from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET
+from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken
+from txconsul.records.secrets import same_secret
+from txconsul.state.db.uuid_keys import digits
+from txconsul.state.db.watches import table
+from txconsul.state.schema.acl_tables import expires
+from txconsul.state.store import Store
+
+#: Secrets that had a meaning in old versions.
+_ROOTS = frozenset({"allow", "deny", "manage"})
+#: The most tokens whose rights are cached; the oldest is dropped.
+HELD_MAX = 16384
+_NOT_BOOTSTRAPPED = (
+    "ACL system must be bootstrapped before making any requests that require authorization: ACL not found"
+)
+_SYNTHESIZED = ACLToken(accessor_id=ANONYMOUS, secret_id=ANONYMOUS_SECRET, description="synthesized anonymous token")
+
+
+class ACLNotFound(PermissionDenied):
+    """There is no such token."""
+
+    text = "ACL not found"
+
+
+class RootDenied(InvalidRequest):
+    """The token is a word that meant something once."""
+
+    text = "Cannot resolve root ACL"
+
+
+class _Held(NamedTuple):
+    """
+    @ivar until: when it expires, in ns since 1970.
+    @ivar policy_version: how often policies and roles had changed when it was resolved.
+    """
+
+    authorizer: TokenAuthorizer
+    until: int | None
+    policy_version: int
+
+
+class StateTokenResolver:
+    """
+    See L{txconsul.door.authorizer.TokenResolver}.
+
+    @param node: the name of this server's node.
+    @param default: whether something is allowed that no rule matches.
+    @param initial: the initial management token of a new cluster, which the leader is about to write.
+    @param is_primary: whether this is the primary datacenter; only that one is bootstrapped.
+    @param key_lists: see L{TokenAuthorizer}.
+    @param wall_ns: the time of day, in ns since 1970.
+    @param caught_up: whether the state may be read; see L{txconsul.door.request_routing.AgentStatus}.
+    @param arrival: waits for a token that only the leader has; see L{txconsul.door.new_tokens.NewTokens}.
+    @param seconds: monotonic, for the metrics.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        datacenter: str,
+        node: str,
+        wall_ns: Callable[[], int],
+        *,
+        default: bool,
+        key_lists: bool = False,
+        initial: str = "",
+        is_primary: bool = True,
+        caught_up: Callable[[], bool] = lambda: True,
+        arrival: Callable[[str], Deferred[None] | None] = lambda secret: None,
+        seconds: Callable[[], float] = lambda: 0.0,
+        metrics: Metrics | None = None,
+    ) -> None:
+        self._store = store
+        self._datacenter = datacenter
+        self._node = node
+        self._recovery = ""
+        self._wall_ns = wall_ns
+        self._default = default
+        self._key_lists = key_lists
+        self._initial = initial
+        self._is_primary = is_primary
+        self._caught_up = caught_up
+        self._arrival = arrival
+        self._seconds = seconds
+        self._resolved = (metrics or Metrics()).sample("acl.ResolveToken")
+        self._held: dict[str, _Held] = {}
+        self._decisions = AuthorizerCache()
+        self._policy_version = 0
+        self._followed: object = None
+        self._watch()
+
+    def authorizer(self, token: str) -> Authorizer:
+        """See L{txconsul.door.authorizer.TokenResolver}."""
+        held = self._held.get(token)
+        if held is None or held.policy_version != self._policy_version:
+            began = self._seconds()
+            held = self._hold(token)
+            self._resolved.add((self._seconds() - began) * 1000)
+        if held.until is not None and held.until <= self._wall_ns():
+            raise ACLNotFound()
+        return held.authorizer
+
+    def recover_with(self, token: str) -> None:
+        """See L{txconsul.door.authorizer.TokenResolver}."""
+        self._recovery = token
+        self._held.clear()
+
+    def _hold(self, shown: str) -> _Held:
+        self._held.pop(shown, None)
+        if same_secret(self._recovery, shown):
+            held = self._held[shown] = _Held(recovery(self._node, shown), None, self._policy_version)
+            return held
+        if not self._caught_up():
+            raise NotCaughtUp()
+        secret = shown or ANONYMOUS_SECRET
+        token = self._store.tables.acl.tokens.rows.get(secret)
+        if token is None and secret != ANONYMOUS_SECRET:
+            if same_secret(self._initial, secret) and ANONYMOUS_SECRET not in self._store.tables.acl.tokens.rows:
+                raise NotYetWritten()
+            if secret in _ROOTS:
+                raise RootDenied()
+            needs_bootstrap = self._is_primary and not self._store.acl_tokens.bootstrapped
+            refusal = ACLNotFound(_NOT_BOOTSTRAPPED if needs_bootstrap else None)
+            arrival = self._arrival(secret)
+            if arrival is None:
+                raise refusal
+            raise TokenUnresolved(arrival.addErrback(lambda _: Failure(refusal)))
+        known = token or _SYNTHESIZED
+        policies = tuple(policies_of(known, self._role, self._policy, self._datacenter))
+        decision = self._decisions.of(policies, default=self._default)
+        until = unpack_time(known.expiration_time) if known.expiration_time and expires(known) else None
+        held = _Held(
+            TokenAuthorizer(
+                known.accessor_id,
+                decision,
+                secret=shown,
+                description=known.description,
+                key_lists=self._key_lists,
+            ),
+            until,
+            self._policy_version,
+        )
+        if len(self._held) >= HELD_MAX:
+            del self._held[next(iter(self._held))]
+        self._held[shown] = held
+        return held
+
+    def _role(self, id: str) -> ACLRole | None:
+        return self._store.tables.acl.roles.rows.get(digits(id))
+
+    def _policy(self, id: str) -> ACLPolicy | None:
+        return self._store.tables.acl.policies.rows.get(digits(id))
+
+    def move(self, secret: str, before: ACLToken | None, after: ACLToken | None) -> None:
+        """Drop a token that was changed or deleted; see L{txconsul.state.db.table.Follower}."""
+        self._held.pop(secret, None)
+        if secret == ANONYMOUS_SECRET:
+            self._held.pop("", None)
+
+    def _watch(self) -> None:
+        tokens = self._store.tables.acl.tokens
+        if tokens is not self._followed:  # at the start, and after a restore
+            self._followed = tokens
+            self._held.clear()
+            tokens.follow(self)
+        self._store.derived.wait((table("acl-policies"), table("acl-roles")), self._changed)
+
+    def _changed(self) -> None:
+        """A policy or role changed: it may belong to any token."""
+        self._policy_version += 1
+        self._watch()

@@ -1,0 +1,1 @@
+"""Methods for tokens, policies, roles and logins, and the permissions to read and write rows."""

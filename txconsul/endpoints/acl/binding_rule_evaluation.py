@@ -1,0 +1,154 @@
+"""
+Binding rules: which rights a login gives.
+
+Source: Consul's documentation of binding rules; errors as clients of its HTTP API know them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from txconsul.acl.name_validation import is_identity, is_policy, is_role
+from txconsul.door.acl_context import Identity
+from txconsul.errors import InvalidRequest, TxconsulError
+from txconsul.language.go.quote import quote
+from txconsul.language.query_template import interpolated
+from txconsul.records.acl.builtin_policies import TEMPLATES
+from txconsul.records.acl.objects import (
+    ACLBindingRule,
+    ACLLink,
+    ACLNodeIdentity,
+    ACLServiceIdentity,
+    ACLTemplatedPolicy,
+    ACLTemplatedPolicyVariables,
+    ACLToken,
+)
+from txconsul.records.filter import filter_for
+from txconsul.state.acl.links import variable_problem
+from txconsul.state.store import Store
+
+SERVICE, NODE, ROLE, POLICY, TEMPLATED_POLICY = "service", "node", "role", "policy", "templated-policy"
+#: Checks the name that a rule binds, by its type.
+_VALID: Mapping[str, Callable[[str], bool]] = {
+    SERVICE: is_identity,
+    NODE: is_identity,
+    ROLE: is_role,
+    POLICY: is_policy,
+}
+
+
+def check_rule(rule: ACLBindingRule, empty: Identity) -> None:
+    """
+    Check a new binding rule.
+
+    @param empty: an identity with empty fields, which shows what the rule can refer to.
+    @raise InvalidRequest: the rule could never match, or binds something invalid.
+    """
+    if rule.selector:
+        try:
+            filter_for(rule.selector, type(empty.fields))
+        except TxconsulError as error:
+            raise InvalidRequest(f"invalid Binding Rule: Selector is invalid: {error}") from None
+    for value, name in ((rule.bind_type, "BindType"), (rule.bind_name, "BindName")):
+        if not value:
+            raise InvalidRequest(f"Invalid Binding Rule: no {name} is set")
+    if rule.bind_type != TEMPLATED_POLICY and rule.bind_vars is not None:
+        raise InvalidRequest("invalid Binding Rule: BindVars cannot be set when bind type is not templated-policy.")
+    beginning = "Invalid Binding Rule: invalid BindName or BindVars"
+    fake = dict.fromkeys(empty.variables, "fake")
+    try:
+        if rule.bind_type == TEMPLATED_POLICY:
+            _templated(rule, fake)
+        elif rule.bind_type in _VALID:
+            _name(rule, fake, _VALID[rule.bind_type])
+        else:
+            raise InvalidRequest(f"{beginning}: invalid Binding Rule: unknown BindType {quote(rule.bind_type)}")
+    except _Unbound as error:
+        raise InvalidRequest(f"{beginning}: failed to validate bindType {quote(rule.bind_type)}: {error}") from None
+
+
+class _Unbound(InvalidRequest):
+    """A rule binds something that is not valid."""
+
+
+def _filled(text: str, variables: Mapping[str, str]) -> str:
+    return interpolated(text, {name: value.lower() for name, value in variables.items()})
+
+
+def _name(rule: ACLBindingRule, variables: Mapping[str, str], is_valid: Callable[[str], bool]) -> str:
+    try:
+        name = _filled(rule.bind_name, variables)
+    except InvalidRequest as error:
+        raise _Unbound(f"error interpreting template: {error}") from None
+    if not is_valid(name):
+        raise _Unbound(f"invalid bind name: {quote(name)}")
+    return name
+
+
+def _templated(rule: ACLBindingRule, variables: Mapping[str, str]) -> ACLTemplatedPolicy:
+    template = TEMPLATES.get(rule.bind_name)
+    if template is None:
+        raise _Unbound(
+            f"Bind name for templated-policy bind type does not match existing template name: {rule.bind_name}"
+        )
+    given = None
+    if rule.bind_vars is not None:
+        try:
+            given = ACLTemplatedPolicyVariables(name=_filled(rule.bind_vars.name, variables))
+        except InvalidRequest as error:
+            raise _Unbound(f"failed to interpret templated policy variables: {error}") from None
+    policy = ACLTemplatedPolicy(template_id=template.id, template_name=rule.bind_name, template_variables=given)
+    problem = variable_problem(policy)
+    if problem:
+        raise _Unbound(f"templated policy failed validation: {problem}")
+    return policy
+
+
+def _is_for(rule: ACLBindingRule, who: Identity) -> bool:
+    """Whether a rule's selector matches. One that refers to an unknown field does not."""
+    if not rule.selector:
+        return True
+    try:
+        return bool(filter_for(rule.selector, type(who.fields)).select([who.fields]))
+    except TxconsulError:
+        return False
+
+
+def bound(store: Store, method: str, who: Identity, datacenter: str) -> ACLToken | None:
+    """
+    A token with everything that the matching binding rules give.
+
+    @param method: the auth method of the login.
+    @return: None if no rule matches.
+    @raise InvalidRequest: a rule binds something that is not valid.
+    """
+    given: dict[str, list[Any]] = {SERVICE: [], NODE: [], ROLE: [], POLICY: [], TEMPLATED_POLICY: []}
+    acl = store.acl_policies
+    for rule in store.acl_logins.rules(method)[1]:
+        if not _is_for(rule, who):
+            continue
+        kind = rule.bind_type
+        if kind == TEMPLATED_POLICY:
+            given[kind].append(_templated(rule, who.variables))
+        elif kind in (SERVICE, NODE):
+            name = _name(rule, who.variables, is_identity)
+            identity = ACLNodeIdentity(node_name=name, datacenter=datacenter)
+            given[kind].append(identity if kind == NODE else ACLServiceIdentity(service_name=name))
+        else:
+            find = acl.role_by_name if kind == ROLE else acl.policy_by_name
+            record = find(_name(rule, who.variables, is_role))[1]
+            if record is not None:
+                given[kind].append(ACLLink(id=record.id))
+    if not any(given.values()):
+        return None
+    return replace(
+        ACLToken(),
+        service_identities=tuple(given[SERVICE]) or None,
+        node_identities=tuple(given[NODE]) or None,
+        roles=tuple(given[ROLE]) or None,
+        policies=tuple(given[POLICY]) or None,
+        templated_policies=tuple(given[TEMPLATED_POLICY]) or None,
+    )

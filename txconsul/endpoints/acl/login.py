@@ -1,0 +1,187 @@
+"""
+ACL: how auth methods and binding rules are written; login and logout.
+
+Auth methods and binding rules belong to the datacenter that is asked, which must have tokens.
+
+Source: Consul's documentation of the ACL HTTP API.
+"""
+
+from __future__ import annotations
+
+import msgspec
+from msgspec.structs import replace
+
+from txconsul.acl.name_validation import is_auth_method
+from txconsul.door.acl_context import with_tokens
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.method_registry import Rule, server
+from txconsul.door.server_context import ServerContext
+from txconsul.door.token_resolver import ACLNotFound
+from txconsul.endpoints.acl.binding_rule_evaluation import bound, check_rule
+from txconsul.endpoints.acl.token_preparation import TTL_MIN, issued
+from txconsul.endpoints.acl.tokens import in_primary, propose
+from txconsul.endpoints.acl.validation import is_uuid
+from txconsul.errors import InvalidRequest, PermissionDenied
+from txconsul.language.duration import format_duration
+from txconsul.language.go.quote import quote
+from txconsul.records.acl.objects import (
+    ACLAuthMethod,
+    ACLAuthMethodBatchSetRequest,
+    ACLBindingRule,
+    ACLBindingRuleBatchSetRequest,
+    ACLToken,
+    ACLTokenBatchDeleteRequest,
+)
+from txconsul.records.acl.requests import (
+    ACLAuthMethodSetRequest,
+    ACLBindingRuleSetRequest,
+    ACLLoginRequest,
+    ACLLogoutRequest,
+)
+from txconsul.records.command import Command
+
+# ---- binding rules ----
+
+
+@server(
+    "ACL.BindingRuleSet",
+    ACLBindingRuleSetRequest,
+    Rule.WRITE,
+    redirect=with_tokens,
+    timer="acl.bindingrule.upsert",
+    reply=ACLBindingRule,
+)
+async def set_rule(server: ServerContext, request: ACLBindingRuleSetRequest, authorizer: Authorizer) -> ACLBindingRule:
+    """Write a binding rule: a new one, if it has no id."""
+    authorizer.require("write", "acl")
+    rule, logins = request.binding_rule, server.store.acl_logins
+    if not rule.id:
+        rule = replace(rule, id=server.leader.fresh_id(lambda id: logins.rule(id)[1] is not None))
+    else:
+        if not is_uuid(rule.id):
+            raise InvalidRequest("Binding Rule ID invalid UUID")
+        present = logins.rule(rule.id)[1]
+        if present is None:
+            raise InvalidRequest(f"cannot find binding rule {rule.id}")
+        if rule.auth_method not in ("", present.auth_method):
+            raise InvalidRequest("the AuthMethod field of an Binding Rule is immutable")
+        rule = replace(rule, auth_method=present.auth_method)
+    if not rule.auth_method:
+        raise InvalidRequest("Invalid Binding Rule: no AuthMethod is set")
+    method = logins.method(rule.auth_method)[1]
+    if method is None:
+        raise InvalidRequest(f"cannot find auth method with name {quote(rule.auth_method)}")
+    check_rule(rule, server.acl.methods.empty_identity(method))
+    command = ACLBindingRuleBatchSetRequest(binding_rules=(rule,))
+    written: tuple[ACLBindingRule, ...] = await propose(
+        server, Command.ACL_BINDING_RULE_SET, command, "binding rule upsert"
+    )
+    return written[0]
+
+
+# ---- auth methods ----
+
+
+@server(
+    "ACL.AuthMethodSet",
+    ACLAuthMethodSetRequest,
+    Rule.WRITE,
+    redirect=with_tokens,
+    timer="acl.authmethod.upsert",
+    reply=ACLAuthMethod,
+)
+async def set_method(server: ServerContext, request: ACLAuthMethodSetRequest, authorizer: Authorizer) -> ACLAuthMethod:
+    """Write an auth method. Its provider may contact the identity provider first."""
+    authorizer.require("write", "acl")
+    method, beginning = request.auth_method, "Invalid Auth Method:"
+    if not method.name:
+        raise InvalidRequest(f"{beginning} no Name is set")
+    if not is_auth_method(method.name):
+        raise InvalidRequest(f"{beginning} invalid Name. Only alphanumeric characters, '-' and '_' are allowed")
+    present = server.store.acl_logins.method(method.name)[1]
+    if present is not None:
+        if method.type not in ("", present.type):
+            raise InvalidRequest("the Type field of an Auth Method is immutable")
+        method = replace(method, type=present.type)
+    known = server.acl.methods
+    if method.type not in known.types:
+        raise InvalidRequest(f"{beginning} Type should be one of: [{' '.join(known.types)}]")
+    ttl = method.max_token_ttl
+    if ttl and ttl < TTL_MIN:
+        raise InvalidRequest(f"MaxTokenTTL {format_duration(ttl)} cannot be less than {format_duration(TTL_MIN)}")
+    if method.token_locality not in ("", "local", "global"):
+        raise InvalidRequest(f"{beginning} TokenLocality should be one of 'local' or 'global'")
+    if method.token_locality == "global" and server.primary:
+        raise InvalidRequest(f"{beginning} TokenLocality 'global' can only be used in the primary datacenter")
+    try:
+        await known.check(method)
+    except InvalidRequest as error:
+        raise InvalidRequest(f"{beginning} {error}") from None
+    command = ACLAuthMethodBatchSetRequest(auth_methods=(method,))
+    written: tuple[ACLAuthMethod, ...] = await propose(
+        server, Command.ACL_AUTH_METHOD_SET, command, "auth method upsert"
+    )
+    return written[0]
+
+
+# ---- logging in and out ----
+
+
+@server(
+    "ACL.Login",
+    ACLLoginRequest,
+    Rule.WRITE,
+    redirect=with_tokens,
+    checks_token=False,
+    timer="acl.login",
+    reply=ACLToken,
+)
+async def login(server: ServerContext, request: ACLLoginRequest, authorizer: Authorizer) -> ACLToken:
+    """Create a token for a user or workload that an auth method identifies."""
+    auth = request.auth
+    if auth is None:
+        raise InvalidRequest("Invalid Login request: Missing auth parameters")
+    if request.token:
+        raise InvalidRequest("do not provide a token when logging in")
+    method = server.store.acl_logins.method(auth.auth_method)[1]
+    if method is None:
+        raise ACLNotFound(f"ACL not found: auth method {quote(auth.auth_method)} not found")
+    who = await server.acl.methods.identify(method, auth.bearer_token)
+    token = bound(server.store, method.name, who, server.status.datacenter)
+    if token is None:
+        raise PermissionDenied()
+    description = "token created via login"
+    if auth.meta:
+        description += f": {msgspec.json.encode(dict(sorted(auth.meta.items()))).decode()}"
+    token = replace(
+        token,
+        description=description,
+        local=method.token_locality != "global",
+        auth_method=method.name,
+        expiration_ttl=method.max_token_ttl,
+    )
+    command = issued(token, server.store, server.leader, from_login=True)
+    try:
+        written: tuple[ACLToken, ...] = await propose(server, Command.ACL_TOKEN_SET, command, "token write")
+    except InvalidRequest as error:
+        if "Token has no privileges" in str(error):  # its policies were deleted at this moment
+            raise PermissionDenied() from None
+        raise
+    return written[0]
+
+
+@server("ACL.Logout", ACLLogoutRequest, Rule.WRITE, redirect=with_tokens, timer="acl.logout", reply=bool)
+async def logout(server: ServerContext, request: ACLLogoutRequest, authorizer: Authorizer) -> bool:
+    """Delete a token that was created by a login. The token itself is enough for that."""
+    if not request.token:
+        raise ACLNotFound("no valid token ID provided: ACL not found")
+    token = server.store.acl_tokens.with_secret(request.token)[1]
+    if token is None:
+        raise ACLNotFound()
+    if not token.auth_method:
+        raise PermissionDenied("Permission denied: token wasn't created via login")
+    if server.primary and not token.local:
+        return bool(await in_primary(server, "ACL.Logout", request))
+    command = ACLTokenBatchDeleteRequest(token_ids=(token.accessor_id,))
+    await propose(server, Command.ACL_TOKEN_DELETE, command, "token delete")
+    return True

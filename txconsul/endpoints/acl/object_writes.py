@@ -1,0 +1,116 @@
+"""
+ACL: how policies and roles are written. They belong to the primary datacenter, from which the others copy them.
+
+Source: Consul's documentation of the ACL HTTP API.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from txconsul.acl.name_validation import check_policy_name, is_role
+from txconsul.acl.rules import read_rules
+from txconsul.door.acl_context import enabled
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.leader_context import LeaderContext
+from txconsul.door.method_registry import Rule, write
+from txconsul.endpoints.acl.validation import Find, checked_role, failed, is_uuid, linked, only
+from txconsul.errors import InvalidRequest
+from txconsul.language.go.quote import quote
+from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES
+from txconsul.records.acl.objects import (
+    ACLPolicy,
+    ACLPolicyBatchSetRequest,
+    ACLRole,
+    ACLRoleBatchSetRequest,
+)
+from txconsul.records.acl.requests import (
+    ACLPolicySetRequest,
+    ACLRoleSetRequest,
+)
+from txconsul.records.command import Command
+from txconsul.state.acl.hashes import policy_hash, role_hash
+from txconsul.state.store import Store
+
+
+def _present(kind: str, given: ACLPolicy | ACLRole, find: Find, find_named: Find) -> Any:
+    """
+    The policy or role that a request changes; None if it creates one.
+
+    @raise InvalidRequest: it does not exist, or another one has this name.
+    """
+    if given.id and not is_uuid(given.id):
+        raise InvalidRequest(f"{kind} ID invalid UUID")
+    present = find(given.id)[1] if given.id else None
+    if given.id and present is None:
+        raise InvalidRequest(f"cannot find {kind.lower()} {given.id}")
+    if (present is None or present.name != given.name) and find_named(given.name)[1] is not None:
+        raise InvalidRequest(f"Invalid {kind}: A {kind} with Name {quote(given.name)} already exists")
+    return present
+
+
+@write(
+    "ACL.PolicySet",
+    ACLPolicySetRequest,
+    Command.ACL_POLICY_SET,
+    after=only,
+    refusal=failed("policy upsert"),
+    rule=Rule.PRIMARY,
+    redirect=enabled,
+    timer="acl.policy.upsert",
+    reply=ACLPolicy,
+)
+def set_policy(
+    store: Store, request: ACLPolicySetRequest, authorizer: Authorizer, leader: LeaderContext
+) -> ACLPolicyBatchSetRequest:
+    """Write a policy: a new one, if it has no id."""
+    authorizer.require("write", "acl")
+    policy = request.policy
+    if not policy.name:
+        raise InvalidRequest("Invalid Policy: no Name is set")
+    check_policy_name(policy.name)
+    acl = store.acl_policies
+    present = _present("Policy", policy, acl.policy, acl.policy_by_name)
+    builtin = BUILTIN_POLICIES.get(policy.id)
+    if builtin is not None and present is not None:
+        end = f"the builtin {builtin.name} policy is not permitted"
+        if policy.datacenters is not None:
+            raise InvalidRequest(f"Changing the Datacenters of {end}")
+        if policy.rules != present.rules:
+            raise InvalidRequest(f"Changing the Rules for {end}")
+    read_rules(policy.rules)
+    if not policy.id:
+        policy = replace(policy, id=leader.fresh_id(lambda id: acl.policy(id)[1] is not None))
+    return ACLPolicyBatchSetRequest(policies=(replace(policy, hash=policy_hash(policy)),))
+
+
+@write(
+    "ACL.RoleSet",
+    ACLRoleSetRequest,
+    Command.ACL_ROLE_SET,
+    after=only,
+    refusal=failed("role upsert"),
+    rule=Rule.PRIMARY,
+    redirect=enabled,
+    timer="acl.role.upsert",
+    reply=ACLRole,
+)
+def set_role(
+    store: Store, request: ACLRoleSetRequest, authorizer: Authorizer, leader: LeaderContext
+) -> ACLRoleBatchSetRequest:
+    """Write a role: a new one, if it has no id."""
+    authorizer.require("write", "acl")
+    role = request.role
+    if not role.name:
+        raise InvalidRequest("Invalid Role: no Name is set")
+    if not is_role(role.name):
+        raise InvalidRequest("Invalid Role: invalid Name. Only alphanumeric characters, '-' and '_' are allowed")
+    acl = store.acl_policies
+    _present("Role", role, acl.role, acl.role_by_name)
+    policies = linked(role.policies, "policy", store.acl_policies.policy_by_name)
+    role = checked_role(replace(role, policies=policies))
+    if not role.id:
+        role = replace(role, id=leader.fresh_id(lambda id: acl.role(id)[1] is not None))
+    return ACLRoleBatchSetRequest(roles=(replace(role, hash=role_hash(role)),))

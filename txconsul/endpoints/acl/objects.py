@@ -1,0 +1,230 @@
+"""
+ACL: policies, roles, binding rules and auth methods as they are read, listed and deleted: a row for each kind.
+
+Writing them differs: see L{txconsul.endpoints.acl.object_writes} and L{txconsul.endpoints.acl.login}. Tokens have rules
+of their own, in L{txconsul.endpoints.acl.tokens}.
+
+Source: Consul's documentation of the ACL HTTP API.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any, NamedTuple
+
+from txconsul.door import long_reads
+from txconsul.door.acl_context import enabled, with_tokens
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.leader_context import LeaderContext
+from txconsul.door.method_registry import Directed, Row, Rows, Rule, read, write
+from txconsul.door.token_resolver import ACLNotFound
+from txconsul.endpoints.acl.validation import failed
+from txconsul.errors import InvalidRequest
+from txconsul.records.acl import objects as acl
+from txconsul.records.acl import requests as acl_requests
+from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES
+from txconsul.records.base import Record
+from txconsul.records.command import Command
+from txconsul.state.db.watches import Key, table
+from txconsul.state.store import Store
+
+
+class ACLObject(NamedTuple):
+    """
+    One kind of object.
+
+    @ivar name: in the names of methods, as in C{ACL.PolicyRead}.
+    @ivar words: in errors.
+    @ivar key: the field of requests that names an object: its id, or its name.
+    @ivar tables: whose changes touch an answer.
+    @ivar requests: to read one, to list them, and to delete one.
+    @ivar find: C{(store, key) -> (index, object)}.
+    @ivar rows: C{(store, request) -> (index, objects)}.
+    @ivar command: the one that deletes, with its record.
+    @ivar redirect: see L{txconsul.door.method_registry.Directed}.
+    @ivar by_name: the same as C{find} for who asks by name instead.
+    @ivar stub: what lists show of an object, where that is not all.
+    @ivar batch: the request to read several.
+    @ivar is_global: the primary datacenter has them for all.
+    @ivar check_delete: raises if one must not be deleted.
+    """
+
+    name: str
+    words: str
+    record: type[Record]
+    key: str
+    tables: tuple[str, ...]
+    requests: tuple[type[Record], type[Record], type[Record]]
+    find: Callable[[Store, str], tuple[int, Any]]
+    rows: Callable[[Store, Any], tuple[int, Iterable[Any]]]
+    command: tuple[Command, type[Record]]
+    redirect: Directed = with_tokens
+    by_name: Callable[[Store, str], tuple[int, Any]] | None = None
+    stub: type[Record] | None = None
+    batch: type[Record] | None = None
+    is_global: bool = False
+    check_delete: Callable[[Any], object] = lambda record: None
+
+    @property
+    def plural(self) -> str:
+        """The name of several."""
+        return f"{self.name[:-1]}ies" if self.name.endswith("y") else f"{self.name}s"
+
+
+def _check_policy(policy: acl.ACLPolicy) -> None:
+    if policy.id in BUILTIN_POLICIES:
+        name = BUILTIN_POLICIES[policy.id].name
+        raise InvalidRequest(f"Delete operation not permitted on the builtin {name} policy")
+
+
+POLICY = ACLObject(
+    "Policy",
+    "policy",
+    acl.ACLPolicy,
+    key="policy_id",
+    tables=("acl-policies",),
+    requests=(
+        acl_requests.ACLPolicyGetRequest,
+        acl_requests.ACLPolicyListRequest,
+        acl_requests.ACLPolicyDeleteRequest,
+    ),
+    find=lambda store, id: store.acl_policies.policy(id),
+    rows=lambda store, request: store.acl_policies.policies(),
+    command=(Command.ACL_POLICY_DELETE, acl.ACLPolicyBatchDeleteRequest),
+    redirect=enabled,
+    by_name=lambda store, name: store.acl_policies.policy_by_name(name),
+    stub=acl_requests.ACLPolicyListStub,
+    batch=acl_requests.ACLPolicyBatchGetRequest,
+    is_global=True,
+    check_delete=_check_policy,
+)
+ROLE = ACLObject(
+    "Role",
+    "role",
+    acl.ACLRole,
+    key="role_id",
+    tables=("acl-roles", "acl-policies"),
+    requests=(acl_requests.ACLRoleGetRequest, acl_requests.ACLRoleListRequest, acl_requests.ACLRoleDeleteRequest),
+    find=lambda store, id: store.acl_policies.role(id),
+    rows=lambda store, request: store.acl_policies.roles(request.policy),
+    command=(Command.ACL_ROLE_DELETE, acl.ACLRoleBatchDeleteRequest),
+    redirect=enabled,
+    by_name=lambda store, name: store.acl_policies.role_by_name(name),
+    batch=acl_requests.ACLRoleBatchGetRequest,
+    is_global=True,
+)
+BINDING_RULE = ACLObject(
+    "BindingRule",
+    "binding rule",
+    acl.ACLBindingRule,
+    key="binding_rule_id",
+    tables=("acl-binding-rules",),
+    requests=(
+        acl_requests.ACLBindingRuleGetRequest,
+        acl_requests.ACLBindingRuleListRequest,
+        acl_requests.ACLBindingRuleDeleteRequest,
+    ),
+    find=lambda store, id: store.acl_logins.rule(id),
+    rows=lambda store, request: store.acl_logins.rules(request.auth_method),
+    command=(Command.ACL_BINDING_RULE_DELETE, acl.ACLBindingRuleBatchDeleteRequest),
+)
+AUTH_METHOD = ACLObject(
+    "AuthMethod",
+    "auth method",
+    acl.ACLAuthMethod,
+    key="auth_method_name",
+    tables=("acl-auth-methods",),
+    requests=(
+        acl_requests.ACLAuthMethodGetRequest,
+        acl_requests.ACLAuthMethodListRequest,
+        acl_requests.ACLAuthMethodDeleteRequest,
+    ),
+    find=lambda store, name: store.acl_logins.method(name),
+    rows=lambda store, request: store.acl_logins.methods(),
+    command=(Command.ACL_AUTH_METHOD_DELETE, acl.ACLAuthMethodBatchDeleteRequest),
+    stub=acl_requests.ACLAuthMethodListStub,
+)
+
+
+def stub_of(stub: type[Record], record: Any) -> Any:
+    """What a list shows of an object."""
+    return stub(**{name: getattr(record, name) for name in stub.__struct_fields__})
+
+
+def _declare(kind: ACLObject) -> None:
+    """Declare the methods of one kind."""
+    get_request, list_request, delete_request = kind.requests
+    method = f"ACL.{kind.name}"
+
+    keys = tuple([table(name) for name in kind.tables])
+
+    def watch(request: Any) -> tuple[Key, ...]:
+        return keys
+
+    @read(
+        f"{method}Read",
+        get_request,
+        watch,
+        absent=lambda value: value is None,
+        redirect=kind.redirect,
+        reply=Row(kind.name, kind.record),
+    )
+    def read_one(store: Store, request: Any, authorizer: Authorizer) -> tuple[int, Any]:
+        """One, by its id or its name."""
+        authorizer.require("read", "acl")
+        key = getattr(request, kind.key)
+        if kind.by_name is None or key:
+            return kind.find(store, key)
+        return kind.by_name(store, getattr(request, kind.key.replace("_id", "_name")))
+
+    # Consul writes an empty list of binding rules as a list, and all others as nil.
+    reply = Rows(kind.plural, kind.stub or kind.record, kind is not BINDING_RULE)
+
+    @read(f"{method}List", list_request, watch, redirect=kind.redirect, reply=reply)
+    def read_all(store: Store, request: Any, authorizer: Authorizer) -> long_reads.Rows:
+        """All, or those that the request selects."""
+        authorizer.require("read", "acl")
+        index, found = kind.rows(store, request)
+        listed = found if kind.stub is None else map(partial(stub_of, kind.stub), found)
+        return index, (yield from long_reads.gather(listed))
+
+    @write(
+        f"{method}Delete",
+        delete_request,
+        kind.command[0],
+        after=lambda request, result, leader: "" if kind.is_global else True,
+        refusal=failed(f"{kind.words} delete"),
+        rule=Rule.PRIMARY if kind.is_global else Rule.WRITE,
+        redirect=kind.redirect,
+        timer=f"acl.{kind.name.lower()}.delete",
+        reply=str if kind.is_global else bool,
+    )
+    def delete(store: Store, request: Any, authorizer: Authorizer, leader: LeaderContext) -> Record:
+        """Delete one. With an auth method go its binding rules, and the tokens that it gave."""
+        authorizer.require("write", "acl")
+        key = getattr(request, kind.key)
+        found = kind.find(store, key)[1]
+        if found is None:
+            raise ACLNotFound(f"{kind.words} does not exist: ACL not found")
+        kind.check_delete(found)
+        return kind.command[1](**{f"{kind.key}s": (found.id if kind.is_global else key,)})
+
+    if kind.batch is not None:
+
+        @read(
+            f"{method}BatchRead",
+            kind.batch,
+            watch,
+            redirect=kind.redirect,
+            reply=Rows(kind.plural, kind.record, True),
+        )
+        def read_several(store: Store, request: Any, authorizer: Authorizer) -> tuple[int, list[Any]]:
+            """Several, by their ids; those that do not exist are left out."""
+            found = [kind.find(store, id)[1] for id in getattr(request, f"{kind.key}s") or ()]
+            seen = [record for record in found if record is not None and authorizer.may("read", "acl")]
+            return store.tables.index(kind.tables[0]) or 1, seen
+
+
+for _kind in (POLICY, ROLE, BINDING_RULE, AUTH_METHOD):
+    _declare(_kind)

@@ -1,0 +1,145 @@
+"""
+ACL: what a token permits and why; templated policies; the state of replication.
+
+Source: Consul's documentation of the ACL HTTP API.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from txconsul.acl.token_policies import policies_of, synthetic
+from txconsul.door.acl_context import at_tokens, enabled
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.method_registry import Answer, Rows, Rule, server
+from txconsul.door.server_context import ServerContext
+from txconsul.door.token_resolver import ACLNotFound
+from txconsul.errors import BadRequest, PermissionDenied
+from txconsul.language.go.quote import quote
+from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET, TEMPLATES, Template
+from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLTemplatedPolicy, ACLToken
+from txconsul.records.acl.requests import (
+    ACLAuthorizationResponse,
+    ACLPolicyBatchGetRequest,
+    ACLReplicationStatus,
+    ACLRoleBatchGetRequest,
+    ACLTemplatedPolicyRequest,
+    RemoteACLAuthorizationRequest,
+)
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.state.acl.hashes import policy_hash
+from txconsul.state.acl.links import variable_problem
+from txconsul.state.db.uuid_keys import digits
+from txconsul.state.store import Store
+
+
+def _bearer(store: Store, secret: str) -> ACLToken:
+    """The token of the request, or the anonymous one."""
+    token = store.acl_tokens.with_secret(secret or ANONYMOUS_SECRET)[1]
+    if token is None:
+        raise ACLNotFound()
+    return token
+
+
+@server(
+    "ACL.PolicyResolve",
+    ACLPolicyBatchGetRequest,
+    Rule.READ,
+    redirect=at_tokens,
+    reply=Rows("Policies", ACLPolicy, True),
+)
+def resolve_policies(server: ServerContext, request: ACLPolicyBatchGetRequest, authorizer: Authorizer) -> Answer:
+    """
+    The requested ones of a token's policies, so that another agent can check requests itself. That agent leaves out
+    policies of other datacenters, since its own need not be this one.
+    """
+    acl = server.store.tables.acl
+    token = _bearer(server.store, request.token)
+    found: dict[str, ACLPolicy | None] = {link.id: None for link in token.policies or ()}
+    given = policies_of(
+        token,
+        lambda id: acl.roles.rows.get(digits(id)),
+        lambda id: acl.policies.rows.get(digits(id)),
+        datacenter="",
+    )
+    found |= {policy.id: policy for policy in given}
+    return server.answer(1, _chosen(found, request.policy_ids))
+
+
+@server("ACL.RoleResolve", ACLRoleBatchGetRequest, Rule.READ, redirect=at_tokens, reply=Rows("Roles", ACLRole, True))
+def resolve_roles(server: ServerContext, request: ACLRoleBatchGetRequest, authorizer: Authorizer) -> Answer:
+    """The requested ones of a token's roles."""
+    roles = _bearer(server.store, request.token).roles or ()
+    found = {link.id: server.store.acl_policies.role(link.id)[1] for link in roles}
+    return server.answer(1, _chosen(found, request.role_ids))
+
+
+def _chosen(
+    found: dict[str, ACLPolicy | None] | dict[str, ACLRole | None], ids: tuple[str, ...] | None
+) -> list[ACLPolicy | ACLRole]:
+    """@raise PermissionDenied: the token does not have one of them."""
+    if any(id not in found for id in ids or ()):
+        raise PermissionDenied()
+    return [policy for policy in [found[id] for id in ids or ()] if policy is not None]
+
+
+@server("ACL.Authorize", RemoteACLAuthorizationRequest, Rule.READ, redirect=enabled)
+def authorize(
+    server: ServerContext, request: RemoteACLAuthorizationRequest, authorizer: Authorizer
+) -> list[ACLAuthorizationResponse]:
+    """Which of these requests the token permits."""
+    return [
+        ACLAuthorizationResponse(
+            access=item.access,
+            allow=authorizer.may(item.access, item.resource, item.segment),
+            resource=item.resource,
+            segment=item.segment,
+        )
+        for item in request.requests or ()
+    ]
+
+
+@server(
+    "ACL.ReplicationStatus",
+    DCSpecificRequest,
+    Rule.WRITE,
+    checks_token=False,
+    changes=False,
+    reply=ACLReplicationStatus,
+)
+def replication_status(
+    server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer
+) -> ACLReplicationStatus:
+    """How well this datacenter replicates ACLs from the primary. Anyone may read that."""
+    return server.acl.replication()
+
+
+# ---- templates ----
+
+
+@server("ACL.TemplatedPolicies", ACLTemplatedPolicyRequest, Rule.AGENT, redirect=enabled)
+def templates(server: ServerContext, request: ACLTemplatedPolicyRequest, authorizer: Authorizer) -> dict[str, Template]:
+    """All templated policies, or the one with a name."""
+    authorizer.require("read", "acl")
+    if not request.name:
+        return TEMPLATES
+    if request.name not in TEMPLATES:
+        raise BadRequest(f"Invalid templated policy Name: {request.name}")
+    return {request.name: TEMPLATES[request.name]}
+
+
+@server("ACL.TemplatedPolicyPreview", ACLTemplatedPolicyRequest, Rule.AGENT, redirect=enabled)
+def preview(server: ServerContext, request: ACLTemplatedPolicyRequest, authorizer: Authorizer) -> ACLPolicy:
+    """The policy that a templated policy stands for."""
+    authorizer.require("read", "acl")
+    template = TEMPLATES.get(request.name)
+    if template is None:
+        raise BadRequest(f"templated policy {quote(request.name)} does not exist")
+    given = ACLTemplatedPolicy(
+        template_id=template.id, template_name=request.name, template_variables=request.variables
+    )
+    problem = variable_problem(given)
+    policy = synthetic(given)
+    if problem or policy is None:
+        raise BadRequest(f"validation error for templated policy: {quote(request.name)}: {problem}")
+    return replace(policy, hash=policy_hash(policy))

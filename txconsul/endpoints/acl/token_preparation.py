@@ -1,0 +1,144 @@
+"""
+New and changed tokens: the leader sets IDs, times and links before it proposes them.
+
+Source: Consul's documentation of the ACL token HTTP API; errors as its clients know them.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from txconsul.door.leader_context import LeaderContext
+from txconsul.endpoints.acl.validation import checked_token, is_uuid, linked
+from txconsul.errors import InvalidRequest, PermissionDenied
+from txconsul.language.duration import MINUTE, format_duration
+from txconsul.language.go.quote import quote
+from txconsul.language.go.time import pack_time, unpack_time
+from txconsul.records.acl.objects import ACLToken, ACLTokenBatchSetRequest
+from txconsul.records.raft.log import NO_TIME
+from txconsul.records.secrets import same_secret
+from txconsul.state.acl.hashes import token_hash
+from txconsul.state.schema.acl_tables import expires
+from txconsul.state.store import Store
+
+#: The shortest lifetime of a token that expires, in ns.
+TTL_MIN = MINUTE
+#: The prefix of built-in IDs.
+_RESERVED = "00000000-0000-0000-0000-0000000000"
+#: Secrets that had a meaning in old versions.
+_ROOTS = frozenset({"allow", "deny", "manage"})
+
+
+def has_ended(token: ACLToken, leader: LeaderContext) -> bool:
+    """Whether the token has expired."""
+    ends = token.expiration_time
+    return ends is not None and expires(token) and unpack_time(ends) <= leader.wall()
+
+
+def _is_known(id: str, store: Store) -> bool:
+    """Whether this is the accessor ID or the secret of a token."""
+    return store.acl_tokens.of(id)[1] is not None or store.acl_tokens.with_secret(id)[1] is not None
+
+
+def fresh_token_id(store: Store, leader: LeaderContext) -> str:
+    """An ID that no token uses as accessor ID or secret."""
+    return leader.fresh_id(lambda id: _is_known(id, store))
+
+
+def issued(
+    token: ACLToken, store: Store, leader: LeaderContext, *, from_login: bool = False
+) -> ACLTokenBatchSetRequest:
+    """
+    The command that creates a token.
+
+    @param from_login: a login may lack policies and roles that do not exist, but not all of them.
+    @raise InvalidRequest: the token is not valid.
+    """
+    ids = {}
+    for field, name in (("accessor_id", "AccessorID"), ("secret_id", "SecretID")):
+        given = getattr(token, field)
+        if given.startswith(_RESERVED):
+            raise InvalidRequest(f"Invalid Token: {name} - UUIDs with the prefix {quote(_RESERVED)} are reserved")
+        if given and not is_uuid(given):
+            raise InvalidRequest(f"Invalid Token: {name} - not a valid UUID")
+        if given and _is_known(given, store):
+            raise InvalidRequest(f"Invalid Token: {name} is already in use")
+        ids[field] = given or fresh_token_id(store, leader)
+    now = leader.wall()
+    token = replace(token, **ids, create_time=pack_time(now), expiration_time=_end(token, now), expiration_ttl=0)
+    if from_login != bool(token.auth_method):
+        raise InvalidRequest(
+            "AuthMethod field is required during login"
+            if from_login
+            else "AuthMethod field is disallowed outside of login"
+        )
+    return _written(token, store, from_login)
+
+
+def _end(token: ACLToken, now: int) -> bytes | None:
+    """The expiration time of a new token."""
+    ttl = token.expiration_ttl
+    if ttl < 0:
+        raise InvalidRequest(f"Token Expiration TTL '{format_duration(ttl)}' should be > 0")
+    if not expires(token):
+        if not ttl:
+            return None
+        end = now + ttl
+    elif ttl:
+        raise InvalidRequest("Token Expiration TTL and Expiration Time cannot both be set")
+    else:
+        end = unpack_time(token.expiration_time or NO_TIME)
+    left = end - now
+    if left < 0:
+        raise InvalidRequest("ExpirationTime cannot be before CreateTime")
+    if left < TTL_MIN:
+        raise InvalidRequest(
+            f"ExpirationTime cannot be less than {format_duration(TTL_MIN)} in the future (was {format_duration(left)})"
+        )
+    return pack_time(end)
+
+
+def changed(token: ACLToken, store: Store, leader: LeaderContext) -> ACLTokenBatchSetRequest:
+    """
+    The command that changes a token.
+
+    @raise InvalidRequest: it does not exist, or this field cannot be changed.
+    """
+    accessor = token.accessor_id
+    if not is_uuid(accessor):
+        raise InvalidRequest("AccessorID is not a valid UUID")
+    if token.secret_id in _ROOTS:
+        raise PermissionDenied("Permission denied: Cannot modify root ACL")
+    present = store.acl_tokens.of(accessor)[1]
+    if present is None or has_ended(present, leader):
+        raise InvalidRequest(f"Cannot find token {quote(accessor)}")
+    if token.secret_id and not same_secret(present.secret_id, token.secret_id):
+        raise InvalidRequest("Changing a token's SecretID is not permitted")
+    if token.local != present.local:
+        raise InvalidRequest(f"Cannot toggle local mode of {accessor}")
+    if token.auth_method and token.auth_method != present.auth_method:
+        raise InvalidRequest(f"Cannot change AuthMethod of {accessor}")
+    ends = present.expiration_time if expires(present) else None
+    given = token.expiration_time if expires(token) else None
+    if token.expiration_ttl or (given is not None and (ends is None or unpack_time(given) != unpack_time(ends))):
+        raise InvalidRequest(f"Cannot change expiration time of {accessor}")
+    token = replace(
+        token,
+        secret_id=present.secret_id,
+        auth_method=present.auth_method,
+        expiration_time=ends,
+        create_time=present.create_time,
+    )
+    return _written(token, store, from_login=False)
+
+
+def _written(token: ACLToken, store: Store, from_login: bool) -> ACLTokenBatchSetRequest:
+    acl = store.acl_policies
+    roles = linked(token.roles, "role", acl.role_by_name, acl.role)
+    policies = linked(token.policies, "policy", acl.policy_by_name, acl.policy)
+    token = checked_token(replace(token, roles=roles, policies=policies))
+    return ACLTokenBatchSetRequest(
+        tokens=(replace(token, hash=token_hash(token)),),
+        allow_missing_links=from_login,
+        prohibit_unprivileged=from_login,
+    )

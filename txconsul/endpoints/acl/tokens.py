@@ -1,0 +1,289 @@
+"""
+ACL: tokens. Global ones belong to the primary datacenter, local ones to the datacenter that created them.
+
+A token that has expired is listed until the leader deletes it, which is at once.
+
+Source: Consul's documentation of the ACL HTTP API.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, maybeDeferred
+
+from txconsul.acl.token_policies import synthetic, templated
+from txconsul.door import long_reads
+from txconsul.door.acl_context import ACLDisabled, at_tokens, enabled
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.leader_context import LeaderContext
+from txconsul.door.method_registry import Answer, Rows, Rule, read, server, write
+from txconsul.door.server_context import ServerContext
+from txconsul.door.token_resolver import ACLNotFound
+from txconsul.endpoints.acl.objects import stub_of
+from txconsul.endpoints.acl.token_preparation import changed, fresh_token_id, has_ended, issued
+from txconsul.endpoints.acl.validation import failed, is_uuid, only
+from txconsul.errors import InvalidRequest, RequestRefused, TxconsulError
+from txconsul.language.go.time import pack_time
+from txconsul.records.acl.builtin_policies import ANONYMOUS, MANAGEMENT
+from txconsul.records.acl.objects import (
+    ACLLink,
+    ACLPolicy,
+    ACLRole,
+    ACLToken,
+    ACLTokenBatchDeleteRequest,
+    ACLTokenBatchSetRequest,
+    ACLTokenBootstrapRequest,
+)
+from txconsul.records.acl.requests import (
+    BY_ACCESSOR,
+    HIDDEN,
+    ACLInitialTokenBootstrapRequest,
+    ACLTokenBatchGetRequest,
+    ACLTokenBatchResponse,
+    ACLTokenDeleteRequest,
+    ACLTokenGetRequest,
+    ACLTokenListRequest,
+    ACLTokenListStub,
+    ACLTokenResponse,
+    ACLTokenSetRequest,
+)
+from txconsul.records.command import Command
+from txconsul.records.query import Context
+from txconsul.records.secrets import same_secret
+from txconsul.state.acl.hashes import policy_hash, token_hash
+from txconsul.state.commands import encode_command
+from txconsul.state.db.uuid_keys import digits
+from txconsul.state.db.watches import table
+from txconsul.state.store import Store
+
+_TOKENS = (table("acl-tokens"), table("acl-policies"), table("acl-roles"))
+#: The beginning of the error for a second bootstrap.
+BOOTSTRAP_REFUSED = "ACL bootstrap no longer allowed"
+
+
+async def propose(server: ServerContext, command: Command, request: Any, action: str) -> Any:
+    """
+    Commit a command.
+
+    @param action: names it in an error.
+    @return: its result.
+    @raise InvalidRequest: the state refused it.
+    """
+    try:
+        return await server.consensus.propose(encode_command(command, request), request)
+    except RequestRefused as error:
+        raise InvalidRequest(f"{failed(action)}: {error}") from None
+
+
+# ---- the first one ----
+
+
+@server(
+    "ACL.BootstrapTokens",
+    ACLInitialTokenBootstrapRequest,
+    Rule.WRITE,
+    redirect=enabled,
+    checks_token=False,
+    timer="acl.token.bootstrap",
+    reply=ACLToken,
+)
+async def bootstrap(
+    server: ServerContext, request: ACLInitialTokenBootstrapRequest, authorizer: Authorizer
+) -> ACLToken:
+    """Create the first management token: once, and again if an operator allows it after it was lost."""
+    if server.primary:
+        raise TxconsulError(ACLDisabled.text)  # with the status of any error, as in Consul
+    granting, secret = server.acl, request.bootstrap_secret
+    last, given = server.store.acl_tokens.bootstrapped, 0
+    if last:
+        given = await granting.reset_index()
+        if not given:
+            raise InvalidRequest(f"{BOOTSTRAP_REFUSED} (reset index: {last})")
+        if given != last:
+            raise InvalidRequest(f"Invalid bootstrap reset index (specified {given}, reset index: {last})")
+    await granting.forget_reset()
+    store = server.store
+    if secret:
+        if not is_uuid(secret):
+            raise InvalidRequest("uuid string is wrong length" if len(secret) != 36 else "uuid is improperly formatted")
+        if store.acl_tokens.with_secret(secret)[1] is not None or store.acl_tokens.of(secret)[1] is not None:
+            raise InvalidRequest("Provided token cannot be used because a token with that secret already exists.")
+    token = ACLToken(
+        accessor_id=fresh_token_id(store, server.leader),
+        secret_id=secret or fresh_token_id(store, server.leader),
+        description="Bootstrap Token (Global Management)",
+        policies=(ACLLink(id=MANAGEMENT),),
+        create_time=pack_time(server.leader.wall()),
+    )
+    command = ACLTokenBootstrapRequest(token=replace(token, hash=token_hash(token)), reset_index=given)
+    written: ACLToken = await server.consensus.propose(encode_command(Command.ACL_BOOTSTRAP, command), command)
+    return written
+
+
+# ---- reading ----
+
+
+def _seen(token: ACLToken, authorizer: Authorizer) -> ACLToken:
+    """The token, without its secret for those who may not write tokens."""
+    return token if authorizer.may("write", "acl") else replace(token, secret_id=HIDDEN)
+
+
+@server("ACL.TokenRead", ACLTokenGetRequest, Rule.READ, redirect=at_tokens, reply=ACLTokenResponse)
+def token(server: ServerContext, request: ACLTokenGetRequest, authorizer: Authorizer) -> Answer:
+    """One token: by its accessor ID for those who may read tokens, by its secret for anyone who has that."""
+    if request.token_id_type == BY_ACCESSOR:
+        authorizer.require("read", "acl")
+        index, found = server.store.acl_tokens.of(request.token_id)
+    else:
+        index, found = server.store.acl_tokens.with_secret(request.token_id)
+    if found is None:
+        raise ACLNotFound("token does not exist: ACL not found")
+    if has_ended(found, server.leader):
+        raise ACLNotFound("token has expired: ACL not found")
+    seen = _seen(found, authorizer) if request.token_id_type == BY_ACCESSOR else found
+    answer = ACLTokenResponse(
+        token=seen, redacted=seen.secret_id == HIDDEN, source_datacenter=request.datacenter or server.status.datacenter
+    )
+    return server.answer(index, _expanded(server, found, answer) if request.expanded else answer)
+
+
+def _expanded(server: ServerContext, token: ACLToken, answer: ACLTokenResponse) -> ACLTokenResponse:
+    """The answer with the policies and roles of the token."""
+    acl = server.store.acl_policies
+    roles = [role for role in [acl.role(link.id)[1] for link in token.roles or ()] if role is not None]
+    holders: list[ACLToken | ACLRole] = [token, *roles]
+    ids = dict.fromkeys([link.id for holder in holders for link in holder.policies or ()])
+    found: list[ACLPolicy | None] = [acl.policy(id)[1] for id in ids]
+    given = {policy.id: policy for policy in map(synthetic, templated(holders)) if policy is not None}
+    found += [replace(policy, hash=policy_hash(policy)) for policy in given.values()]
+    return replace(
+        answer,
+        agent_acl_default_policy=server.acl.default_policy,
+        agent_acl_down_policy=server.acl.down_policy,
+        expanded_policies=tuple([policy for policy in found if policy is not None]) or None,
+        expanded_roles=tuple(roles) or None,
+        resolved_by_agent=server.own_name,
+    )
+
+
+@read(
+    "ACL.TokenBatchRead",
+    ACLTokenBatchGetRequest,
+    lambda request: _TOKENS,
+    redirect=at_tokens,
+    reply=ACLTokenBatchResponse,
+)
+def tokens(store: Store, request: ACLTokenBatchGetRequest, authorizer: Authorizer) -> tuple[int, ACLTokenBatchResponse]:
+    """Several tokens, expired ones included: secondary datacenters copy them with this."""
+    found = [store.acl_tokens.of(accessor)[1] for accessor in request.accessor_ids or ()]
+    known = [token for token in found if token is not None]
+    seen = [_seen(token, authorizer) for token in known] if authorizer.may("read", "acl") else []
+    response = ACLTokenBatchResponse(
+        tokens=tuple(seen),
+        removed=len(seen) < len(known),
+        redacted=any(token.secret_id == HIDDEN for token in seen),
+    )
+    return store.tables.index("acl-tokens") or 1, response
+
+
+def _listed(request: Any, server: ServerContext) -> Any:
+    """A datacenter without tokens lists the global ones of the primary."""
+    directed = at_tokens(request, server)
+    return directed if directed is request else replace(directed, include_local=False, include_global=True)
+
+
+@read(
+    "ACL.TokenList",
+    ACLTokenListRequest,
+    lambda request: _TOKENS,
+    redirect=_listed,
+    reply=Rows("Tokens", ACLTokenListStub, True),
+)
+def list_tokens(store: Store, request: ACLTokenListRequest, authorizer: Authorizer) -> long_reads.Rows:
+    """All tokens, or those that the request selects, sorted by accessor ID."""
+    authorizer.require("read", "acl")
+    index, found = store.acl_tokens.list(request)
+    listed = yield from long_reads.gather(stub_of(ACLTokenListStub, _seen(token, authorizer)) for token in found)
+    return index, (yield from long_reads.ordered(listed, lambda stub: digits(stub.accessor_id)))
+
+
+# ---- writing ----
+
+
+def _home(request: ACLTokenSetRequest, server: ServerContext) -> ACLTokenSetRequest:
+    """Global tokens are written in the primary datacenter."""
+    enabled(request, server)
+    if request.acl_token.local:
+        if not server.acl.has_tokens:
+            raise InvalidRequest("Local tokens are disabled")
+        return request
+    return request if request.datacenter == server.primary else replace(request, datacenter=server.primary)
+
+
+@write(
+    "ACL.TokenSet",
+    ACLTokenSetRequest,
+    Command.ACL_TOKEN_SET,
+    after=only,
+    refusal=failed("token write"),
+    redirect=_home,
+    timer="acl.token.upsert",
+    reply=ACLToken,
+)
+def set_token(
+    store: Store, request: ACLTokenSetRequest, authorizer: Authorizer, leader: LeaderContext
+) -> ACLTokenBatchSetRequest:
+    """Create a token, or change one."""
+    authorizer.require("write", "acl")
+    if request.create or not request.acl_token.accessor_id:
+        return issued(request.acl_token, store, leader)
+    return changed(request.acl_token, store, leader)
+
+
+@server("ACL.TokenClone", ACLTokenSetRequest, Rule.WRITE, redirect=at_tokens, timer="acl.token.clone", reply=ACLToken)
+async def clone_token(server: ServerContext, request: ACLTokenSetRequest, authorizer: Authorizer) -> Any:
+    """Create a copy of the token whose accessor ID C{request.acl_token} has."""
+    authorizer.require("write", "acl")
+    found = server.store.acl_tokens.of(request.acl_token.accessor_id)[1]
+    if server.primary and (found is None or not found.local):  # a new global token may not be replicated yet
+        return await in_primary(server, "ACL.TokenClone", request)
+    if found is None:
+        raise ACLNotFound("token does not exist: ACL not found")
+    if has_ended(found, server.leader):
+        raise ACLNotFound("token is expired: ACL not found")
+    if found.auth_method:
+        raise InvalidRequest("Cannot clone a token created from an auth method")
+    description = request.acl_token.description or found.description
+    like = replace(found, accessor_id="", secret_id="", description=description)
+    command = issued(like, server.store, server.leader)
+    written: tuple[ACLToken, ...] = await propose(server, Command.ACL_TOKEN_SET, command, "token write")
+    return written[0]
+
+
+def in_primary(server: ServerContext, method: str, request: Any) -> Deferred[Any]:
+    """Send a request on to the primary datacenter."""
+    there = replace(request, datacenter=server.primary)
+    return maybeDeferred(server.ask, method, there, Context(token=request.token))
+
+
+@server("ACL.TokenDelete", ACLTokenDeleteRequest, Rule.WRITE, redirect=at_tokens, timer="acl.token.delete", reply=str)
+async def delete_token(server: ServerContext, request: ACLTokenDeleteRequest, authorizer: Authorizer) -> Any:
+    """Delete a token; the reply is its accessor ID."""
+    authorizer.require("write", "acl")
+    accessor = request.token_id
+    if not is_uuid(accessor):
+        raise InvalidRequest("Token ID is missing or an invalid UUID")
+    if accessor == ANONYMOUS:
+        raise InvalidRequest("Delete operation not permitted on the anonymous token")
+    found = server.store.acl_tokens.of(accessor)[1]
+    if found is not None and same_secret(found.secret_id, request.token):
+        raise InvalidRequest("Deletion of the request's authorization token is not permitted")
+    if server.primary and (found is None or not found.local):
+        return await in_primary(server, "ACL.TokenDelete", request)
+    if found is None:
+        raise ACLNotFound("token does not exist: ACL not found")
+    command = ACLTokenBatchDeleteRequest(token_ids=(accessor,))
+    await propose(server, Command.ACL_TOKEN_DELETE, command, "token delete")
+    return accessor

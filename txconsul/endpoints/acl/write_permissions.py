@@ -1,0 +1,138 @@
+"""
+The rule for writes: a token needs write permission for every row that the request changes, by the stored name and by
+the new name.
+
+Requests find rows by IDs and by names in any letter case, while ACL rules match exact names. So the names in a request
+do not say whose rows it changes. C{docs/internals/acl.md} lists the exceptions to the rule.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from txconsul.door import pending_writes
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.pending_writes import CheckOwner, PendingWrites
+from txconsul.records.catalog.nodes import Node
+from txconsul.records.catalog.prepared_queries import PreparedQuery
+from txconsul.records.catalog.services import NodeService
+from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.health import HealthCheck
+from txconsul.state.prepared_queries import query_key
+from txconsul.state.store import Store
+
+
+def require_service_write(authorizer: Authorizer, service: NodeService) -> None:
+    """@raise PermissionDenied: the token may not write this service, or the one that it is a proxy for."""
+    authorizer.require("write", "service", service.service)
+    if service.kind == "connect-proxy":
+        authorizer.require("write", "service", service.proxy.destination_service_name)
+
+
+class WritePermissions:
+    """
+    Checks the rows of one request at the leader. The request must be proposed in the same turn of the reactor.
+
+    A row's stored names include those that pending writes give it. Every C{require} method raises L{PermissionDenied
+    <txconsul.errors.PermissionDenied>} if the token lacks a permission.
+    """
+
+    def __init__(self, store: Store, pending: PendingWrites, authorizer: Authorizer) -> None:
+        self._store = store
+        self._pending = pending
+        self._authorizer = authorizer
+        #: The services that this request writes, by node and ID in lower case. Its checks may belong to them.
+        self._written_services: set[tuple[str, str]] = set()
+
+    def _require(self, resource: str, names: Iterable[str]) -> None:
+        for name in names:
+            self._authorizer.require("write", resource, name)
+
+    # ---- nodes ----
+
+    def _node_names(self, name: str) -> list[str]:
+        stored = self._store.tables.nodes.rows.get(name.lower())
+        return [name, *([] if stored is None else [stored.node]), *self._pending.get(pending_writes.NODE, name)]
+
+    def may_write_node(self, name: str) -> bool:
+        """Whether L{require_node} succeeds."""
+        return all(self._authorizer.may("write", "node", spelling) for spelling in self._node_names(name))
+
+    def require_node(self, name: str) -> None:
+        """Delete a node, or change what belongs to it."""
+        self._require("node", self._node_names(name))
+
+    def require_node_update(self, node: Node) -> None:
+        """Write a node. If another node has its ID, that one is deleted."""
+        self.require_node(node.node)
+        if node.id:
+            self._require("node", self._pending.names_with_id(self._store, node.id))
+
+    def require_new_session(self, node: str) -> None:
+        """Create a session on a node."""
+        self._require("session", self._node_names(node))
+
+    # ---- services ----
+
+    def require_service(self, node: str, service: NodeService) -> None:
+        """Write a service."""
+        require_service_write(self._authorizer, service)
+        self.require_stored_service(node, service.id)
+        self._written_services.add((node.lower(), service.id.lower()))
+
+    def require_stored_service(self, node: str, id: str) -> None:
+        """Replace or delete the service with this ID, if there is one."""
+        stored = self._store.catalog.service(node, id)
+        if stored is not None:
+            require_service_write(self._authorizer, stored)
+        for kind in (pending_writes.SERVICE, pending_writes.DESTINATION):
+            self._require("service", self._pending.get(kind, node, id))
+
+    # ---- checks ----
+
+    def require_check(self, check: HealthCheck) -> None:
+        """Write a check."""
+        self._require_check_owner(CheckOwner.of(check))
+        self.require_stored_check(check.node, check.check_id)
+
+    def require_stored_check(self, node: str, id: str) -> None:
+        """Replace or delete the check with this ID, if there is one."""
+        stored = self._store.catalog.check(node, id)
+        if stored is not None:
+            self._require_check_owner(CheckOwner.of(stored))
+        for owner in self._pending.get(pending_writes.CHECK, node, id):
+            self._require_check_owner(owner)
+
+    def _require_check_owner(self, owner: CheckOwner) -> None:
+        """A check belongs to the service with its service ID, whatever name the check has for it, else to its node."""
+        node, service_id, service_name = owner
+        if not service_id:
+            self.require_node(node)
+            if service_name:  # it is listed among the checks of that service
+                self._require("service", [service_name])
+        elif (node.lower(), service_id.lower()) not in self._written_services:
+            stored = self._store.catalog.service(node, service_id)
+            names = [] if stored is None else [stored.service]
+            names += self._pending.get(pending_writes.SERVICE, node, service_id)
+            self._require("service", names or [service_name])
+
+    # ---- other rows ----
+
+    def require_config_entry(self, kind: type[ConfigEntry], name: str) -> None:
+        """Write or delete a config entry, or an intention in it."""
+        if kind.WRITE == "mesh":
+            self._authorizer.require("write", "mesh")
+            return
+        stored = self._store.config_entries.get(kind.KIND, name)
+        self._require(kind.WRITE, [name] if stored is None else [name, stored.entry_name])
+        self._require(kind.WRITE, self._pending.get(pending_writes.CONFIG_ENTRY, kind.KIND, name))
+
+    def require_query(self, query: PreparedQuery) -> None:
+        """The name of a prepared query. Rules are for names, so a query without one is protected only by its ID."""
+        if query.name or query.template.type:
+            self._authorizer.require("write", "query", query.name)
+
+    def require_stored_query(self, stored: PreparedQuery) -> None:
+        """Replace or delete a prepared query."""
+        self.require_query(stored)
+        self._require("query", self._pending.get(pending_writes.QUERY, query_key(stored.id)))

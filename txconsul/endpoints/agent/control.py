@@ -1,0 +1,152 @@
+"""
+Agent: the agent that is called, its gossip pools, and the tokens of its own requests.
+
+Source: Consul's documentation of the agent HTTP API.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from ipaddress import ip_address
+from typing import Any
+
+import msgspec
+from twisted.internet.defer import Deferred
+
+from txconsul.door import long_reads
+from txconsul.door.agent_context import Pools, needed
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.method_registry import LocalAnswer, Rule, server
+from txconsul.door.server_context import ServerContext
+from txconsul.errors import ACLDisabled, InvalidRequest
+from txconsul.metrics.metrics import Exposed
+from txconsul.records.agent import TokenRequest
+from txconsul.records.catalog.requests import DCSpecificRequest, MembersRequest, MonitorRequest, ProfileRequest
+from txconsul.records.member import ForceLeaveRequest, JoinRequest, Member
+
+
+@server("Agent.Self", DCSpecificRequest, Rule.AGENT)
+def self_(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, Any]:
+    """The agent's configuration and state."""
+    authorizer.require("read", "agent", server.own_name)
+    return {**server.facts.document(), "Coord": server.position}
+
+
+@server("Agent.Version", DCSpecificRequest, Rule.AGENT, checks_token=False)
+def version(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, str]:
+    """The version of the program. Anyone may read that."""
+    return server.facts.version()
+
+
+@server("Agent.Host", DCSpecificRequest, Rule.AGENT)
+async def host(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, Any]:
+    """The machine: memory, processors, disk."""
+    authorizer.require("read", "operator")
+    return await server.facts.host()
+
+
+@server("Agent.Metrics", DCSpecificRequest, Rule.AGENT)
+def metrics(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, Any]:
+    """All metrics."""
+    authorizer.require("read", "agent", server.own_name)
+    return server.facts.metrics()
+
+
+@server("Agent.ExposedMetrics", DCSpecificRequest, Rule.AGENT)
+def exposed_metrics(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> list[Exposed]:
+    """All metrics, for Prometheus."""
+    authorizer.require("read", "agent", server.own_name)
+    return server.facts.exposed_metrics()
+
+
+@server("Agent.MetricsStream", DCSpecificRequest, Rule.AGENT)
+def metrics_stream(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> Iterator[Any]:
+    """All metrics, every ten seconds: a response body that ends when the agent stops."""
+    authorizer.require("read", "agent", server.own_name)
+    return server.facts.follow_metrics()
+
+
+@server("Agent.Monitor", MonitorRequest, Rule.AGENT)
+def monitor(server: ServerContext, request: MonitorRequest, authorizer: Authorizer) -> Iterator[Any]:
+    """The log as it is written: a response body that ends when the agent stops."""
+    authorizer.require("read", "agent", server.own_name)
+    return server.facts.follow_log(request.level, request.json)
+
+
+@server("Agent.Profile", ProfileRequest, Rule.AGENT)
+def profile(server: ServerContext, request: ProfileRequest, authorizer: Authorizer) -> bytes | Deferred[bytes]:
+    """A profile of the agent's process."""
+    authorizer.require("read", "operator")
+    return server.facts.profile(request.name, request.seconds, request.as_text)
+
+
+@server("Agent.Members", MembersRequest, Rule.AGENT)
+def members(server: ServerContext, request: MembersRequest, authorizer: Authorizer) -> Any:
+    """The members of a gossip pool, as this agent knows them."""
+    found = server.facts.members(request.wan)
+    if found is None:
+        return LocalAnswer(None)
+    return server.slices.result(_selected_members(found, request, authorizer.for_answer()))
+
+
+def _selected_members(
+    known: Iterable[dict[str, Any]], request: MembersRequest, authorizer: Authorizer
+) -> long_reads.Steps[LocalAnswer]:
+    members = yield from long_reads.gather(known)
+    members = yield from long_reads.permitted(
+        authorizer, members, lambda authorizer, member: authorizer.may("read", "node", member["Name"])
+    )
+    chosen = long_reads.filter_of(request, Member)
+    if chosen is not None:
+        records = yield from long_reads.make(_member, members)
+        names = {member.name for member in (yield from long_reads.choose(chosen, records))}
+        members = [member for member in members if member["Name"] in names]
+    return LocalAnswer(members, authorizer.hidden)
+
+
+def _member(shown: dict[str, Any]) -> Member:
+    """A member as a record that a filter can select."""
+    return msgspec.convert({**shown, "Addr": ip_address(shown["Addr"]).packed}, Member)
+
+
+# ---- pools ----
+
+
+def _pools(server: ServerContext) -> Pools:
+    """@raise InvalidRequest: there is no agent around this server."""
+    if server.agent.pools is None:
+        raise InvalidRequest("this agent is in no gossip pool")
+    return server.agent.pools
+
+
+@server("Agent.Join", JoinRequest, Rule.AGENT)
+def join(server: ServerContext, request: JoinRequest, authorizer: Authorizer) -> Deferred[int]:
+    """Join a pool by an address; returns the number of members that answered."""
+    authorizer.require("write", "agent", server.own_name)
+    return _pools(server).join([request.address], wan=request.wan)
+
+
+@server("Agent.ForceLeave", ForceLeaveRequest, Rule.AGENT)
+def force_leave(server: ServerContext, request: ForceLeaveRequest, authorizer: Authorizer) -> Deferred[None]:
+    """Remove a failed member; returns when the other members know it."""
+    authorizer.require("write", "operator")
+    return _pools(server).force_leave(request.node, wan=request.wan, prune=request.prune)
+
+
+@server("Agent.Leave", DCSpecificRequest, Rule.AGENT)
+def leave(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> Any:
+    """Leave all pools, then stop the agent; returns when it has left."""
+    authorizer.require("write", "agent", server.own_name)
+    return server.agent.leave()
+
+
+# ---- tokens ----
+
+
+@server("Agent.Token", TokenRequest, Rule.AGENT)
+def token(server: ServerContext, request: TokenRequest, authorizer: Authorizer) -> Deferred[None] | None:
+    """Replace the token for one purpose."""
+    if server.token_resolver is None:
+        raise ACLDisabled()
+    authorizer.require("write", "agent", server.own_name)
+    return needed(server.agent.tokens, "This server has no agent around it").set(request.name, request.token)

@@ -1,0 +1,146 @@
+"""
+The C{ContentHash} of a service, equal to that of Consul's agents: clients may keep one while the agent is replaced.
+
+It is the hash of the structure that Go clients read the response into (C{api.AgentService}), without its locality.
+
+Source: the declaration of that structure in Consul's Go client.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from txconsul.codec.gohash import GoStruct, value_hash
+from txconsul.records.agent import AgentExposePath, AgentProxy, AgentService, AgentUpstream
+from txconsul.records.base import Record
+from txconsul.records.catalog.services import MeshGatewayConfig, ServiceAddress, ServicePort
+
+
+def content_hash(service: AgentService) -> str:
+    """The hash of a service in the form of C{/v1/agent/service}."""
+    addresses = (service.tagged_addresses or {}).items()
+    # Without named ports, the hash is that of Consul 1.21, whose structure does not have them.
+    ports = {"Ports": [_port(port) for port in service.ports]} if service.ports else {}
+    native = None if service.connect is None else GoStruct("AgentServiceConnect", Native=True, SidecarService=None)
+    return format(
+        value_hash(
+            GoStruct(
+                "AgentService",
+                Kind=service.kind,
+                ID=service.id,
+                Service=service.service,
+                Tags=[*(service.tags or ())],
+                Meta=service.meta or {},
+                Port=service.port,
+                **ports,
+                Address=service.address,
+                SocketPath=service.socket_path,
+                TaggedAddresses={tag: _address(address) for tag, address in addresses},
+                Weights=GoStruct("AgentWeights", Passing=service.weights.passing, Warning=service.weights.warning),
+                EnableTagOverride=service.enable_tag_override,
+                CreateIndex=0,
+                ModifyIndex=0,
+                ContentHash="",
+                Proxy=None if service.proxy is None else _proxy(service.proxy),
+                Connect=native,
+                PeerName="",
+            )
+        ),
+        "x",
+    )
+
+
+def _port(port: ServicePort) -> GoStruct:
+    return GoStruct("ServicePort", Name=port.name, Port=port.port, Default=port.default)
+
+
+def _address(address: ServiceAddress) -> GoStruct:
+    return GoStruct("ServiceAddress", Address=address.address, Port=address.port)
+
+
+def _proxy(proxy: AgentProxy) -> GoStruct:
+    caught, logs = proxy.transparent_proxy, proxy.access_logs
+    return GoStruct(
+        "AgentServiceConnectProxyConfig",
+        EnvoyExtensions=[],
+        DestinationServiceName=proxy.destination_service_name,
+        DestinationServiceID=proxy.destination_service_id,
+        LocalServiceAddress=proxy.local_service_address,
+        LocalServicePort=proxy.local_service_port,
+        LocalServiceSocketPath=proxy.local_service_socket_path,
+        Mode=proxy.mode,
+        TransparentProxy=_given(
+            caught,
+            GoStruct(
+                "TransparentProxyConfig",
+                OutboundListenerPort=caught.outbound_listener_port,
+                DialedDirectly=caught.dialed_directly,
+            ),
+        ),
+        Config=_decoded(proxy.config or {}),
+        Upstreams=[_upstream(upstream) for upstream in proxy.upstreams or ()],
+        MeshGateway=_gateway(proxy.mesh_gateway),
+        Expose=GoStruct(
+            "ExposeConfig", Checks=proxy.expose.checks, Paths=[_path(path) for path in proxy.expose.paths or ()]
+        ),
+        AccessLogs=_given(
+            logs,
+            GoStruct(
+                "AccessLogsConfig",
+                Enabled=logs.enabled,
+                DisableListenerLogs=logs.disable_listener_logs,
+                Type=logs.type,
+                Path=logs.path,
+                JSONFormat=logs.json_format,
+                TextFormat=logs.text_format,
+            ),
+        ),
+    )
+
+
+def _given(record: Record, structure: GoStruct) -> GoStruct | None:
+    """None for an empty record."""
+    return None if record == type(record)() else structure
+
+
+def _gateway(gateway: MeshGatewayConfig) -> GoStruct:
+    return GoStruct("MeshGatewayConfig", Mode=gateway.mode)
+
+
+def _upstream(upstream: AgentUpstream) -> GoStruct:
+    return GoStruct(
+        "Upstream",
+        DestinationType=upstream.destination_type,
+        DestinationPartition=upstream.destination_partition,
+        DestinationNamespace=upstream.destination_namespace,
+        DestinationPeer=upstream.destination_peer,
+        DestinationName=upstream.destination_name,
+        Datacenter=upstream.datacenter,
+        LocalBindAddress=upstream.local_bind_address,
+        LocalBindPort=upstream.local_bind_port,
+        LocalBindSocketPath=upstream.local_bind_socket_path,
+        LocalBindSocketMode=upstream.local_bind_socket_mode,
+        Config=_decoded(upstream.config or {}),
+        MeshGateway=_gateway(upstream.mesh_gateway),
+        CentrallyConfigured=False,
+    )
+
+
+def _path(path: AgentExposePath) -> GoStruct:
+    return GoStruct(
+        "ExposePath",
+        ListenerPort=path.listener_port,
+        Path=path.path,
+        LocalPathPort=path.local_path_port,
+        Protocol=path.protocol,
+        ParsedFromCheck=path.parsed_from_check,
+    )
+
+
+def _decoded(value: Any) -> Any:
+    """What Go reads from JSON without a declared type: every number is a float."""
+    if isinstance(value, dict):
+        return {name: _decoded(item) for name, item in value.items()}
+    if isinstance(value, list):
+        return [_decoded(item) for item in value]
+    return float(value) if type(value) is int else value

@@ -1,0 +1,294 @@
+"""
+Agent: the services and checks of the agent that is called.
+
+Source: Consul's documentation of the agent HTTP API, services and checks.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
+
+import msgspec
+from twisted.internet.defer import Deferred
+
+from txconsul.door.agent_context import LocalServices, Stored, needed
+from txconsul.door.authorizer import Authorizer, TokenUnresolved
+from txconsul.door.blocking_query import AgentQuery, bounded_seconds
+from txconsul.door.method_registry import LocalAnswer, Rule, server
+from txconsul.door.server_context import ServerContext
+from txconsul.endpoints.acl import filters as acl_filters
+from txconsul.endpoints.agent.service_content_hash import content_hash
+from txconsul.errors import NotFound
+from txconsul.records.agent import (
+    AgentExpose,
+    AgentExposePath,
+    AgentProxy,
+    AgentService,
+    AgentUpstream,
+    LocalRequest,
+    MaintenanceRequest,
+    RegisterCheckRequest,
+    RegisterServiceRequest,
+    ServiceHealth,
+    UpdateCheckRequest,
+)
+from txconsul.records.base import Record
+from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceConnect, Weights
+from txconsul.records.filter import filter_for, select_seen
+from txconsul.records.health import CRITICAL, MAINTENANCE, PASSING, WARNING, HealthCheck
+
+R = TypeVar("R", bound=Record)
+
+_KINDS_WITH_PROXY = frozenset(
+    {"connect-proxy", "mesh-gateway", "terminating-gateway", "ingress-gateway", "api-gateway"}
+)
+_MAINTENANCE_IDS = ("_node_maintenance", "_service_maintenance:")
+
+
+def _local(server: ServerContext) -> LocalServices:
+    return needed(server.agent.services, "This server runs no services or checks")
+
+
+# ---- looking ----
+
+
+def shown_service(service: NodeService, datacenter: str) -> AgentService:
+    """A service in the form of C{/v1/agent/services}."""
+    weights = service.weights or Weights(passing=1, warning=1)
+    if weights.passing <= 0:
+        weights = msgspec.structs.replace(weights, passing=1)
+    return AgentService(
+        kind=service.kind,
+        id=service.id,
+        service=service.service,
+        tags=service.tags or (),
+        meta=service.meta or {},
+        port=service.port,
+        ports=service.ports,
+        address=service.address,
+        socket_path=service.socket_path,
+        tagged_addresses=service.tagged_addresses or None,
+        enable_tag_override=service.enable_tag_override,
+        weights=weights,
+        datacenter=datacenter,
+        locality=service.locality,
+        proxy=_shown_proxy(service.proxy) if service.kind in _KINDS_WITH_PROXY else None,
+        connect=ServiceConnect(native=True) if service.connect.native else None,
+    )
+
+
+def _shown_proxy(proxy: ConnectProxyConfig) -> AgentProxy:
+    expose = _shown(AgentExpose, proxy.expose, paths=_all_shown(AgentExposePath, proxy.expose.paths))
+    return _shown(AgentProxy, proxy, upstreams=_all_shown(AgentUpstream, proxy.upstreams), expose=expose)
+
+
+def _shown(kind: type[R], record: Record, **changed: Any) -> R:
+    """A record in the agent's own form, with the same values except those that are given."""
+    values = {name: getattr(record, name) for name in record.__struct_fields__}
+    return kind(**{**values, **changed})
+
+
+def _all_shown(kind: type[R], records: tuple[Record, ...] | None) -> tuple[R, ...] | None:
+    return None if records is None else tuple([_shown(kind, record) for record in records])
+
+
+@server("Agent.Services", LocalRequest, Rule.AGENT)
+def services(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> LocalAnswer:
+    """All services of the agent, by ID."""
+    authorizer = authorizer.for_answer()
+    seen = authorizer.permitted(
+        [*_local(server).services().items()],
+        lambda authorizer, pair: acl_filters.service_name(authorizer, pair[1].service),
+    )
+    found = {id: shown_service(service, server.status.datacenter) for id, service in seen}
+    expression = request.options.filter
+    found = filter_for(expression, AgentService).select_values(found) if expression else found
+    return LocalAnswer(found, authorizer.hidden)
+
+
+@server("Agent.Checks", LocalRequest, Rule.AGENT)
+def checks(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> LocalAnswer:
+    """All checks of the agent, by ID."""
+    authorizer = authorizer.for_answer()
+    found = dict(authorizer.permitted([*_local(server).checks().items()], _may_see_check))
+    expression = request.options.filter
+    return LocalAnswer(select_seen(expression, HealthCheck, found) if expression else found, authorizer.hidden)
+
+
+def _may_see_check(authorizer: Authorizer, pair: tuple[str, HealthCheck]) -> bool:
+    """Whether a check may be read: for a check of a service, the right to the service counts, not that to the node."""
+    check = pair[1]
+    if check.service_name:
+        return acl_filters.service_name(authorizer, check.service_name)
+    return authorizer.may("read", "node", check.node)
+
+
+def _hashed(server: ServerContext, id: str, authorizer: Authorizer) -> AgentService:
+    found = _local(server).services().get(id)
+    if found is None:
+        raise NotFound(f"unknown service ID: {id}")
+    authorizer.require("read", "service", found.service)
+    shown = shown_service(found, server.status.datacenter)
+    return msgspec.structs.replace(shown, content_hash=content_hash(shown))
+
+
+@server("Agent.Service", LocalRequest, Rule.AGENT)
+def service(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> Any:
+    """One service. With a hash, the call returns when the service no longer has that hash, or when the time is up."""
+    found = _hashed(server, request.id, authorizer)
+    if not request.hash or request.hash != found.content_hash or server.closing:
+        return found
+
+    def present() -> AgentService:
+        """The service, if the token may still read it."""
+        nonlocal authorizer
+        try:
+            authorizer = server.authorizer(authorizer.secret)
+        except TokenUnresolved as error:  # until then, the last rights hold
+            error.known.addErrback(lambda _: None)
+        return _hashed(server, request.id, authorizer)
+
+    return AgentQuery(
+        server,
+        bounded_seconds(request.options.max_query_time, server.default_query_time, server.max_query_time),
+        partial(_local(server).watch, request.id),
+        present,
+        lambda found: found.content_hash != request.hash,
+    ).done
+
+
+class Verdict(NamedTuple):
+    """
+    @ivar status: the worst status of all checks, or why there is none.
+    @ivar found: whether there is such a service.
+    """
+
+    status: str
+    found: bool
+    health: list[ServiceHealth]
+
+
+def aggregated(checks: list[HealthCheck]) -> str:
+    """
+    The worst status of several checks.
+
+    >>> aggregated([])
+    'passing'
+    """
+    if any(check.check_id.startswith(_MAINTENANCE_IDS) for check in checks):
+        return MAINTENANCE
+    statuses = {check.status for check in checks}
+    return next((status for status in (CRITICAL, WARNING) if status in statuses), PASSING)
+
+
+def _health(local: LocalServices, datacenter: str, wanted: list[NodeService]) -> list[ServiceHealth]:
+    all_checks = local.checks().values()
+    found = []
+    for service in wanted:
+        own = [check for check in all_checks if check.service_id in ("", service.id)]
+        own.sort(key=lambda check: check.service_id == "")
+        found.append(
+            ServiceHealth(
+                aggregated_status=aggregated(own), checks=tuple(own), service=shown_service(service, datacenter)
+            )
+        )
+    return found
+
+
+@server("Agent.ServiceHealth", LocalRequest, Rule.AGENT)
+def service_health(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> Verdict:
+    """The health of one service, by its ID."""
+    local = _local(server)
+    wanted = local.services().get(request.id)
+    if wanted is None:
+        missing = ServiceHealth(aggregated_status=CRITICAL)
+        return Verdict(f"ServiceId {request.id} not found", False, [missing])
+    authorizer.require("read", "service", wanted.service)
+    health = _health(local, server.status.datacenter, [wanted])
+    return Verdict(health[0].aggregated_status, True, health)
+
+
+_WORSE = {PASSING: 0, WARNING: 1}
+
+
+@server("Agent.ServicesHealth", LocalRequest, Rule.AGENT)
+def services_health(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> Verdict:
+    """The health of all services with a name; the worst one counts."""
+    authorizer.require("read", "service", request.id)
+    local = _local(server)
+    wanted = [service for service in local.services().values() if service.service == request.id]
+    health = _health(local, server.status.datacenter, wanted)
+    if not health:
+        return Verdict(f"ServiceName {request.id} Not Found", False, [])
+    worst = max(health, key=lambda instance: _WORSE.get(instance.aggregated_status, len(_WORSE)))
+    return Verdict(worst.aggregated_status, True, health)
+
+
+# ---- changing ----
+
+
+def _acknowledged(server: ServerContext, stored: Stored) -> Stored:
+    """As in Consul, the response to a change is sent when the data directory and the catalog have it."""
+    if stored is None:
+        return server.agent.synced()
+    return stored.addCallback(lambda _: server.agent.synced())
+
+
+@server("Agent.RegisterService", RegisterServiceRequest, Rule.AGENT)
+def register_service(server: ServerContext, request: RegisterServiceRequest, authorizer: Authorizer) -> Stored:
+    """Register a service."""
+    local, definition, replace_checks = _local(server), request.definition, request.replace_existing_checks
+    local.permissions.register_service(definition, replace_checks, authorizer, server.authorizer)
+    return _acknowledged(server, local.register_service(definition, request.token, replace_checks))
+
+
+@server("Agent.DeregisterService", LocalRequest, Rule.AGENT)
+def deregister_service(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> Stored:
+    """Deregister a service."""
+    local = _local(server)
+    local.permissions.deregister_service(request.id, authorizer)
+    return _acknowledged(server, local.deregister_service(request.id))
+
+
+@server("Agent.RegisterCheck", RegisterCheckRequest, Rule.AGENT)
+def register_check(server: ServerContext, request: RegisterCheckRequest, authorizer: Authorizer) -> Stored:
+    """Register a check."""
+    local = _local(server)
+    local.permissions.register_check(request.definition, authorizer)
+    return _acknowledged(server, local.register_check(request.definition, request.token))
+
+
+@server("Agent.DeregisterCheck", LocalRequest, Rule.AGENT)
+def deregister_check(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> Stored:
+    """Deregister a check."""
+    local = _local(server)
+    local.permissions.change_check(request.id, authorizer)
+    return _acknowledged(server, local.deregister_check(request.id))
+
+
+@server("Agent.UpdateCheck", UpdateCheckRequest, Rule.AGENT)
+def update_check(server: ServerContext, request: UpdateCheckRequest, authorizer: Authorizer) -> Stored:
+    """Set the status of a TTL check."""
+    local = _local(server)
+    local.permissions.change_check(request.check_id, authorizer)
+    return _acknowledged(server, local.update_check(request.check_id, request.status, request.output))
+
+
+@server("Agent.Maintenance", MaintenanceRequest, Rule.AGENT)
+def maintenance(server: ServerContext, request: MaintenanceRequest, authorizer: Authorizer) -> Stored:
+    """Enable or disable maintenance mode of a service or of the node."""
+    local = _local(server)
+    local.permissions.set_maintenance(request.service_id, authorizer)
+    if request.service_id:
+        stored = local.set_service_maintenance(request.service_id, request.enable, request.reason, request.token)
+    else:
+        stored = local.set_node_maintenance(request.enable, request.reason, request.token)
+    return _acknowledged(server, stored)
+
+
+@server("Agent.Reload", LocalRequest, Rule.AGENT)
+def reload(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> Deferred[None] | None:
+    """Reload the configuration."""
+    authorizer.require("write", "agent", server.own_name)
+    return server.agent.reload()

@@ -1,0 +1,1 @@
+"""Methods for nodes, services, checks, coordinates and prepared queries."""

@@ -1,0 +1,184 @@
+"""
+PreparedQuery: create, change and read queries; L{txconsul.endpoints.catalog.query_execution} runs them.
+
+Source: Consul's documentation of the prepared query HTTP API.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.leader_context import LeaderContext
+from txconsul.door.method_registry import Rows, read, write
+from txconsul.endpoints.acl.write_permissions import WritePermissions
+from txconsul.errors import InvalidRequest, NotFound, PermissionDenied
+from txconsul.language.duration import BadDuration, parse_duration
+from txconsul.records.catalog.prepared_queries import (
+    PreparedQuery,
+    PreparedQueryRequest,
+    PreparedQuerySpecificRequest,
+    QueryDNSOptions,
+    ServiceQuery,
+)
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.command import Command
+from txconsul.state.catalog.metadata_validation import check_metadata_filter
+from txconsul.state.db.watches import prepared_query as query_watch
+from txconsul.state.db.watches import table
+from txconsul.state.prepared_queries import query_key
+from txconsul.state.store import Store
+
+#: Replaces a token in answers to those who may not see it. It is refused as a token in writes.
+REDACTED = "<hidden>"
+
+
+class QueryNotFound(NotFound):
+    """No query has this ID, or matches this name."""
+
+    text = "Query not found"
+
+
+# ---- writing ----
+
+
+def _written(request: PreparedQueryRequest, result: Any, leader: LeaderContext) -> str:
+    return request.query.id if request.query is not None else ""
+
+
+@write(
+    "PreparedQuery.Apply",
+    PreparedQueryRequest,
+    Command.PREPARED_QUERY,
+    after=_written,
+    refusal="raft apply failed",
+    timer="prepared-query.apply",
+    reply=str,
+)
+def apply(
+    store: Store, request: PreparedQueryRequest, authorizer: Authorizer, leader: LeaderContext
+) -> PreparedQueryRequest:
+    """Create, change or delete a query; returns its ID."""
+    query = request.query or PreparedQuery()
+    if request.op == "create":
+        if query.id:
+            raise InvalidRequest("ID must be empty when creating a new prepared query")
+        query = replace(query, id=leader.fresh_id(lambda id: store.prepared_queries.get(id)[1] is not None))
+    permissions = WritePermissions(store, leader.pending, authorizer)
+    permissions.require_query(query)
+    if request.op != "create":
+        permissions.require_stored_query(_existing(store, query.id))
+    if request.op in ("create", "update"):
+        try:
+            _check(query)
+        except InvalidRequest as error:
+            raise InvalidRequest(f"Invalid prepared query: {error}") from None
+    elif request.op != "delete":
+        raise InvalidRequest(f"Unknown prepared query operation: {request.op}")
+    return PreparedQueryRequest(datacenter=request.datacenter, op=request.op, query=query)
+
+
+def _existing(store: Store, id: str) -> PreparedQuery:
+    try:
+        _, query = store.prepared_queries.get(id)
+    except InvalidRequest as error:
+        raise InvalidRequest(f"Prepared Query lookup failed: {error}") from None
+    if query is None:
+        raise InvalidRequest(f"Cannot modify non-existent prepared query: '{id}'")
+    return query
+
+
+def _check(query: PreparedQuery) -> None:
+    """
+    @raise InvalidRequest: the query is not valid. The state checks its name, session and template; datacenters and
+        token are checked when it runs.
+    """
+    if not (query.name or query.template.type or query.session):
+        raise InvalidRequest("Must be bound to a session")
+    if query.token == REDACTED:
+        raise InvalidRequest(
+            f"Bad Token '{REDACTED}', it looks like a query definition with a redacted token was submitted"
+        )
+    _check_service(query.service)
+    _check_dns(query.dns)
+
+
+def _check_service(service: ServiceQuery) -> None:
+    if not service.service:
+        raise InvalidRequest("Must provide a Service name to query")
+    failover = service.failover
+    if failover.nearest_n < 0:
+        raise InvalidRequest(f"Bad NearestN '{failover.nearest_n}', must be >= 0")
+    if (failover.nearest_n or failover.datacenters) and failover.targets:
+        raise InvalidRequest("Targets cannot be populated with NearestN or Datacenters")
+    check_metadata_filter(service.node_meta)
+    if service.sameness_group:
+        raise InvalidRequest("sameness-groups are an enterprise-only feature")
+
+
+def _check_dns(options: QueryDNSOptions) -> None:
+    if not options.ttl:
+        return
+    try:
+        ttl = parse_duration(options.ttl)
+    except BadDuration as error:
+        raise InvalidRequest(f"Bad DNS TTL '{options.ttl}': {error}") from None
+    if ttl < 0:
+        raise InvalidRequest(f"DNS TTL '{ttl}', must be >=0")
+
+
+# ---- reading ----
+
+
+@read(
+    "PreparedQuery.Get",
+    PreparedQuerySpecificRequest,
+    lambda request: (query_watch(query_key(request.query_id)),),
+    reply=Rows("Queries", PreparedQuery),
+)
+def get(store: Store, request: PreparedQuerySpecificRequest, authorizer: Authorizer) -> tuple[int, list[PreparedQuery]]:
+    """One query, in a list."""
+    index, query = store.prepared_queries.get(request.query_id)
+    if query is None:
+        raise QueryNotFound()
+    if query.name or query.template.type:
+        return index, [visible(query, authorizer)]
+    return index, [_redacted(query, authorizer)]
+
+
+@read(
+    "PreparedQuery.List",
+    DCSpecificRequest,
+    lambda request: (table("prepared-queries"),),
+    reply=Rows("Queries", PreparedQuery),
+)
+def list_(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> tuple[int, list[PreparedQuery]]:
+    """All queries."""
+    index, found = store.prepared_queries.list()
+    if authorizer.may("write", "acl"):
+        return index, found
+    named = [query for query in found if query.name or query.template.type]
+    return index, [_redacted(query, authorizer) for query in authorizer.permitted(named, _may_see)]
+
+
+def visible(query: PreparedQuery, authorizer: Authorizer) -> PreparedQuery:
+    """
+    A query, without its token for those who may not see that.
+
+    @raise PermissionDenied: the token may not read it. Queries without a name are listed with a management token only.
+    """
+    named = query.name or query.template.type
+    if not authorizer.may("write", "acl") and not (named and _may_see(authorizer, query)):
+        raise PermissionDenied()
+    return _redacted(query, authorizer)
+
+
+def _may_see(authorizer: Authorizer, query: PreparedQuery) -> bool:
+    return authorizer.may("read", "query", query.name)
+
+
+def _redacted(query: PreparedQuery, authorizer: Authorizer) -> PreparedQuery:
+    """The query; its token is visible only to management tokens."""
+    return replace(query, token=REDACTED) if query.token and not authorizer.may("write", "acl") else query

@@ -1,0 +1,306 @@
+"""
+PreparedQuery: run queries, and explain them.
+
+A query first runs in this datacenter, and if it finds nothing, in its failover targets, one after the other. The result
+is shuffled, to spread the load, or sorted by distance.
+
+Source: Consul's documentation of the prepared query HTTP API.
+"""
+
+from __future__ import annotations
+
+from typing import Any, cast
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred
+from twisted.logger import Logger
+
+from txconsul.caching.entry import CachedType
+from txconsul.door import long_reads
+from txconsul.door.authorizer import ALLOW_ALL, Authorizer
+from txconsul.door.cached_reads import Found
+from txconsul.door.long_reads import Steps
+from txconsul.door.method_registry import METHODS, Answer, Read, Rule, server
+from txconsul.door.rtt_sort import distance_of, instance_node
+from txconsul.door.server_context import ServerContext
+from txconsul.endpoints.acl import filters as acl_filters
+from txconsul.endpoints.catalog.prepared_queries import QueryNotFound, visible
+from txconsul.errors import TxconsulError
+from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.prepared_queries import (
+    PreparedQuery,
+    PreparedQueryExecuteRemoteRequest,
+    PreparedQueryExecuteRequest,
+    PreparedQueryExecuteResponse,
+    PreparedQueryExplainResponse,
+    QueryFailoverTarget,
+    ServiceQuery,
+)
+from txconsul.records.catalog.requests import ServiceSpecificRequest
+from txconsul.records.query import NOWHERE, Context, QuerySource
+from txconsul.state.db.watches import Key, mesh, table
+from txconsul.state.db.watches import service as service_watch
+
+#: Special node names in C{?near}: the agent that was called, and the node with the client's address.
+AGENT, IP = "_agent", "_ip"
+#: The source's own node is moved to the front if it is among this many of the nearest.
+_FRONT = 10
+
+_log = Logger("txconsul.prepared_query")
+
+Instances = list[CheckServiceNode]
+
+#: Before the first datacenter has answered.
+_UNASKED = Answer(0, PreparedQueryExecuteResponse(), 0.0, False)
+
+
+@server(
+    "PreparedQuery.Explain",
+    PreparedQueryExecuteRequest,
+    Rule.READ,
+    timer="prepared-query.explain",
+    reply=PreparedQueryExplainResponse,
+)
+def explain(server: ServerContext, request: PreparedQueryExecuteRequest, authorizer: Authorizer) -> Answer:
+    """A L{PreparedQueryExplainResponse}: the query for an ID or a name, with its template rendered."""
+    return server.answer(1, PreparedQueryExplainResponse(query=visible(_resolve(server, request), authorizer)))
+
+
+@server(
+    "PreparedQuery.Execute",
+    PreparedQueryExecuteRequest,
+    Rule.READ,
+    lambda server, request: _watched(server, request),
+    timer="prepared-query.execute",
+    cached_as=CachedType("prepared-query", refreshes=False, blocks=False),
+    reply=PreparedQueryExecuteResponse,
+)
+def execute(
+    server: ServerContext, request: PreparedQueryExecuteRequest, authorizer: Authorizer
+) -> Answer | Deferred[Answer]:
+    """A L{PreparedQueryExecuteResponse}: the result of the query for an ID or a name."""
+    query = _resolve(server, request)
+    if query.service.failover.skip_local_datacenter:
+        return _fail_over(_UNASKED, server, request, query, authorizer)
+    answer = _execute_here(server, request, query, authorizer)
+    if isinstance(answer, Deferred):
+        return answer.addCallback(_fail_over, server, request, query, authorizer)
+    return _fail_over(answer, server, request, query, authorizer)
+
+
+def _fail_over(
+    answer: Answer,
+    server: ServerContext,
+    request: PreparedQueryExecuteRequest,
+    query: PreparedQuery,
+    authorizer: Authorizer,
+) -> Answer | Deferred[Answer]:
+    """The local result or, if that is empty, a Deferred of that of the failover targets."""
+    if answer.value.nodes:
+        return answer
+    targets = failover_targets(query.service, server.other_datacenters(), server.status.datacenter)
+    if not targets:
+        return answer
+    return Deferred.fromCoroutine(_execute_elsewhere(server, request, query, authorizer, targets, answer))
+
+
+@server(
+    "PreparedQuery.ExecuteRemote",
+    PreparedQueryExecuteRemoteRequest,
+    Rule.READ,
+    timer="prepared-query.execute_remote",
+    reply=PreparedQueryExecuteResponse,
+)
+def execute_remote(
+    server: ServerContext, request: PreparedQueryExecuteRemoteRequest, authorizer: Authorizer
+) -> Answer | Deferred[Answer]:
+    """The result of another datacenter's query here, without failover or sorting."""
+    return _run(server, request.query, request.connect, request.limit, NOWHERE, authorizer)
+
+
+def _watched(server: ServerContext, request: PreparedQueryExecuteRequest) -> tuple[Key, ...] | None:
+    """What the result here depends on; None if it also depends on the client."""
+    queries = table("prepared-queries")
+    query = server.store.prepared_queries.resolve(request.query_id_or_name, request.agent.segment)
+    if query is None:
+        return (queries,)
+    service = query.service
+    near = request.source.node or service.near
+    if near == IP:
+        return None
+    instances = mesh if service.connect or request.connect else service_watch
+    keys = (queries, instances(service.service))
+    return (*keys, table("coordinates")) if near else keys
+
+
+def _resolve(server: ServerContext, request: PreparedQueryExecuteRequest) -> PreparedQuery:
+    query = server.store.prepared_queries.resolve(request.query_id_or_name, request.agent.segment)
+    if query is None:
+        raise QueryNotFound()
+    return query
+
+
+def _answer(server: ServerContext, query: PreparedQuery, found: Instances, hidden: bool) -> Answer:
+    peer = query.service.peer
+    response = PreparedQueryExecuteResponse(
+        service=query.service.service,
+        nodes=tuple(found),
+        dns=query.dns,
+        datacenter="" if peer else server.status.datacenter,
+        peer_name=peer,
+    )
+    return server.answer(1, response, hidden=hidden)
+
+
+# ---- here ----
+
+
+def _execute_here(
+    server: ServerContext, request: PreparedQueryExecuteRequest, query: PreparedQuery, authorizer: Authorizer
+) -> Answer | Deferred[Answer]:
+    near = request.source.node or query.service.near
+    source = _source(server, request, near) if near else NOWHERE
+    return _run(server, query, request.connect, request.limit, source, authorizer)
+
+
+def _run(
+    server: ServerContext, query: PreparedQuery, connect: bool, limit: int, source: QuerySource, authorizer: Authorizer
+) -> Answer | Deferred[Answer]:
+    """
+    The result of a query in this datacenter; a Deferred if it takes more than one slice.
+
+    If the query has a token of its own, that one counts.
+    """
+    service, reports_filtered = query.service, authorizer.reports_filtered
+    if query.token:
+        authorizer = server.authorizer(query.token)
+    request = ServiceSpecificRequest(
+        datacenter=server.status.datacenter,
+        service_name=service.service,
+        peer_name=service.peer,
+        connect=service.connect or connect,
+    )
+
+    def steps(health: Found) -> Steps[Answer]:
+        _, instances, _, hidden = health
+        if request.connect:  # the permission for the service itself is checked, not only that for its proxies
+            recording = authorizer.for_answer()
+            instances = yield from long_reads.permitted(recording, instances, acl_filters.instance)
+            hidden = recording.hidden
+        instances = yield from server.selections.select(service, instances)
+        if 0 < limit < len(instances) and limit <= long_reads.STEP_ROWS and not source.node:
+            instances = server.rng.sample(instances, limit)
+        else:
+            yield from long_reads.shuffle(instances, server.rng)
+        if source.node:
+            instances = yield from _nearest_first(server, source, instances, is_local=not service.peer)
+        return _answer(server, query, instances[:limit] if limit > 0 else instances, hidden and reports_filtered)
+
+    endpoint = cast(Read, METHODS["Health.ServiceNodes"])
+    health = server.views.read(endpoint, request, ALLOW_ALL if request.connect else authorizer)
+    if isinstance(health, Deferred):  # all queries that wait for this read continue in one turn
+        return health.addCallback(lambda result: server.slices.queue(steps(result)))
+    return server.slices.result(steps(health))
+
+
+# ---- distance ----
+
+
+def _source(server: ServerContext, request: PreparedQueryExecuteRequest, node: str) -> QuerySource:
+    """The node from which distances are measured; empty if it is unknown."""
+    source, agent = request.source, request.agent
+    if node == AGENT:
+        node = agent.node
+    elif node == IP:
+        if not source.ip:
+            _log.warn("Cannot sort the result of a prepared query by the client's address: it is unknown")
+        node = server.store.catalog.node_with_address(source.ip) if source.ip else ""
+    return replace(source, datacenter=source.datacenter or agent.datacenter, node=node)
+
+
+def _nearest_first(server: ServerContext, source: QuerySource, found: Instances, is_local: bool) -> Steps[Instances]:
+    distance = distance_of(server.store, source, server.status.datacenter)
+    found = yield from long_reads.by_distance(distance, found, instance_node)
+    if is_local and source.datacenter == server.status.datacenter:
+        name = source.node.lower()
+        for place, instance in enumerate(found[:_FRONT]):
+            if instance.node is not None and instance.node.node.lower() == name:
+                found[0], found[place] = found[place], found[0]
+                break
+    return found
+
+
+# ---- elsewhere ----
+
+
+def failover_targets(service: ServiceQuery, others: list[str], here: str) -> list[QueryFailoverTarget]:
+    """
+    The failover targets in their order: the nearest datacenters, then those that the query names.
+
+    @param others: all other datacenters, the nearest first. Names that are not among them are skipped.
+    @param here: this datacenter, which may be named after the first place.
+    """
+    failover = service.failover
+    nearest = others[: max(failover.nearest_n, 0)]
+    targets = [QueryFailoverTarget(datacenter=name) for name in nearest]
+    named = [QueryFailoverTarget(datacenter=name) for name in failover.datacenters or ()] or failover.targets or ()
+    known = {*others, here} if failover.skip_local_datacenter else {*others}
+    for target in named:
+        if target.datacenter:
+            if target.datacenter not in known:
+                _log.debug("the datacenter {name} is not known", name=target.datacenter)
+                continue
+            if target.datacenter not in nearest:
+                targets.append(target)
+                continue
+        if target.peer:
+            targets.append(target)
+    return targets
+
+
+async def _execute_elsewhere(
+    server: ServerContext,
+    request: PreparedQueryExecuteRequest,
+    query: PreparedQuery,
+    authorizer: Authorizer,
+    targets: list[QueryFailoverTarget],
+    answer: Answer,
+) -> Answer:
+    """The result of the first target that finds something; C{answer} is the result so far."""
+    failovers = 0
+    for target in targets:
+        failovers += 1
+        there = replace(query, service=replace(query.service, peer=target.peer))
+        datacenter = server.status.datacenter if target.peer else target.datacenter
+        try:
+            if query.service.failover.skip_local_datacenter and datacenter == server.status.datacenter:
+                local = _execute_here(server, request, there, authorizer)
+                answer = await local if isinstance(local, Deferred) else local
+            else:
+                answer = await _ask(server, request, there, datacenter, authorizer.secret)
+        except TxconsulError as error:
+            _log.warn(
+                "asking for {service} in {datacenter} failed: {error}",
+                service=query.service.service,
+                datacenter=datacenter,
+                error=error,
+            )
+        if answer.value.nodes:
+            break
+    hidden = answer.hidden and authorizer.reports_filtered  # the other datacenter may have seen the query's token
+    return replace(answer, value=replace(answer.value, failovers=failovers), hidden=hidden)
+
+
+async def _ask(
+    server: ServerContext, request: PreparedQueryExecuteRequest, query: PreparedQuery, datacenter: str, token: str
+) -> Answer:
+    """The limit is forwarded, so that no more instances are sent than are wanted."""
+    remote = PreparedQueryExecuteRemoteRequest(
+        datacenter=datacenter, query=query, limit=request.limit, connect=request.connect, options=request.options
+    )
+    context = Context(token=query.token or token, source="prepared query")
+    answer: Any = server.ask("PreparedQuery.ExecuteRemote", remote, context)
+    if isinstance(answer, Deferred):
+        answer = await answer
+    assert isinstance(answer, Answer)
+    return answer

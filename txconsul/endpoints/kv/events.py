@@ -1,0 +1,145 @@
+"""
+KVS: the events of keys, by long poll. A stream is one poll after the other.
+
+The rights of the token are looked up for every answer, as it may be changed or deleted meanwhile.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from twisted.internet.defer import Deferred
+
+from txconsul.door.authorizer import Authorizer, TokenUnresolved
+from txconsul.door.blocking_query import bounded_seconds
+from txconsul.door.method_registry import Rule, server
+from txconsul.door.server_context import ServerContext
+from txconsul.errors import IndexNotReached, InvalidRequest, NoLeader, NotCaughtUp, TxconsulError
+from txconsul.records.kv.events import KVEvents
+from txconsul.records.kv.keys import KeyRequest
+from txconsul.state.kv_events.history import quiet_line
+from txconsul.state.kv_events.publisher import Feed, Group
+
+#: How long a request without C{wait} waits for events. Then it gets the present index.
+QUIET_SECONDS = 10.0
+
+
+class EventsDisabled(InvalidRequest):
+    """C{kv_events.enabled} is not set."""
+
+    text = "This server keeps no events of keys. Set kv_events { enabled = true } in the configuration of all servers"
+
+
+@server("KVS.Events", KeyRequest, Rule.READ, reply=KVEvents)
+def events(server: ServerContext, request: KeyRequest, authorizer: Authorizer) -> KVEvents | Deferred[KVEvents]:
+    """
+    The events of keys with a prefix, after the index in the request's options. Without an index, the answer is the
+    present one.
+    """
+    feed, after = server.kv_events, request.options.min_query_index
+    if feed is None:
+        raise EventsDisabled()
+    authorizer.require_key_list(request.key)
+    try:
+        last = feed.last(after)
+    except IndexNotReached:
+        if server.status.leader_known:
+            raise
+        raise NotCaughtUp() from None  # this server is cut off: another one has these events
+    if after <= 0:
+        return _nothing(last)
+    if after < last:
+        after, lines = feed.history.read(after, request.key, _readable(authorizer))
+        if lines:
+            return KVEvents(index=after, lines=lines)
+        if after < last:
+            return _nothing(after)
+    if server.closing:
+        raise NoLeader()
+    return _Poll(server, feed, request, authorizer.secret, after).done
+
+
+def _nothing(index: int) -> KVEvents:
+    return KVEvents(index=index, lines=quiet_line(index))
+
+
+def _readable(authorizer: Authorizer) -> Callable[[bytes], bool] | None:
+    """Which keys the token may read; None for all."""
+    return None if authorizer.reads_all else lambda key: authorizer.may("read", "key", key)
+
+
+class _Poll:
+    """
+    A request that waits for the next events. C{done} fires with L{KVEvents}; cancelling it frees everything.
+    """
+
+    __slots__ = ("_after", "_feed", "_group", "_prefix", "_secret", "_server", "_timer", "done")
+
+    def __init__(self, server: ServerContext, feed: Feed, request: KeyRequest, secret: str, after: int) -> None:
+        self._server = server
+        self._feed = feed
+        self._prefix = request.key
+        self._secret = secret
+        self._after = after
+        self.done: Deferred[KVEvents] = Deferred(lambda _: self._end())
+        wait = bounded_seconds(request.options.max_query_time, QUIET_SECONDS, server.max_query_time)
+        self._timer = server.clock.callLater(wait, self._time_up)
+        self._group = feed.wait(request.key, self._woken)
+        server.blocking += 1
+
+    def _end(self) -> None:
+        self._server.blocking -= 1
+        self._feed.cancel(self._group, self._woken)
+        if self._timer.active():
+            self._timer.cancel()
+
+    def _time_up(self) -> None:
+        if self._group.is_over:  # there are events, and it would be called soon
+            self._feed.cancel(self._group, self._woken)
+            self._woken(self._group)
+            if self.done.called:
+                return
+        try:
+            last = self._feed.last()  # if the state was replaced, this calls all that wait
+        except TxconsulError as error:
+            self._end()
+            self.done.errback(error)
+            return
+        if not self.done.called:
+            self._end()
+            self.done.callback(_nothing(last))
+
+    def _woken(self, group: Group) -> None:
+        try:
+            found = self._read(group)
+        except TxconsulError as error:
+            self._end()
+            self.done.errback(error)
+            return
+        if found is None:
+            self._group = self._feed.wait(self._prefix, self._woken)
+        else:
+            self._end()
+            self.done.callback(found)
+
+    def _read(self, group: Group) -> KVEvents | None:
+        """Read what is new. @return: None if there is nothing for this token."""
+        after = group.first - 1 if group.first else self._after  # nothing before that has this prefix
+        last = self._feed.last(after)
+        if self._server.closing:
+            return _nothing(self._after)
+        try:
+            authorizer = self._server.authorizer(self._secret)
+        except TokenUnresolved as error:  # the client's next request waits for that
+            error.known.addErrback(lambda _: None)
+            return _nothing(self._after)
+        authorizer.require_key_list(self._prefix)
+        found = group.shared.get(authorizer.decision)
+        if found is None:
+            found = self._feed.history.read(after, self._prefix, _readable(authorizer))
+            if group.first:
+                group.shared[authorizer.decision] = found
+        self._after, lines = found
+        if lines:
+            return KVEvents(index=self._after, lines=lines)
+        return _nothing(self._after) if self._after < last else None

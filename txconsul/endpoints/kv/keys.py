@@ -1,0 +1,186 @@
+"""
+KVS: the key-value store.
+
+Source: Consul's documentation of the KV HTTP API.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from txconsul.door import long_reads
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.leader_context import LeaderContext
+from txconsul.door.method_registry import NoCommit, Rows, read, write
+from txconsul.endpoints.acl import filters as acl_filters
+from txconsul.errors import BadRequest, InvalidRequest, NotYetUpgraded
+from txconsul.language.go.quote import quote
+from txconsul.records.command import Command
+from txconsul.records.kv.keys import (
+    DirEntry,
+    ExpiringWriteRequest,
+    KeyListRequest,
+    KeyRequest,
+    KVSRequest,
+    TombstoneRequest,
+)
+from txconsul.state.db.watches import Key, kv_key, kv_prefix
+from txconsul.state.kv.empty_prefix_watches import watched_instead
+from txconsul.state.kv.keys import Names, cut
+from txconsul.state.store import Store
+
+#: Verbs that change a key, here and in transactions.
+WRITE_VERBS = frozenset({"set", "delete", "delete-cas", "delete-tree", "cas", "lock", "unlock"})
+#: Those that write the key.
+STORING_VERBS = frozenset({"set", "cas", "lock"})
+#: Those that set or remove its time of expiry.
+_WITH_EXPIRY = STORING_VERBS | {"unlock"}
+#: Verbs that only transactions have.
+_READ_VERBS = frozenset({"get", "get-tree", "get-or-empty"})
+_CHECK_VERBS = frozenset({"check-index", "check-session", "check-not-exists"})
+_MILLISECOND = 1_000_000
+#: Consul's servers would keep expired keys.
+EXPIRY_CONDITION = "Keys can expire only while all servers of the datacenter run txconsul"
+
+
+@read("KVS.Get", KeyRequest, lambda request: (kv_key(request.key),), absent=lambda entry: entry is None)
+def get(store: Store, request: KeyRequest, authorizer: Authorizer) -> tuple[int, DirEntry | None]:
+    """One key."""
+    authorizer.require("read", "key", request.key)
+    return store.kv.get(request.key)
+
+
+def watched_instead_of(store: Store, prefix: bytes) -> Iterable[Key]:
+    """See L{watched_instead}."""
+    return watched_instead(store.tables.kv.ordered, prefix)
+
+
+@read(
+    "KVS.List",
+    KeyRequest,
+    lambda request: (kv_prefix(request.key),),
+    watch_state=lambda store, request: watched_instead_of(store, request.key),
+    reply=Rows("Entries", DirEntry),
+)
+def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_reads.Rows:
+    """All keys under a prefix, with their values."""
+    authorizer.require_key_list(request.key)
+    if not store.kv.is_settled:
+        yield from store.kv.settling()
+    index, found = store.kv.list(request.key)
+    return index, (yield from long_reads.permitted(authorizer, found, acl_filters.entry))
+
+
+@read(
+    "KVS.ListKeys",
+    KeyListRequest,
+    lambda request: (kv_prefix(request.prefix),),
+    watch_state=lambda store, request: watched_instead_of(store, request.prefix),
+)
+def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> long_reads.Rows:
+    """The names of the keys under a prefix, cut at a separator."""
+    authorizer.require_key_list(request.prefix)
+    if not store.kv.is_settled:
+        yield from store.kv.settling()
+    if authorizer.reads_all:
+        index, found = store.kv.keys(request.prefix, request.seperator)
+        if isinstance(found, Names):
+            yield from found.counting()
+        return index, found
+    index, found = store.kv.keys(request.prefix)
+    names = yield from long_reads.permitted(
+        authorizer, found, lambda authorizer, key: authorizer.may("read", "key", key)
+    )
+    return index, (yield from _cut(names, len(request.prefix), request.seperator)) if request.seperator else names
+
+
+def _cut(names: list[bytes], length: int, separator: bytes) -> long_reads.Steps[list[bytes]]:
+    """Names cut after the first C{separator} behind their first C{length} bytes, each once."""
+    found: dict[bytes, None] = {}
+    for some in long_reads.in_steps(names):
+        found |= cut(some, length, separator)
+        yield
+    return [*found]
+
+
+def check_verb(op: str, entry: DirEntry, authorizer: Authorizer, leader: LeaderContext | None) -> bool:
+    """
+    Check a change before it is proposed, for single writes and for transactions.
+
+    @param leader: None where nothing is written.
+    @return: False if the key's lock is delayed; lock delays go by the leader's clock, so they are not in the log.
+    @raise InvalidRequest: no key, or an unknown verb.
+    @raise BadRequest: the key has a dot segment.
+    @raise PermissionDenied: the token may not do this.
+    """
+    if not entry.key and op != "delete-tree":
+        raise InvalidRequest("Must provide key")
+    if op == "delete-tree":
+        authorizer.require("write-prefix", "key", entry.key)
+    elif op in WRITE_VERBS or op == "check-not-exists":
+        authorizer.require("write", "key", entry.key)
+        if op in STORING_VERBS and b"." in entry.key and leader is not None and not leader.any_key:
+            _check_segments(entry.key)
+    elif op in _CHECK_VERBS:
+        authorizer.require("read", "key", entry.key)
+    elif op not in _READ_VERBS:
+        raise InvalidRequest(f"unknown KV operation: {op}")
+    return not (op == "lock" and leader is not None and leader.lock_delays.holds(entry.key, leader.now))
+
+
+def _check_segments(key: bytes) -> None:
+    """
+    Refuse keys with dot segments, which a program that joins paths could take for another key. Consul does so since
+    1.22 (CVE-2025-11392). Existing keys can still be read and deleted.
+    """
+    if not {b".", b".."}.isdisjoint(key.split(b"/")):
+        raise BadRequest(
+            f"Invalid key name {quote(key)}: '.' and '..' may not stand between slashes."
+            " See disable_kv_key_validation in the agent configuration."
+        )
+
+
+@write("KVS.Apply", KVSRequest, Command.KVS, refusal="raft apply failed", timer="kvs.apply")
+def apply(store: Store, request: KVSRequest, authorizer: Authorizer, leader: LeaderContext) -> KVSRequest | NoCommit:
+    """Change a key. Returns true, or whether the condition held."""
+    if request.op not in WRITE_VERBS:
+        raise InvalidRequest(f"unknown KV operation: {request.op}")
+    if not check_verb(request.op, request.dir_ent, authorizer, leader):
+        return NoCommit(False)
+    return request if not request.token else replace(request, token="")
+
+
+@write(
+    "KVS.ApplyExpiring",
+    ExpiringWriteRequest,
+    Command.KVS,
+    after=lambda request, result, leader: result is not False,
+    refusal="raft apply failed",
+    timer="kvs.apply",
+    reply=bool,
+)
+def apply_expiring(
+    store: Store, request: ExpiringWriteRequest, authorizer: Authorizer, leader: LeaderContext
+) -> KVSRequest | NoCommit:
+    """Write a key that the leader deletes after some time. Returns whether the condition held."""
+    if request.write.op not in _WITH_EXPIRY:
+        raise InvalidRequest(f"a KV operation without expiry: {request.write.op}")
+    if request.ttl <= 0:
+        raise BadRequest("ttl: expected a duration of more than 0, such as 30s")
+    prepared = apply(store, request.write, authorizer, leader)
+    if isinstance(prepared, NoCommit):
+        return prepared
+    others = leader.expiry.other_servers()
+    if others:
+        raise NotYetUpgraded(f"{EXPIRY_CONDITION}. These run Consul, or an early release: {', '.join(others)}")
+    expires_at = -(-(leader.wall() + request.ttl) // _MILLISECOND)  # rounded up: never early
+    return replace(prepared, dir_ent=replace(prepared.dir_ent, expires_at=expires_at))
+
+
+@write("Tombstone.Reap", TombstoneRequest, Command.TOMBSTONE, timer="leader.reapTombstones")
+def reap(store: Store, request: TombstoneRequest, authorizer: Authorizer, leader: LeaderContext) -> TombstoneRequest:
+    """Delete old tombstones. Only the leader itself calls this."""
+    authorizer.require("write", "acl")
+    return request

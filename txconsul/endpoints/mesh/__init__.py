@@ -1,0 +1,1 @@
+"""Methods of the service mesh: certificates, intentions, config entries, discovery chains and gateways."""

@@ -1,0 +1,177 @@
+"""
+ConnectCA and AutoEncrypt: the certificate authority of the service mesh, and the first certificate of a client agent,
+which needs none to get it.
+
+Source: Consul's documentation of its certificate authority's HTTP API, and of C{auto_encrypt}.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, maybeDeferred
+
+from txconsul.caching.entry import CachedType
+from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID, trust_domain
+from txconsul.door.agent_context import needed
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.method_registry import Answer, Rule, read, server
+from txconsul.door.server_context import ServerContext
+from txconsul.errors import BadRequest, InvalidRequest, NotYetWritten, Unavailable
+from txconsul.language.duration import SECOND
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.mesh.ca import CAConfiguration, CARequest
+from txconsul.records.mesh.certificate_requests import (
+    CASignRequest,
+    IndexedCARoots,
+    IssuedCert,
+    LeafRequest,
+    SignedResponse,
+)
+from txconsul.records.query import Context
+from txconsul.records.raft.log import NO_TIME
+from txconsul.state.db.watches import table
+from txconsul.state.mesh.ca import ROOTS
+from txconsul.state.store import Store
+
+
+class ConnectDisabled(InvalidRequest):
+    """C{connect.enabled} is false."""
+
+    text = "Connect must be enabled in order to use this endpoint"
+
+
+class NotInitialized(InvalidRequest):
+    """The certificate authority of this datacenter is not initialized, or not yet."""
+
+    text = "CA is uninitialized and unable to sign certificates yet"
+
+
+class NotPrimaryDatacenter(InvalidRequest):
+    """Only the primary datacenter signs intermediate certificates."""
+
+    text = "not the primary datacenter"
+
+
+class SigningTooOften(Unavailable):
+    """C{csr_max_per_second} is exceeded. Agents know this text, and retry."""
+
+    text = "Rate limit reached, try again later"
+
+
+class StateReadOnly(BadRequest):
+    """The state of a provider cannot be changed by the configuration."""
+
+    text = "CA Provider State is read-only"
+
+
+@read(
+    "ConnectCA.Roots",
+    DCSpecificRequest,
+    lambda request: (table("connect-ca-roots"), table("connect-ca-config")),
+    checks_token=False,
+    cached_as=CachedType("connect-ca-root", by_token=False),
+    reply=IndexedCARoots,
+)
+def roots(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> tuple[int, IndexedCARoots]:
+    """The root certificates to trust, without any secrets of their provider."""
+    tables = store.tables
+    configuration = tables.ca_config.rows.get("")
+    if configuration is None or not tables.ca_roots.rows:
+        raise NotYetWritten("CA has not finished initializing")
+    found = tuple(
+        [
+            replace(root, rotated_out_at=NO_TIME, signing_cert="", signing_key="")
+            for _, root in sorted(tables.ca_roots.rows.items())
+        ]
+    )
+    active = next((root.id for root in found if root.active), "")
+    index = max(tables.index(ROOTS), configuration.modify_index)
+    return index, IndexedCARoots(
+        active_root_id=active, roots=found, trust_domain=trust_domain(configuration.cluster_id)
+    )
+
+
+@server("ConnectCA.ConfigurationGet", DCSpecificRequest, Rule.READ, reply=CAConfiguration)
+def configuration(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> CAConfiguration:
+    """
+    The configuration of the certificate authority. It may contain a private key, so reading it needs the right to
+    write.
+    """
+    authorizer.require("write", "operator")
+    tables = server.store.tables
+    if not tables.ca_roots.rows:
+        raise NotYetWritten("CA has not finished initializing")
+    return tables.ca_config.rows[""]
+
+
+@server("ConnectCA.ConfigurationSet", CARequest, Rule.WRITE)
+def set_configuration(server: ServerContext, request: CARequest, authorizer: Authorizer) -> Deferred[None]:
+    """Change the configuration of the authority; see L{Authority.configure}."""
+    authorizer.require("write", "operator")
+    return server.authority.configure(request.config or CAConfiguration())
+
+
+@server("ConnectCA.Sign", CASignRequest, Rule.WRITE, reply=IssuedCert)
+async def sign(server: ServerContext, request: CASignRequest, authorizer: Authorizer) -> IssuedCert:
+    """Sign a leaf certificate for a service, an agent or a gateway."""
+    wanted = await server.authority.wanted(request.csr)
+    id = wanted.id
+    if isinstance(id, ServiceID):
+        authorizer.require("write", "service", id.service)
+    elif isinstance(id, AgentID):
+        authorizer.require("write", "node", id.node)
+    elif isinstance(id, GatewayID):
+        authorizer.require("write", "mesh")
+    else:
+        authorizer.require("write", "acl")
+    return await server.authority.sign(wanted)
+
+
+@server("ConnectCA.SignIntermediate", CASignRequest, Rule.WRITE, reply=str)
+def sign_intermediate(server: ServerContext, request: CASignRequest, authorizer: Authorizer) -> Deferred[str]:
+    """Sign the intermediate certificate of a secondary datacenter, whose leader requests it."""
+    if server.primary:
+        raise NotPrimaryDatacenter()
+    authorizer.require("write", "operator")
+    return Deferred.fromCoroutine(server.authority.sign_intermediate(request.csr))
+
+
+@server("ConnectCA.Leaf", LeafRequest, Rule.AGENT)
+def leaf(server: ServerContext, request: LeafRequest, authorizer: Authorizer) -> Answer | Deferred[Answer]:
+    """
+    A service's certificate, with its key. The agent may have it already, and the token may have lost its right since;
+    so the right is checked here, too.
+    """
+    if not request.service:
+        raise InvalidRequest("URI must be either service, agent, server, or kind")
+    authorizer.require("write", "service", request.service)
+    leaves, options = needed(server.agent.leaves, "This server holds no certificates of services"), request.options
+    seconds = min(options.max_query_time / SECOND, server.max_query_time)
+    return leaves.of_service(request.service, request.token, options.min_query_index, seconds)
+
+
+# ---- the first certificate of an agent ----
+
+
+@server("AutoEncrypt.Sign", CASignRequest, Rule.AGENT)
+async def sign_first(server: ServerContext, request: CASignRequest, authorizer: Authorizer) -> SignedResponse:
+    """A certificate, and the roots to trust. Any server can be called; the leader signs."""
+    if server.agent.introduction is None:
+        raise InvalidRequest("AutoEncrypt.AllowTLS must be enabled in order to use this endpoint")
+    if request.datacenter != server.status.datacenter:
+        raise InvalidRequest(
+            f"mismatched datacenter (client_dc='{request.datacenter}' server_dc='{server.status.datacenter}');"
+            " check client has same datacenter set as servers"
+        )
+    context = Context(token=request.token)
+    roots_request = DCSpecificRequest(datacenter=request.datacenter)
+    found = await maybeDeferred(server.ask, "ConnectCA.Roots", roots_request, context)
+    issued = await maybeDeferred(server.ask, "ConnectCA.Sign", request, context)
+    introduced = server.agent.introduction()
+    roots: IndexedCARoots = found.value
+    return SignedResponse(
+        connect_ca_roots=roots,
+        issued_cert=issued,
+        manual_ca_roots=introduced.authorities,
+        verify_server_hostname=introduced.verify_server_hostname,
+    )

@@ -1,0 +1,225 @@
+"""
+Central configuration: registrations of proxies and gateways, merged with config entries.
+
+Source: Consul's documentation of C{?merge-central-config}, of proxy defaults and service defaults.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from txconsul.connect.chain_config_entries import Read
+from txconsul.connect.service_config import resolve
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.method_registry import read
+from txconsul.endpoints.mesh.service_validation import GATEWAYS
+from txconsul.records.base import Record
+from txconsul.records.catalog.nodes import CheckServiceNode, ServiceNode
+from txconsul.records.catalog.services import (
+    ConnectProxyConfig,
+    EnvoyExtension,
+    MeshGatewayConfig,
+    NodeService,
+    Upstream,
+)
+from txconsul.records.mesh.service_config import OpaqueUpstreamConfig, ServiceConfigRequest, ServiceConfigResponse
+from txconsul.records.mesh.virtual_ip import PeeredServiceName, ServiceName
+from txconsul.state.db.watches import Key, config_entry
+from txconsul.state.store import Store
+
+R = TypeVar("R", NodeService, ServiceNode, CheckServiceNode)
+
+
+def is_merged(kind: str, proxy: ConnectProxyConfig) -> bool:
+    """Whether config entries apply to a registration: those of sidecars and gateways."""
+    if kind == "connect-proxy":
+        return bool(proxy.destination_service_id or proxy.destination_service_name)
+    return kind in GATEWAYS
+
+
+def asked_for(name: str, kind: str, proxy: ConnectProxyConfig) -> ServiceConfigRequest:
+    """The request for the central configuration of a registration. @param name: of the service itself."""
+    return ServiceConfigRequest(
+        name=proxy.destination_service_name if kind == "connect-proxy" else name,
+        mesh_gateway=proxy.mesh_gateway,
+        mode=proxy.mode,
+        upstream_service_names=tuple([_named(upstream) for upstream in proxy.upstreams or () if _is_service(upstream)])
+        or None,
+    )
+
+
+def _named(upstream: Upstream) -> PeeredServiceName:
+    return PeeredServiceName(peer=upstream.destination_peer, service_name=ServiceName(name=upstream.destination_name))
+
+
+def _is_service(upstream: Upstream) -> bool:
+    return upstream.destination_type in ("", "service")
+
+
+# ---- merging ----
+
+
+def merged_proxy(proxy: ConnectProxyConfig, defaults: ServiceConfigResponse) -> ConnectProxyConfig:
+    """
+    A registration's proxy settings, merged. Its own values have priority, except for Envoy extensions, which only
+    config entries have.
+    """
+    upstreams = {config.upstream: config for config in defaults.upstream_configs or ()}
+    own = [_merged_upstream(upstream, upstreams.get(_named(upstream))) for upstream in proxy.upstreams or ()]
+    mode = proxy.mode or defaults.mode
+    if mode == "transparent":
+        present = {_named(upstream) for upstream in proxy.upstreams or () if _is_service(upstream)}
+        own += [_found_out(upstream) for name, upstream in upstreams.items() if name not in present]
+    transparent = proxy.transparent_proxy
+    return replace(
+        proxy,
+        access_logs=_filled_record(proxy.access_logs, defaults.access_logs),
+        config=_filled(proxy.config, defaults.proxy_config),
+        envoy_extensions=tuple(
+            [
+                EnvoyExtension(name=extension.name, required=extension.required, arguments=extension.arguments)
+                for extension in defaults.envoy_extensions or ()
+            ]
+        )
+        or None,
+        expose=_filled_record(proxy.expose, defaults.expose),
+        mesh_gateway=proxy.mesh_gateway if proxy.mesh_gateway.mode else defaults.mesh_gateway,
+        mode=mode,
+        mutual_tls_mode=proxy.mutual_tls_mode or defaults.mutual_tls_mode,
+        transparent_proxy=_filled_record(transparent, defaults.transparent_proxy),
+        upstreams=tuple(own) or None,
+    )
+
+
+def _merged_upstream(upstream: Upstream, defaults: OpaqueUpstreamConfig | None) -> Upstream:
+    if defaults is None or not _is_service(upstream):
+        return upstream
+    config = _filled(upstream.config, defaults.config, deep=False) or {}
+    if upstream.destination_peer:  # only the peer knows its protocol
+        spoken = (upstream.config or {}).get("protocol")
+        config = {name: value for name, value in config.items() if name != "protocol"}
+        config |= {} if spoken is None else {"protocol": spoken}
+    config.pop("mesh_gateway", None)
+    gateway = upstream.mesh_gateway if upstream.mesh_gateway.mode else _gateway(defaults)
+    return replace(upstream, config=config or None, mesh_gateway=gateway)
+
+
+def _found_out(defaults: OpaqueUpstreamConfig) -> Upstream:
+    """An upstream that the registration of a transparent proxy need not name."""
+    return Upstream(
+        destination_namespace="default",
+        destination_partition="default",
+        destination_name=defaults.upstream.service_name.name,
+        destination_peer=defaults.upstream.peer,
+        config=defaults.config,
+        mesh_gateway=_gateway(defaults),
+        centrally_configured=True,
+    )
+
+
+def _gateway(defaults: OpaqueUpstreamConfig) -> MeshGatewayConfig:
+    """The gateway mode in the opaque settings, in any letter case."""
+    given = (defaults.config or {}).get("mesh_gateway")
+    modes = [value for name, value in given.items() if name.lower() == "mode"] if isinstance(given, dict) else []
+    return MeshGatewayConfig(mode=modes[0]) if modes and isinstance(modes[0], str) else MeshGatewayConfig()
+
+
+def _filled(own: dict[str, Any] | None, defaults: dict[str, Any] | None, deep: bool = True) -> dict[str, Any] | None:
+    """A map, with its missing or empty values taken from another. @param deep: nested maps likewise."""
+    if not defaults:
+        return own
+    found = dict(own or {})
+    for name, value in defaults.items():
+        present = found.get(name)
+        if deep and isinstance(present, dict) and present and isinstance(value, dict):
+            found[name] = _filled(present, value)
+        elif not present and value is not None:
+            found[name] = value
+    return found
+
+
+def _filled_record(own: Any, defaults: Record) -> Any:
+    """A record, with its empty fields taken from another."""
+    missing = {name: getattr(defaults, name) for name in own.__struct_fields__ if not getattr(own, name)}
+    return replace(own, **missing) if missing else own
+
+
+# ---- registrations in the catalog ----
+
+
+def running(store: Store, index: int, rows: list[R]) -> tuple[int, list[R]]:
+    """
+    Rows of the catalog with the central configuration of their proxies and gateways.
+
+    @param index: that of the rows. @return: the higher one of that and the config entries that were used, and the rows.
+    """
+    read = store.config_entries.get
+    found: list[Any] = [_running(row, read) for row in rows]
+    changed = any(new is not old for new, old in zip(found, rows, strict=True))
+    return max(index, store.config_entries.index) if changed else index, found
+
+
+def merged_service(service: NodeService, entry: Read) -> NodeService:
+    """A service with its central configuration. @param entry: C{(kind, name) -> entry}."""
+    if not is_merged(service.kind, service.proxy):
+        return service
+    defaults = resolve(asked_for(service.service, service.kind, service.proxy), entry)
+    return replace(service, proxy=merged_proxy(service.proxy, defaults))
+
+
+def _running(row: Any, entry: Read) -> Any:
+    if isinstance(row, CheckServiceNode):
+        service = None if row.service is None else _running(row.service, entry)
+        return row if service is row.service else replace(row, service=service)
+    if isinstance(row, NodeService):
+        return merged_service(row, entry)
+    instance: ServiceNode = row
+    if not is_merged(instance.service_kind, instance.service_proxy):
+        return row
+    defaults = resolve(asked_for(instance.service_name, instance.service_kind, instance.service_proxy), entry)
+    # as in Consul, the merged row has only the name of its node
+    return replace(
+        instance,
+        id="",
+        address="",
+        datacenter="",
+        tagged_addresses=None,
+        node_meta=None,
+        service_proxy=merged_proxy(instance.service_proxy, defaults),
+    )
+
+
+def entry_keys(store: Store, services: Iterable[NodeService | None]) -> list[Key]:
+    """The config entries that L{running} uses for some services."""
+    asked = [
+        asked_for(service.service, service.kind, service.proxy)
+        for service in services
+        if service is not None and is_merged(service.kind, service.proxy)
+    ]
+    return list(dict.fromkeys([key for request in asked for key in _entries(store, request)]))
+
+
+# ---- asked by agents ----
+
+
+def _entries(store: Store, request: ServiceConfigRequest) -> list[Key]:
+    keys: list[Key] = []
+
+    def noted(kind: str, name: str) -> Any:
+        keys.append(config_entry(kind, name))
+        return store.config_entries.get(kind, name)
+
+    resolve(request, noted)
+    return keys
+
+
+@read("ConfigEntry.ResolveServiceConfig", ServiceConfigRequest, lambda request: (), watch_state=_entries)
+def resolve_service_config(
+    store: Store, request: ServiceConfigRequest, authorizer: Authorizer
+) -> tuple[int, ServiceConfigResponse]:
+    """The central configuration of a service."""
+    authorizer.require("read", "service", request.name)
+    return store.config_entries.index, resolve(request, store.config_entries.get)

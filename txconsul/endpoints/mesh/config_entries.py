@@ -1,0 +1,195 @@
+"""
+ConfigEntry: config entries, which hold for a whole cluster.
+
+They are written in the primary datacenter, whichever a request names.
+
+Source: Consul's documentation of the configuration HTTP API.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from txconsul.codec.gohash import hashing
+from txconsul.connect.certificate_parsing import BadCertificate
+from txconsul.connect.envoy_validation import validate_entry
+from txconsul.connect.key_pair_validation import check_key_pair
+from txconsul.door import long_reads
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.leader_context import LeaderContext
+from txconsul.door.long_reads import Steps
+from txconsul.door.method_registry import NoCommit, Rule, read, write
+from txconsul.endpoints.acl.write_permissions import WritePermissions
+from txconsul.errors import InvalidRequest, PermissionDenied
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.command import Command
+from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.certificates import InlineCertificateConfigEntry
+from txconsul.records.config_entry.exported_services import Consumers, ResolvedExportedService
+from txconsul.records.config_entry.kinds import record_of
+from txconsul.records.config_entry.requests import (
+    ConfigEntryDeleteResponse,
+    ConfigEntryListAllRequest,
+    ConfigEntryQuery,
+    ConfigEntryRequest,
+)
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
+from txconsul.state.db.watches import config_entries, config_entry, table
+from txconsul.state.mesh.exported_services import EXPORTED, exported
+from txconsul.state.store import Store
+
+#: Only the API gateway controller writes these.
+ONLY_CONTROLLERS = "bound-api-gateway"
+
+#: The default of requests without kinds: old agents know no others.
+_FIRST_KINDS = (
+    *("service-defaults", "proxy-defaults", "service-router", "service-splitter", "service-resolver"),
+    *("ingress-gateway", "terminating-gateway"),
+)
+
+
+# ---- writing ----
+
+
+def _changed(request: ConfigEntryRequest, result: Any, leader: LeaderContext) -> bool:
+    return result is not False
+
+
+@write(
+    "ConfigEntry.Apply",
+    ConfigEntryRequest,
+    Command.CONFIG_ENTRY,
+    after=_changed,
+    rule=Rule.PRIMARY,
+    timer="config_entry.apply",
+)
+def apply(
+    store: Store, request: ConfigEntryRequest, authorizer: Authorizer, leader: LeaderContext
+) -> Steps[ConfigEntryRequest | NoCommit]:
+    """Write an entry. Returns false if C{?cas} prevented that. An entry that is there already is not written again."""
+    entry: Any = request.entry.normalized()
+    yield
+    yield from entry.validating()
+    _check_certificate(entry)
+    _require_write(entry, authorizer)
+    yield from validate_entry(entry)
+    entry = replace(entry, hash=(yield from hashing(entry)))
+    # after the last step, since the stored entry may change between steps
+    WritePermissions(store, leader.pending, authorizer).require_config_entry(type(entry), entry.entry_name)
+    present = store.config_entries.get(entry.KIND, entry.entry_name)
+    if present is not None:
+        indexes = {"create_index": present.create_index, "modify_index": present.modify_index}
+        if replace(entry, **indexes) == present:
+            return NoCommit(True)
+    op = "upsert-cas" if request.op == "upsert-cas" else "upsert"
+    return ConfigEntryRequest(datacenter=request.datacenter, op=op, entry=entry)
+
+
+def _check_certificate(entry: ConfigEntry) -> None:
+    if isinstance(entry, InlineCertificateConfigEntry):
+        try:
+            check_key_pair(entry.certificate, entry.private_key)
+        except BadCertificate as error:
+            raise InvalidRequest(str(error)) from None
+
+
+def _deleted(request: ConfigEntryRequest, result: Any, leader: LeaderContext) -> ConfigEntryDeleteResponse:
+    return ConfigEntryDeleteResponse(deleted=result is not False)
+
+
+@write("ConfigEntry.Delete", ConfigEntryRequest, Command.CONFIG_ENTRY, after=_deleted, rule=Rule.PRIMARY)
+def delete(
+    store: Store, request: ConfigEntryRequest, authorizer: Authorizer, leader: LeaderContext
+) -> ConfigEntryRequest | NoCommit:
+    """Delete an entry. Returns false if C{?cas} prevented that."""
+    entry = request.entry.normalized()
+    _require_write(entry, authorizer)
+    WritePermissions(store, leader.pending, authorizer).require_config_entry(type(entry), entry.entry_name)
+    if store.config_entries.get(entry.KIND, entry.entry_name) is None:
+        return NoCommit(ConfigEntryDeleteResponse(deleted=True))
+    op = "delete-cas" if request.op == "delete-cas" else "delete"
+    return ConfigEntryRequest(datacenter=request.datacenter, op=op, entry=entry)
+
+
+def _require_write(entry: ConfigEntry, authorizer: Authorizer) -> None:
+    if entry.KIND == ONLY_CONTROLLERS:
+        raise PermissionDenied("Permission denied: only writeable by controller")
+    authorizer.require("write", entry.WRITE, "" if entry.WRITE == "mesh" else entry.entry_name)
+    for service in entry.related_services if entry.WRITE == "service" else ():
+        if service != entry.entry_name:
+            authorizer.require("read", "service", service)
+
+
+# ---- reading ----
+
+
+def _require_read(kind: type[ConfigEntry], name: str, authorizer: Authorizer) -> None:
+    if kind.READ:
+        authorizer.require("read", kind.READ, "" if kind.READ == "mesh" else name)
+
+
+def _may_see(authorizer: Authorizer, entry: ConfigEntry) -> bool:
+    try:
+        _require_read(type(entry), entry.entry_name, authorizer)
+    except PermissionDenied:
+        return False
+    return True
+
+
+@read(
+    "ConfigEntry.Get",
+    ConfigEntryQuery,
+    lambda request: (config_entry(request.kind, request.name),),
+    absent=lambda entry: entry is None,
+)
+def get(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> tuple[int, ConfigEntry | None]:
+    """One entry; None if there is none."""
+    _require_read(record_of(request.kind), request.name, authorizer)
+    return store.config_entries.index, store.config_entries.get(request.kind, request.name)
+
+
+@read(
+    "ConfigEntry.List",
+    ConfigEntryQuery,
+    lambda request: (config_entries(request.kind) if request.kind else table("config-entries"),),
+    absent=lambda entries: not entries,
+)
+def list_(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> long_reads.Rows:
+    """All entries of a kind, or all."""
+    if request.kind:
+        record_of(request.kind)
+    if request.options.filter and request.kind != ServiceConfigEntry.KIND:
+        raise InvalidRequest(f"filtering not supported for config entry kind={request.kind}")
+    chosen = long_reads.filter_of(request, ServiceConfigEntry)
+    index, entries = store.config_entries.index, [*store.config_entries.list(request.kind)]
+    visible = yield from long_reads.permitted(authorizer, entries, _may_see)
+    return index, (yield from long_reads.choose(chosen, visible))
+
+
+@read(
+    "ConfigEntry.ResolvedExportedServices",
+    DCSpecificRequest,
+    lambda request: EXPORTED,
+)
+def exported_services(
+    store: Store, request: DCSpecificRequest, authorizer: Authorizer
+) -> tuple[int, list[ResolvedExportedService]]:
+    """The exported services, each with its consumers. Consul's own agents request this by gRPC."""
+    authorizer.require("read", "mesh")
+    peers = exported(store)
+    found = [
+        ResolvedExportedService(service=name, consumers=Consumers(peers=tuple(sorted(peers[name] - {""}))))
+        for name in sorted(peers)
+    ]
+    return max(store.config_entries.index, store.catalog.services_index()), found
+
+
+@read("ConfigEntry.ListAll", ConfigEntryListAllRequest, lambda request: (table("config-entries"),))
+def list_all(store: Store, request: ConfigEntryListAllRequest, authorizer: Authorizer) -> long_reads.Rows:
+    """All entries of several kinds."""
+    kinds = frozenset(request.kinds or _FIRST_KINDS)
+    index, entries = store.config_entries.index, [*store.config_entries.list()]
+    visible = yield from long_reads.permitted(authorizer, entries, _may_see)
+    return index, [entry for entry in visible if entry.KIND in kinds]

@@ -1,0 +1,79 @@
+"""
+DiscoveryChain: the compiled discovery chain of a service.
+
+Source: Consul's documentation of the discovery chain's HTTP API.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from txconsul.caching.entry import CachedType
+from txconsul.connect.chain_config_entries import entries_of_chain
+from txconsul.connect.chain_targets import Setting
+from txconsul.connect.compiled_chain import compile_chain
+from txconsul.connect.spiffe import trust_domain
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.method_registry import read
+from txconsul.errors import InvalidRequest, NotYetWritten
+from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryChainRequest
+from txconsul.state.db.watches import Key, config_entry, table, virtual_ip
+from txconsul.state.store import Store
+
+
+def _index(store: Store, request: DiscoveryChainRequest) -> int:
+    return store.config_entries.index or 1
+
+
+def _entries(store: Store, request: DiscoveryChainRequest) -> list[Key]:
+    return [config_entry(kind, name) for kind, name in entries_of_chain(request.name, store.config_entries.get)]
+
+
+def _beside(request: DiscoveryChainRequest) -> tuple[Key, ...]:
+    """What changes a chain, but not its index, as in Consul."""
+    return virtual_ip(request.name), table("connect-ca-config")
+
+
+def chain_of(store: Store, request: DiscoveryChainRequest) -> CompiledDiscoveryChain:
+    """
+    The chain of a service.
+
+    @raise InvalidRequest: old config entries, from before they were checked, lead to no target.
+    """
+    authority = store.tables.ca_config.rows.get("")
+    if authority is None:
+        raise NotYetWritten("no cluster ca config setup")
+    setting = Setting(
+        datacenter=request.evaluate_in_datacenter or request.datacenter,
+        trust_domain=trust_domain(authority.cluster_id),
+        protocol=request.override_protocol,
+        connect_timeout=max(request.override_connect_timeout, 0),
+        mesh_gateway=request.override_mesh_gateway.mode,
+    )
+    try:
+        chain = compile_chain(request.name, store.config_entries.get, setting)
+    except InvalidRequest as error:
+        raise InvalidRequest(f"failed to compile discovery chain: {error}") from None
+    manual = store.virtual_ips.manual(request.name)
+    if manual is None:
+        return chain
+    return replace(chain, auto_virtual_ips=(store.virtual_ips.of_service(request.name),), manual_virtual_ips=manual)
+
+
+@read(
+    "DiscoveryChain.Get",
+    DiscoveryChainRequest,
+    lambda request: (),
+    watch_state=_entries,
+    view_index=_index,
+    order_keys=_beside,
+    cached_as=CachedType("compiled-discovery-chain"),
+)
+def get(
+    store: Store, request: DiscoveryChainRequest, authorizer: Authorizer
+) -> tuple[int, list[CompiledDiscoveryChain]]:
+    """The chain of a service, in a list, so that it can be cached."""
+    authorizer.require("read", "service", request.name)
+    if not request.name:
+        raise InvalidRequest("Must provide service name")
+    return _index(store, request), [chain_of(store, request)]

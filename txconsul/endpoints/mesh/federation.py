@@ -1,0 +1,78 @@
+"""
+FederationState: the mesh gateways of each datacenter.
+
+The leaders of all datacenters write them to the primary one.
+
+Source: Consul's documentation of WAN federation through mesh gateways.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.leader_context import LeaderContext
+from txconsul.door.method_registry import Rule, read, write
+from txconsul.endpoints.acl import filters as acl_filters
+from txconsul.errors import InvalidRequest
+from txconsul.language.go.time import pack_time
+from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.command import Command
+from txconsul.records.mesh.federation import FederationState, FederationStateOf, FederationStateRequest
+from txconsul.records.raft.log import NO_TIME
+from txconsul.state.db.watches import table
+from txconsul.state.store import Store
+
+_STATES = table("federation-states")
+
+
+@write("FederationState.Apply", FederationStateRequest, Command.FEDERATION_STATE, rule=Rule.PRIMARY, reply=bool)
+def apply(
+    store: Store, request: FederationStateRequest, authorizer: Authorizer, leader: LeaderContext
+) -> FederationStateRequest:
+    """Write or delete the state of a datacenter."""
+    authorizer.require("write", "operator")
+    state = request.state
+    if state is None or not state.datacenter:
+        raise InvalidRequest("invalid request: missing federation state datacenter")
+    if request.op not in ("upsert", "delete"):
+        raise InvalidRequest(f"Invalid federation state operation: {request.op}")
+    if request.op == "upsert" and state.updated_at == NO_TIME:
+        state = replace(state, updated_at=pack_time(leader.wall()))
+    return replace(request, state=state, token="")
+
+
+@read("FederationState.Get", FederationStateOf, lambda request: (_STATES,), absent=lambda state: state is None)
+def get(store: Store, request: FederationStateOf, authorizer: Authorizer) -> tuple[int, FederationState | None]:
+    """The state of one datacenter; None if it is unknown."""
+    authorizer.require("read", "operator")
+    return _index(store), store.tables.federation_states.rows.get(request.name.lower())
+
+
+@read("FederationState.List", DCSpecificRequest, lambda request: (_STATES,))
+def list_(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> tuple[int, list[FederationState]]:
+    """The states of all datacenters."""
+    authorizer.require("read", "operator")
+    return _index(store), _all(store)
+
+
+@read("FederationState.ListMeshGateways", DCSpecificRequest, lambda request: (_STATES,))
+def mesh_gateways(
+    store: Store, request: DCSpecificRequest, authorizer: Authorizer
+) -> tuple[int, dict[str, list[CheckServiceNode]]]:
+    """The mesh gateways of all datacenters that have any."""
+    found = {
+        state.datacenter: authorizer.permitted([*state.mesh_gateways], acl_filters.instance)
+        for state in _all(store)
+        if state.mesh_gateways
+    }
+    return _index(store), found
+
+
+def _index(store: Store) -> int:
+    return store.tables.index("federation-states")
+
+
+def _all(store: Store) -> list[FederationState]:
+    return [state for _, state in sorted(store.tables.federation_states.rows.items())]

@@ -1,0 +1,114 @@
+"""
+Catalog: virtual IPs, and services behind gateways.
+
+Source: Consul's documentation of transparent proxy, of gateways, and of the catalog HTTP API.
+"""
+
+from __future__ import annotations
+
+from ipaddress import IPv6Address, ip_address
+
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.leader_context import LeaderContext
+from txconsul.door.method_registry import NoCommit, Rows, read, write
+from txconsul.endpoints.acl import filters as acl_filters
+from txconsul.errors import InvalidRequest
+from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.requests import ServiceSpecificRequest
+from txconsul.records.command import Command
+from txconsul.records.mesh.gateway_service import GatewayService
+from txconsul.records.mesh.virtual_ip import (
+    AssignServiceManualVIPsRequest,
+    AssignServiceManualVIPsResponse,
+    PeeredServiceName,
+    ServiceName,
+    ServiceVirtualIP,
+)
+from txconsul.state.db.watches import instances_of_kind, mesh, service_names, table, virtual_ip
+from txconsul.state.store import Store
+
+#: The most virtual IPs that can be assigned to a service by hand, as in Consul.
+MANUAL_MAX = 8
+
+
+@read(
+    "Catalog.VirtualIPForService",
+    ServiceSpecificRequest,
+    lambda request: (virtual_ip(request.service_name, request.peer_name),),
+)
+def virtual_ip_for_service(store: Store, request: ServiceSpecificRequest, authorizer: Authorizer) -> tuple[int, str]:
+    """The virtual IP of a service; empty for none."""
+    authorizer.require("read", "service", request.service_name)
+    index = store.tables.index("service-virtual-ips") or 1
+    return index, store.virtual_ips.of_service(request.service_name, request.peer_name)
+
+
+@read(
+    "Catalog.GatewayServices",
+    ServiceSpecificRequest,
+    lambda request: (table("config-entries"), service_names()),
+    reply=Rows("Services", GatewayService),
+)
+def gateway_services(
+    store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
+) -> tuple[int, list[GatewayService]]:
+    """The services behind a terminating or ingress gateway."""
+    authorizer.require("read", "service", request.service_name)
+    index, found = store.catalog.gateway_services(request.service_name)
+    return index, authorizer.permitted(found, acl_filters.gateway_service)
+
+
+@read(
+    "Internal.ServiceGateways",
+    ServiceSpecificRequest,
+    lambda request: (
+        table("config-entries"),
+        instances_of_kind(request.service_kind),
+        mesh(request.service_name),
+    ),
+    reply=Rows("Nodes", CheckServiceNode, True),
+)
+def service_gateways(
+    store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
+) -> tuple[int, list[CheckServiceNode]]:
+    """The gateways of a kind in front of a service, for transparent proxies."""
+    if not request.service_name:
+        raise InvalidRequest("Must provide gateway name")
+    authorizer.require("read", "service", request.service_name)
+    index, found = store.catalog.gateway_instances(request.service_kind, request.service_name)
+    return index, authorizer.permitted(found, acl_filters.instance)
+
+
+@write(
+    "Internal.AssignManualServiceVIPs",
+    AssignServiceManualVIPsRequest,
+    Command.UPDATE_VIRTUAL_IP,
+    reply=AssignServiceManualVIPsResponse,
+)
+def assign_manual_service_vips(
+    store: Store, request: AssignServiceManualVIPsRequest, authorizer: Authorizer, leader: LeaderContext
+) -> ServiceVirtualIP | NoCommit:
+    """Assign virtual IPs to a service by hand; L{AssignServiceManualVIPsResponse}."""
+    authorizer.require("write", "mesh")
+    given = tuple(dict.fromkeys(request.manual_vips or ()))
+    if len(request.manual_vips or ()) > MANUAL_MAX:
+        raise InvalidRequest(f"cannot associate more than {MANUAL_MAX} manual virtual IPs with the same service")
+    for text in given:
+        _check_ipv4(text)
+    present = store.virtual_ips.manual(request.service)
+    if present is not None and set(present) == set(given):
+        return NoCommit(AssignServiceManualVIPsResponse(found=True))
+    return ServiceVirtualIP(
+        service=PeeredServiceName(service_name=ServiceName(name=request.service)), manual_ips=given or None
+    )
+
+
+def _check_ipv4(text: str) -> None:
+    """@raise InvalidRequest: this is no IPv4 address."""
+    try:
+        address = None if "%" in text else ip_address(text)
+    except ValueError:
+        address = None
+    if address is None or (isinstance(address, IPv6Address) and address.ipv4_mapped is None):
+        shown = "<nil>" if address is None else str(address)
+        raise InvalidRequest(f'"{shown}" is not a valid IPv4 address')

@@ -1,0 +1,1 @@
+"""Methods for operators: Raft, autopilot, keyrings, snapshots and the doctor."""

@@ -1,0 +1,250 @@
+"""
+Operator: the Raft group, autopilot, usage and diagnosis; and what the leader writes about the cluster.
+
+Source: Consul's documentation of the operator HTTP API.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, NoReturn
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, DeferredList, maybeDeferred
+from twisted.python.failure import Failure
+
+from txconsul.door.agent_context import needed
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.leader_context import LeaderContext
+from txconsul.door.method_registry import Answer, Rule, read, server, write
+from txconsul.door.server_context import ServerContext
+from txconsul.endpoints.operator.diagnosis_rules import diagnose
+from txconsul.errors import InvalidRequest, NotYetWritten, RequestRefused
+from txconsul.language.go.quote import quote
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.catalog.usage import OperatorUsageRequest, ServiceUsage
+from txconsul.records.command import Command
+from txconsul.records.operator.autopilot import AutopilotConfig, AutopilotSetConfigRequest, SystemMetadataRequest
+from txconsul.records.operator.doctor import AgentReport, Diagnosis, RequestCounts, RequestCountsRequest
+from txconsul.records.operator.raft import (
+    AutopilotHealthReply,
+    AutopilotState,
+    RaftRemovePeerRequest,
+    TransferLeaderRequest,
+    TransferLeaderResponse,
+)
+from txconsul.records.query import Context
+from txconsul.records.raft.log import Server, Suffrage
+from txconsul.records.raft.status import RaftConfigurationResponse, RaftServer
+from txconsul.state.db.watches import Key, table
+from txconsul.state.schema.usage import BILLABLE, MESH
+from txconsul.state.store import Store
+
+#: The version of hashicorp/raft's protocol that servers speak.
+RAFT_PROTOCOL = "3"
+_STARTING = "The agent is still starting"
+#: The node name of a server that gossip does not know.
+UNKNOWN_NODE = "(unknown)"
+
+
+@server("Operator.RaftGetConfiguration", DCSpecificRequest, Rule.READ, reply=RaftConfigurationResponse)
+def raft_configuration(
+    server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer
+) -> RaftConfigurationResponse:
+    """The members of the Raft group."""
+    authorizer.require("read", "operator")
+    consensus = server.consensus
+
+    def shown(member: Server) -> RaftServer:
+        node = server.node_name(member.id)
+        return RaftServer(
+            id=member.id,
+            node=node or UNKNOWN_NODE,
+            address=member.address,
+            leader=member.id == consensus.leader_id,
+            protocol_version=RAFT_PROTOCOL if node else "unknown",
+            voter=member.suffrage == Suffrage.VOTER,
+            last_index=consensus.last_index
+            if member.id == consensus.leader_id
+            else server.autopilot.last_index(member.id),
+        )
+
+    return RaftConfigurationResponse(servers=tuple([shown(member) for member in consensus.configuration.servers]))
+
+
+def _remove(server: ServerContext, found: Iterable[Server], missing: str) -> Deferred[dict[str, Any]]:
+    for member in found:
+        return server.consensus.remove(member.id).addCallback(lambda _: {})
+    raise InvalidRequest(f"{missing} was not found in the Raft configuration")
+
+
+@server("Operator.RaftRemovePeerByAddress", RaftRemovePeerRequest, Rule.WRITE)
+def remove_by_address(
+    server: ServerContext, request: RaftRemovePeerRequest, authorizer: Authorizer
+) -> Deferred[dict[str, Any]]:
+    """
+    Remove the server with an address from the group. If it is still a member of the gossip pool, it is added again
+    soon.
+    """
+    authorizer.require("write", "operator")
+    servers = server.consensus.configuration.servers
+    found = (member for member in servers if member.address == request.address)
+    return _remove(server, found, f"address {quote(request.address)}")
+
+
+@server("Operator.RaftRemovePeerByID", RaftRemovePeerRequest, Rule.WRITE)
+def remove_by_id(
+    server: ServerContext, request: RaftRemovePeerRequest, authorizer: Authorizer
+) -> Deferred[dict[str, Any]]:
+    """Remove the server with an ID from the group; see L{remove_by_address}."""
+    authorizer.require("write", "operator")
+    found = (member for member in server.consensus.configuration.servers if member.id == request.id)
+    return _remove(server, found, f"id {quote(request.id)}")
+
+
+@server("Operator.TransferLeader", TransferLeaderRequest, Rule.WRITE, reply=TransferLeaderResponse)
+def transfer_leader(
+    server: ServerContext, request: TransferLeaderRequest, authorizer: Authorizer
+) -> Deferred[TransferLeaderResponse]:
+    """Transfer leadership to the server with an ID, or to any that is up to date."""
+    authorizer.require("write", "operator")
+    if request.id and all(member.id != request.id for member in server.consensus.configuration.servers):
+        raise InvalidRequest(f"Could not find address for server id {request.id}")
+    done = server.consensus.transfer_leadership(request.id or None)
+    return done.addCallbacks(lambda _: TransferLeaderResponse(success=True), _not_transferred)
+
+
+def _not_transferred(reason: Failure) -> NoReturn:
+    """There is no such voter, or no other one: Consul returns status 500 for that."""
+    reason.trap(RequestRefused)
+    raise InvalidRequest(str(reason.value))
+
+
+def _look(server: ServerContext) -> AutopilotState:
+    """@raise NotYetWritten: autopilot has not checked the group yet, or another server is the leader."""
+    state = server.autopilot.state()
+    if not state.servers or state.leader != server.consensus.leader_id:
+        raise NotYetWritten()
+    return state
+
+
+@server("Operator.ServerHealth", DCSpecificRequest, Rule.READ, reply=AutopilotHealthReply)
+def server_health(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> AutopilotHealthReply:
+    """The health of all servers."""
+    authorizer.require("read", "operator")
+    _look(server)
+    return server.autopilot.reply()
+
+
+@server("Operator.AutopilotState", DCSpecificRequest, Rule.READ)
+def autopilot_state(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> AutopilotState:
+    """Autopilot's state of each server."""
+    authorizer.require("read", "operator")
+    return _look(server)
+
+
+def _usage_keys(request: OperatorUsageRequest) -> list[Key]:
+    return [table("nodes"), table("services")]
+
+
+@read("Operator.UsageHere", OperatorUsageRequest, watch=_usage_keys, rule=Rule.AGENT)
+def usage_here(store: Store, request: OperatorUsageRequest, authorizer: Authorizer) -> tuple[int, ServiceUsage]:
+    """What is registered in this datacenter, as far as this server knows."""
+    authorizer.require("read", "operator")
+    tables = store.tables
+    counts = tables.usage.counts
+    found = ServiceUsage(
+        services=len(tables.services_by_name),
+        service_instances=len(tables.services.rows),
+        connect_service_instances={kind: counts[kind] for kind in MESH},
+        billable_service_instances=counts[BILLABLE],
+        nodes=len(tables.nodes.rows),
+    )
+    return max(store.catalog.nodes_index(), store.catalog.services_index()), found
+
+
+@server("Operator.Usage", OperatorUsageRequest)
+async def usage(server: ServerContext, request: OperatorUsageRequest, authorizer: Authorizer) -> Answer:
+    """
+    What is registered, by datacenter: in this one, or with C{?global} in all that answer. Any server returns its own
+    count, even without a leader.
+    """
+    context = Context(token=request.token, source="usage")
+    found: dict[str, ServiceUsage] = {}
+    others = server.other_datacenters() if request.global_ else []
+    there = [OperatorUsageRequest(datacenter=name, token=request.token) for name in others]
+    asked = [maybeDeferred(server.ask, "Operator.Usage", usage_request, context) for usage_request in there]
+    for answered, answer in await DeferredList(asked, consumeErrors=True):
+        if answered:
+            found |= answer.value
+    options = request.options
+    if not options.require_consistent:
+        options = replace(options, allow_stale=True)
+    here: Answer = await maybeDeferred(server.ask, "Operator.UsageHere", replace(request, options=options), context)
+    found[server.status.datacenter] = here.value
+    return replace(here, value=found, view=None)
+
+
+# ---- settings of autopilot ----
+
+
+@server("Operator.AutopilotGetConfiguration", DCSpecificRequest, Rule.READ, reply=AutopilotConfig)
+def autopilot_settings(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> AutopilotConfig:
+    """The settings."""
+    authorizer.require("read", "operator")
+    found = server.store.tables.autopilot.rows.get("")
+    if found is None:  # the leader's first entry is not there yet
+        raise NotYetWritten()
+    return found
+
+
+def _autopilot_set(request: AutopilotSetConfigRequest, result: object, leader: LeaderContext) -> bool:
+    return result is not False
+
+
+@write("Operator.AutopilotSetConfiguration", AutopilotSetConfigRequest, Command.AUTOPILOT, after=_autopilot_set)
+def set_autopilot_settings(
+    store: Store, request: AutopilotSetConfigRequest, authorizer: Authorizer, leader: LeaderContext
+) -> AutopilotSetConfigRequest:
+    """Change the settings; False if they have changed since the client read them."""
+    authorizer.require("write", "operator")
+    return request
+
+
+# ---- txconsul operator doctor, and txconsul top ----
+
+
+@server("Operator.AgentReport", DCSpecificRequest, reply=AgentReport)
+def agent_report(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> Deferred[AgentReport]:
+    """The state of this server and of its connections."""
+    authorizer.require("read", "operator")
+    return needed(server.agent.examiner, _STARTING).report()
+
+
+@server("Operator.Diagnose", DCSpecificRequest, Rule.AGENT)
+async def diagnose_datacenter(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> Diagnosis:
+    """What is wrong in the datacenter, as seen from this agent."""
+    authorizer.require("read", "operator")
+    examination = await needed(server.agent.examiner, _STARTING).examine(authorizer.secret)
+    return Diagnosis(findings=tuple(diagnose(examination)), examination=examination)
+
+
+@server("Operator.RequestCounts", RequestCountsRequest, Rule.AGENT)
+def request_counts(
+    server: ServerContext, request: RequestCountsRequest, authorizer: Authorizer
+) -> Deferred[RequestCounts]:
+    """Count the HTTP requests to this agent for some seconds."""
+    authorizer.require("read", "operator")
+    return needed(server.agent.count_requests, _STARTING)(request.seconds)
+
+
+# ---- facts about the cluster ----
+
+
+@write("SystemMetadata.Apply", SystemMetadataRequest, Command.SYSTEM_METADATA)
+def write_metadata(
+    store: Store, request: SystemMetadataRequest, authorizer: Authorizer, leader: LeaderContext
+) -> SystemMetadataRequest:
+    """Set or delete a fact. Only the leader itself calls this."""
+    authorizer.require("write", "acl")
+    return request

@@ -1,0 +1,257 @@
+"""
+The rules of C{txconsul operator doctor}: from what agents report to what is wrong.
+
+Each rule is a pure function. A rule says nothing about a healthy datacenter.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from statistics import median_low
+
+from txconsul.language.duration import SECOND
+from txconsul.records.operator.doctor import MESH_ROOT, PORTS_TRIED, AgentReport, Examination, Finding
+
+#: A healthy disk syncs in a few milliseconds, a busy hard disk in some ten.
+SLOW_SYNC = SECOND // 10
+#: So many syncs are enough to judge a disk.
+SYNCS_MIN = 3
+#: Clocks that are synchronized by NTP differ by milliseconds.
+CLOCK_MAX = 2 * SECOND
+#: Single packets may get lost.
+PINGS_MIN = 3
+#: A disk is nearly full if less than this share and less than this number of bytes is free.
+FREE_SHARE, FREE_BYTES = 0.05, 1 << 30
+_DAY = 86400
+#: A certificate should be replaced this long before its end, or in the last part of its life if that is shorter.
+RENEW_SECONDS, RENEW_SHARE = 28 * _DAY, 0.4
+#: The most names in one sentence.
+_NAMES_MAX = 5
+
+
+def diagnose(examination: Examination) -> list[Finding]:
+    """What is wrong, the most urgent first; empty if nothing is."""
+    found = [*_quorum(examination), *_two_voters(examination), *_leaderless(examination)]
+    if all(one.problem not in ("lost-quorum", "no-servers") for one in found):  # these name the silent servers
+        found += _silent_servers(examination)
+    found += _clocks(examination)
+    for rule in (_full_disk, _slow_disk, _closed_ports, _blocked_udp, _certificates, _permissions):
+        for report in examination.reports:
+            found += rule(report, examination)
+    return found
+
+
+def _quorum(examination: Examination) -> Iterator[Finding]:
+    reports = examination.reports
+    servers = [report for report in reports if report.address]
+    voters = max((report.voters for report in servers), key=len, default=())
+    names = {silent.address: silent.node for silent in examination.silent}
+    missing = [address for address in voters if address not in {server.address for server in servers}]
+    missing_names = _listed([f"{names[one]} ({one})" if one in names else one for one in missing])
+    if not servers:
+        tried = [f"{silent.node} ({silent.address}): {silent.error}" for silent in examination.silent]
+        cause = f"{reports[0].node} reaches no server" + (f": {_listed(tried)}" if tried else ", and knows none.")
+        yield Finding(problem="no-servers", cause=cause, action="Start the servers, and check retry_join.")
+    elif not voters:
+        yield Finding(
+            problem="no-cluster",
+            cause=f"The servers have not formed a cluster: {servers[0].node} knows no voting server.",
+            action="Start as many servers as bootstrap_expect says, and check retry_join.",
+        )
+    elif not any(server.leader for server in servers):
+        needed, there = len(voters) // 2 + 1, len(voters) - len(missing)
+        if there < needed:
+            yield Finding(
+                problem="lost-quorum",
+                cause=f"The quorum is lost: {there} of {len(voters)} voting servers answer, and {needed} are needed. "
+                f"No answer from {missing_names}.",
+                action="Start the missing servers. If their data is lost, see 'Most servers are lost' in the "
+                "documentation.",
+            )
+        else:
+            yield Finding(
+                problem="no-leader",
+                cause=f"There is no leader, although {there} of {len(voters)} voting servers answer.",
+                action="Wait for the election, which takes some seconds. If there is still no leader, look for "
+                "other findings here, and for errors in the servers' logs.",
+            )
+
+
+def _two_voters(examination: Examination) -> Iterator[Finding]:
+    """Two voting servers cannot lose one. A single one is a choice; two are what a failure or a restart leaves."""
+    report = max(examination.reports, key=lambda report: len(report.voters))
+    if len(report.voters) == 2 and report.leader:
+        yield Finding(
+            problem="two-voters",
+            cause=f"There are only 2 voting servers, {_listed(list(report.voters))}: without one of them, there is no "
+            "leader.",
+            action="Start a third server, and restart none before it has a vote. This takes about 10 s, as txconsul "
+            "operator raft list-peers shows.",
+        )
+
+
+def _leaderless(examination: Examination) -> Iterator[Finding]:
+    """Servers that do not hear the leader, although there is one."""
+    servers = [report for report in examination.reports if report.address]
+    knowing = next((server for server in servers if server.leader), None)
+    for server in servers:
+        if knowing is not None and not server.leader:
+            yield Finding(
+                problem="no-leader",
+                cause=f"{server.node} hears nothing from the leader, which is {knowing.leader} according to "
+                f"{knowing.node}.",
+                action=f"Look for lines about Raft in the logs of {server.node} and of the leader.",
+            )
+
+
+def _silent_servers(examination: Examination) -> Iterator[Finding]:
+    """Servers that do not answer. If only one port is closed, L{_closed_ports} names it."""
+    asked = examination.reports[0]
+    unreachable = _unreachable(examination)
+    for silent in examination.silent:
+        server, start = f"Server {silent.node} ({silent.address})", f"Start {silent.node}"
+        if not silent.alive:
+            cause = f"{server} has failed: {silent.error}"
+            action = f"{start}. If it will not come back: txconsul force-leave {silent.node}"
+        elif silent.node in unreachable:
+            cause = f"{server} does not answer {asked.node} at any port: {silent.error}"
+            action = f"{start}. If it runs, allow TCP from {asked.node} to it in firewalls and security groups."
+        elif all(port.node != silent.node for port in asked.closed):
+            cause = f"{server} does not report to {asked.node}, although its ports are open: {silent.error}"
+            action = f"Look at the log and the load of {silent.node}."
+        else:
+            continue
+        yield Finding(problem="server-down", cause=cause, action=action)
+
+
+def _unreachable(examination: Examination) -> set[str]:
+    """Servers that do not report, and whose ports are all closed to the agent that was asked."""
+    closed = Counter(port.node for port in examination.reports[0].closed)
+    return {silent.node for silent in examination.silent if closed[silent.node] == PORTS_TRIED}
+
+
+def _clocks(examination: Examination) -> Iterator[Finding]:
+    """Compare the clocks with the middle one."""
+    clocks = examination.clocks
+    if not clocks:
+        return
+    middle = median_low(clocks.values())
+    reference = next(node for node, ahead in clocks.items() if ahead == middle)
+    for node, ahead in clocks.items():
+        seconds = abs(ahead - middle) / SECOND
+        if abs(ahead - middle) > CLOCK_MAX:
+            way = "ahead of" if ahead > middle else "behind"
+            yield Finding(
+                problem="clock-skew",
+                cause=f"The clock of {node} is {seconds:.1f} s {way} that of {reference}.",
+                action="Synchronize the clocks of both machines with NTP. Certificates and logins depend on them.",
+            )
+
+
+def _full_disk(report: AgentReport, examination: Examination) -> Iterator[Finding]:
+    free, total = report.disk_free, report.disk_total
+    left = f" {_size(free)} of {_size(total)} are free." if total else ""
+    action = f"Make space on the disk of {report.node}. No restart is needed."
+    if report.disk_full:
+        cause = f"The disk of {report.node} is full: its last write to the Raft log was refused.{left}"
+        yield Finding(problem="full-disk", cause=cause, action=action)
+    elif total and free < min(FREE_BYTES, total * FREE_SHARE):
+        yield Finding(problem="full-disk", cause=f"The disk of {report.node} is nearly full:{left}", action=action)
+
+
+def _slow_disk(report: AgentReport, examination: Examination) -> Iterator[Finding]:
+    if report.syncs >= SYNCS_MIN and report.sync_time > SLOW_SYNC:
+        yield Finding(
+            problem="slow-disk",
+            cause=f"The disk of {report.node} is slow: half of the last {report.syncs} syncs of the Raft log took "
+            f"{_milliseconds(report.sync_time)} or more. Less than {_milliseconds(SLOW_SYNC)} is usual.",
+            action="Move data_dir to a faster disk, or stop what else uses this disk.",
+        )
+
+
+def _closed_ports(report: AgentReport, examination: Examination) -> Iterator[Finding]:
+    unreachable = _unreachable(examination)
+    for port in [port for port in report.closed if port.node not in unreachable]:
+        yield Finding(
+            problem="closed-port",
+            cause=f"{report.node} cannot connect to {port.node} at TCP {port.address} ({port.purpose}): {port.error}",
+            action=f"Allow TCP from {report.node} to {port.address} in firewalls and security groups.",
+        )
+
+
+def _blocked_udp(report: AgentReport, examination: Examination) -> Iterator[Finding]:
+    names = [node for node, pings in report.unanswered.items() if pings >= PINGS_MIN]
+    if names:
+        pings = min(report.unanswered[node] for node in names)
+        yield Finding(
+            problem="blocked-udp",
+            cause=f"UDP is blocked between {report.node} and {_listed(names)}: the last {pings} gossip pings got no "
+            "answer by UDP, but the other side is alive.",
+            action="Allow UDP in both directions at the gossip port (ports.serf_lan, 8301 by default).",
+        )
+
+
+def expires_soon(begins: float, ends: float, now: float) -> bool:
+    """
+    Whether a certificate should be replaced, or has expired. All times are in seconds.
+
+    >>> expires_soon(0, 365 * 86400, 300 * 86400), expires_soon(0, 365 * 86400, 340 * 86400)
+    (False, True)
+    """
+    return ends - now < min(RENEW_SECONDS, RENEW_SHARE * (ends - begins))
+
+
+def _certificates(report: AgentReport, examination: Examination) -> Iterator[Finding]:
+    now = (report.time or examination.reports[0].time) // SECOND  # a partial report has no time
+    for certificate in report.certificates:
+        left = certificate.ends - now
+        if not expires_soon(certificate.begins, certificate.ends, now):
+            continue
+        when = f"expires in {_age(left)}" if left > 0 else f"expired {_age(-left)} ago"
+        yield Finding(
+            problem="expiring-certificate",
+            cause=f"The {certificate.name} of {report.node} {when}.",
+            action="Change the mesh's root certificate: txconsul connect ca set-config"
+            if certificate.name == MESH_ROOT
+            else "Replace the certificate, and run txconsul reload on this agent.",
+        )
+
+
+def _permissions(report: AgentReport, examination: Examination) -> Iterator[Finding]:
+    if report.refused:
+        about, text = next(iter(report.refused.items()))
+        error = text.removeprefix("rpc error making call: ").rstrip(".")
+        more = f" {len(report.refused) - 1} more were refused." if len(report.refused) > 1 else ""
+        yield Finding(
+            problem="missing-permission",
+            cause=f"{report.node} may not write {about} to the catalog: {error}.{more}",
+            action=f"Create a token with txconsul acl token create -node-identity {report.node}:DATACENTER, then run "
+            f"on {report.node}: txconsul acl set-agent-token agent SECRET_ID"
+            if error.partition(": ")[2].startswith("anonymous token")
+            else "Give the agent's token this permission, or the agent another token: txconsul acl set-agent-token",
+        )
+
+
+# ---- words ----
+
+
+def _listed(names: list[str]) -> str:
+    more = len(names) - _NAMES_MAX
+    return ", ".join(names[:_NAMES_MAX]) + (f" and {more} more" if more > 0 else "")
+
+
+def _milliseconds(nanoseconds: int) -> str:
+    return f"{nanoseconds * 1000 // SECOND} ms"
+
+
+def _size(count: int) -> str:
+    return f"{count / (1 << 30):.1f} GiB" if count >= 1 << 30 else f"{count / (1 << 20):.0f} MiB"
+
+
+def _age(seconds: int) -> str:
+    for size, unit in ((_DAY, "day"), (3600, "hour"), (60, "minute")):
+        if seconds >= size:
+            count = seconds // size
+            return f"{count} {unit}{'' if count == 1 else 's'}"
+    return "less than a minute"

@@ -1,0 +1,37 @@
+"""
+Snapshot: save and restore the whole state.
+
+Source: Consul's documentation of the snapshot HTTP API.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred
+
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.method_registry import Rule, server
+from txconsul.door.server_context import Saved, ServerContext
+from txconsul.errors import InvalidRequest
+from txconsul.records.operator.snapshot_requests import SnapshotRequest
+
+
+@server("Snapshot.Save", SnapshotRequest, Rule.READ)
+def save(server: ServerContext, request: SnapshotRequest, authorizer: Authorizer) -> Deferred[Saved]:
+    """Take a snapshot of the leader's state; with C{?stale}, of this server's state, even without a leader."""
+    authorizer.require("write", "acl")
+    known = server.answer(0, None)
+
+    def with_freshness(saved: Saved) -> Saved:
+        return replace(saved, last_contact=known.last_contact, known_leader=known.known_leader)
+
+    return server.snapshots.save().addCallback(with_freshness)
+
+
+@server("Snapshot.Restore", SnapshotRequest, Rule.WRITE)
+def restore(server: ServerContext, request: SnapshotRequest, authorizer: Authorizer) -> Deferred[None]:
+    """Replace the whole state by that of an archive."""
+    authorizer.require("write", "acl")
+    if request.allow_stale:
+        raise InvalidRequest("stale not allowed for restore")
+    return server.snapshots.restore(request.archive)

@@ -1,0 +1,1 @@
+"""A gRPC server and client on HTTP/2."""

@@ -1,0 +1,62 @@
+"""
+The metrics of gRPC servers and clients.
+
+Source: Consul's "Agent telemetry reference": C{grpc.server.*} and C{grpc.client.*}.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from txconsul.metrics.metrics import Metrics
+
+if TYPE_CHECKING:
+    from txconsul.grpc.client import Call
+
+
+class GRPCMetrics:
+    """
+    The metrics of all gRPC servers of one type.
+
+    Every call of HTTP/2 is a stream, so that each request is counted as a stream too.
+    """
+
+    def __init__(self, metrics: Metrics, server_type: str) -> None:
+        """@param server_type: C{internal} for the server port, C{external} for Envoy and cluster peers."""
+        self.connections = metrics.level("grpc.server.connections", server_type=server_type)
+        self.streams = metrics.level("grpc.server.streams", server_type=server_type)
+        self._opened = metrics.counter("grpc.server.connection.count", server_type=server_type)
+        self._requests = metrics.counter("grpc.server.request.count", server_type=server_type)
+        self._streams = metrics.counter("grpc.server.stream.count", server_type=server_type)
+
+    def connected(self) -> None:
+        """A client has connected."""
+        self._opened.add()
+        self.connections.value += 1
+
+    def requested(self) -> None:
+        """A call begins."""
+        self._requests.add()
+        self._streams.add()
+        self.streams.value += 1
+
+
+class GRPCClientMetrics:
+    """The metrics of all calls to gRPC servers of one type. Each call has its own connection."""
+
+    def __init__(self, metrics: Metrics, server_type: str) -> None:
+        """@param server_type: C{external} for cluster peers."""
+        self._connections = metrics.level("grpc.client.connections", server_type=server_type)
+        self._opened = metrics.counter("grpc.client.connection.count", server_type=server_type)
+        self._requests = metrics.counter("grpc.client.request.count", server_type=server_type)
+
+    def connected(self, call: Call) -> None:
+        """A call begins on its new connection."""
+        self._opened.add()
+        self._requests.add()
+        self._connections.value += 1
+        call.ended.addBoth(self._ended)
+
+    def _ended(self, result: Any) -> Any:
+        self._connections.value -= 1
+        return result

@@ -1,0 +1,1 @@
+"""Go's formats, which Consul's clients and files use."""

@@ -1,0 +1,78 @@
+"""
+Converts Go's 15-byte times and RFC 3339 texts.
+
+The format is that of Go's time.MarshalBinary: C{01}, seconds since year 1 UTC (int64), nanoseconds (int32), offset in
+minutes (int16; -1 is UTC).
+"""
+
+from __future__ import annotations
+
+import re
+import struct
+from datetime import UTC, datetime, timedelta
+
+from txconsul.errors import Corrupt
+from txconsul.language.go.quote import quote
+
+_LAYOUT = struct.Struct(">bqih")
+_VERSION = 1
+_UTC = -1
+_RFC3339 = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:[.,](\d+))?(?:Z|([+-])(\d\d):(\d\d))", re.ASCII)
+#: Seconds from year 1 to 1970.
+_EPOCH = 62135596800
+
+
+class BadTime(ValueError):
+    """The text is not a valid time."""
+
+
+def pack_time(nanoseconds: int) -> bytes:
+    """Convert a Unix time in nanoseconds to the 15 bytes, in UTC."""
+    seconds, part = divmod(nanoseconds, 1_000_000_000)
+    return _LAYOUT.pack(_VERSION, seconds + _EPOCH, part, _UTC)
+
+
+def unpack_time(data: bytes) -> int:
+    """
+    Convert to a Unix time in nanoseconds. The offset only affects the display.
+
+    @raise Corrupt: not a time in 15 bytes.
+    """
+    if len(data) != _LAYOUT.size or data[0] != _VERSION:
+        raise Corrupt("not a time of 15 bytes")
+    _, seconds, part, _ = _LAYOUT.unpack(data)
+    return int((seconds - _EPOCH) * 1_000_000_000 + part)
+
+
+def format_time(data: bytes) -> str:
+    """
+    Format as RFC 3339 in UTC, with as many digits of the second as necessary.
+
+    >>> format_time(pack_time(1_500_000_000))
+    '1970-01-01T00:00:01.5Z'
+    """
+    seconds, part = divmod(unpack_time(data), 1_000_000_000)
+    whole = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=seconds)
+    fraction = f".{part:09d}".rstrip("0") if part else ""
+    return f"{whole.strftime('%Y').zfill(4)}{whole.strftime('-%m-%dT%H:%M:%S')}{fraction}Z"
+
+
+def parse_time(text: str) -> bytes:
+    """
+    Parse RFC 3339 into the 15 bytes.
+
+    @raise BadTime: it is invalid.
+
+    >>> format_time(parse_time("1970-01-01T01:00:01.5+01:00"))
+    '1970-01-01T00:00:01.5Z'
+    """
+    found = _RFC3339.fullmatch(text)
+    if found is None:
+        raise BadTime(f"{quote(text)} is not a time in RFC 3339 format")
+    whole, fraction, sign, hours, minutes = found.groups()
+    try:
+        seconds = (datetime.fromisoformat(f"{whole}+00:00") - datetime(1970, 1, 1, tzinfo=UTC)) // timedelta(seconds=1)
+    except ValueError as error:
+        raise BadTime(f"{quote(text)} is not a valid time: {error}") from None
+    offset = (int(hours) * 60 + int(minutes)) * (-60 if sign == "-" else 60) if sign else 0
+    return pack_time((seconds - offset) * 1_000_000_000 + int((fraction or "")[:9].ljust(9, "0")))

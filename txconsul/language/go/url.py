@@ -1,0 +1,84 @@
+"""
+Validates URLs like Go, with Go's error messages.
+
+Source: the documentation of Go's net/url; RFC 3986.
+"""
+
+from __future__ import annotations
+
+import re
+
+from txconsul.language.go.quote import quote
+
+_CONTROL = re.compile(r"[\x00-\x1f\x7f]")
+_SCHEME = re.compile(r"([a-zA-Z][-+.a-zA-Z0-9]*):")
+#: Invalid escape sequences.
+_BAD_ESCAPE = re.compile(rb"%(?![0-9a-fA-F]{2}).{0,2}", re.DOTALL)
+#: In a host, only the percent sign itself and bytes beyond ASCII may be escaped.
+_BAD_IN_HOST = re.compile(
+    rb"%(?!25|[89a-fA-F][0-9a-fA-F]).{0,2}|[^-a-zA-Z0-9_.~!$&'()*+,;=:\[\]<>\"%\x80-\xff]", re.DOTALL
+)
+_BAD_IN_USER = re.compile(r"[^-a-zA-Z0-9_.:~!$&'()*+,;=%@]")
+
+
+def address_problem(text: str) -> str:
+    """
+    The problem with a URL for requests; empty if it is valid.
+
+    >>> address_problem("https://a.example/b"), address_problem("a b")
+    ('', 'parse "a b": invalid URI for request')
+    """
+    problem = _problem(text)
+    return f"parse {quote(text)}: {problem}" if problem else ""
+
+
+def _problem(text: str) -> str:
+    if _CONTROL.search(text):
+        return "net/url: invalid control character in URL"
+    if not text:
+        return "empty url"
+    if text == "*":
+        return ""
+    if text.startswith(":"):
+        return "missing protocol scheme"
+    scheme = _SCHEME.match(text)
+    rest = (text[scheme.end() :] if scheme else text).partition("?")[0]
+    if not rest.startswith("/"):
+        return "" if scheme else "invalid URI for request"
+    if scheme and rest.startswith("//"):
+        authority, slash, path = rest[2:].partition("/")
+        user, at, host = authority.rpartition("@")
+        problem = _host_problem(host) or (at and _user_problem(user))
+        if problem:
+            return problem
+        rest = slash + path
+    return _escape_problem(rest)
+
+
+def _escape_problem(text: str) -> str:
+    found = _BAD_ESCAPE.search(text.encode("utf-8", "surrogateescape"))
+    return f"invalid URL escape {quote(found[0])}" if found else ""
+
+
+def _user_problem(user: str) -> str:
+    return "net/url: invalid userinfo" if _BAD_IN_USER.search(user) else _escape_problem(user)
+
+
+def _host_problem(host: str) -> str:
+    bracket = host.rfind("[")
+    if bracket > 0:
+        return "invalid IP-literal"
+    end = host.rfind("]") + 1 if bracket == 0 else host.find(":") % (len(host) + 1)
+    if bracket == 0 and not end:
+        return "missing ']' in host"
+    port = host[end:]
+    if not re.fullmatch(r"(:[0-9]*)?", port):
+        return f"invalid port {quote(port)} after host"
+    name = host[:end]
+    if bracket == 0:  # a zone follows, in which anything may be escaped
+        name = name.partition("%25")[0]
+    found = _BAD_IN_HOST.search(name.encode("utf-8", "surrogateescape"))
+    if found is None:
+        return ""
+    wrong = quote(found[0])
+    return f"invalid URL escape {wrong}" if found[0][:1] == b"%" else f"invalid character {wrong} in host name"

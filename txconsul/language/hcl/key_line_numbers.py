@@ -1,0 +1,116 @@
+"""Find the lines of keys in a text, for error messages about their values."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from txconsul.language.hcl.scanner import HCLError
+from txconsul.language.hcl.tree import Body, Elements, Item, read
+
+#: Maximum number of keys that are searched for in one text. In the longest text, each takes up to a second.
+KEYS_MAX = 10
+
+_STEP = re.compile(r"([^.\[\]]+)(?:\[(\d+)\])?")
+
+
+class KeyLines:
+    """Finds keys in one text, which is valid HCL or JSON."""
+
+    def __init__(self, text: str) -> None:
+        self._text = text
+        self._items: list[Item] | None = None
+        self._left = KEYS_MAX
+
+    def line(self, key: str) -> int:
+        """
+        Return the line of a key, from 1; 0 if it is not found, or if there were too many searches.
+
+        @param key: as in errors: C{ports.http} or C{services[0].check.interval}.
+        """
+        if not self._left:
+            return 0
+        self._left -= 1
+        steps = [(name.lower(), int(index or 0)) for name, index in _STEP.findall(key)]
+        try:
+            if self._text.lstrip()[:1] == "{":
+                return _json_line(self._text, steps)
+            if self._items is None:
+                self._items = read(self._text)
+            return _hcl_line(self._items, steps)
+        except (HCLError, IndexError, ValueError, RecursionError):
+            return 0
+
+
+def _hcl_line(items: list[Item], steps: list[tuple[str, int]]) -> int:
+    line = 0
+    for name, index in steps:
+        named = [item for item in items if item.keys and item.keys[0].lower() == name]
+        if not named:
+            return line if line and not items else 0
+        values: list[tuple[int, Any]] = []
+        for item in named:
+            inner = item.value
+            if len(item.keys) > 1:
+                inner = Body([Item(item.keys[1:], item.value, item.places[1:])])
+            one_by_one = isinstance(inner, Elements) and inner.elements
+            values += [(item.line, element) for element in (inner.elements if one_by_one else [inner])]
+        line, value = values[index if index < len(values) else 0]
+        line = getattr(value, "line", 0) or line
+        items = value.items if isinstance(value, Body) else []
+    return line
+
+
+#: A string, a bracket, a sign, or another value.
+_JSON = re.compile(r'"(?:[^"\\]|\\.)*"|[\[\]{},:]|[^\s\[\]{},:"]+')
+
+
+def _json_line(text: str, steps: list[tuple[str, int]]) -> int:
+    """Return the line of the last key of the path. Each key is searched for inside the value of the previous one."""
+    at, line = text.index("{"), 0
+    for name, index in steps:
+        found = _member(text, at, name)
+        if found < 0:
+            return 0
+        line = text.count("\n", 0, found) + 1
+        colon = _JSON.search(text, found + len(_token(text, found)))
+        assert colon is not None
+        value = _JSON.search(text, colon.end())
+        assert value is not None
+        at = value.start()
+        if value[0] == "[":
+            at = _element(text, at, index)
+            line = text.count("\n", 0, at) + 1
+    return line
+
+
+def _token(text: str, at: int) -> str:
+    found = _JSON.match(text, at)
+    return found[0] if found else ""
+
+
+def _member(text: str, opening: int, name: str) -> int:
+    """Return the position of a key in the object that begins here, or -1."""
+    depth = 0
+    is_name = False
+    for token in _JSON.finditer(text, opening):
+        word = token[0]
+        if depth == 1 and is_name and word[1:-1].lower() == name:
+            return token.start()
+        depth += (word in "{[") - (word in "}]") if len(word) == 1 else 0
+        if not depth:
+            break
+        is_name = depth == 1 and word in ("{", ",")
+    return -1
+
+
+def _element(text: str, opening: int, index: int) -> int:
+    """Return the position of an element in the list that begins here, or -1."""
+    depth = 0
+    for token in _JSON.finditer(text, opening):
+        word = token[0]
+        if depth == 1 and index == 0 and word != ",":
+            return token.start()
+        depth += (word in "{[") - (word in "}]") if len(word) == 1 else 0
+        index -= depth == 1 and word == ","
+    return opening

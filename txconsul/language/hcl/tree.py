@@ -1,0 +1,343 @@
+"""
+Parse HCL 1 to a tree of items with keys and values.
+
+L{txconsul.language.hcl.values} makes plain values from it. The tree also has positions, the notation of numbers, and which
+keys are labels.
+
+Source: the HCL 1 syntax specification (github.com/hashicorp/hcl).
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from txconsul.language.go.quote import quote
+from txconsul.language.hcl.scanner import HCLError, ScanError, Scanner, Token
+from txconsul.language.nesting import DEPTH_MAX, TOO_DEEP
+
+#: Ten thousand services are about 1 MiB. A much longer text would block the agent for a long time, and is probably a
+#: mistake.
+TEXT_CHARACTERS_MAX = 4 * 1024 * 1024
+
+
+@dataclass(frozen=True)
+class Item:
+    """
+    One C{key label = value}.
+
+    @ivar value: a L{Body}, L{Elements} or a token.
+    @ivar places: line and column of each key.
+    """
+
+    keys: tuple[str, ...]
+    value: Any
+    places: tuple[tuple[int, int], ...] = ()
+
+    @property
+    def line(self) -> int:
+        """The line of the first key; 0 if not known."""
+        return self.places[0][0] if self.places else 0
+
+    @property
+    def column(self) -> int:
+        """The column of the first key; 0 if not known."""
+        return self.places[0][1] if self.places else 0
+
+
+@dataclass(frozen=True)
+class Body:
+    """The items between two braces."""
+
+    items: list[Item]
+    line: int = 0
+    column: int = 0
+
+
+@dataclass(frozen=True)
+class Elements:
+    """A list."""
+
+    elements: list[Any]
+    line: int = 0
+    column: int = 0
+
+
+def read(text: str, characters_max: int = TEXT_CHARACTERS_MAX, *, once: bool = False) -> list[Item]:
+    """
+    Parse a text. It is JSON if it begins with a brace, otherwise HCL.
+
+    @param once: refuse an argument that is set twice in one body.
+    @raise HCLError: the message begins with C{At LINE:COLUMN:} if the position is known.
+    """
+    if len(text) > characters_max:
+        raise HCLError(f"the text has more than {characters_max} characters")
+    if text.lstrip()[:1] == "{":
+        return _from_json(text)
+    return _Reader(Scanner(text.replace("\r\n", "\n")), once).items(inside=False)
+
+
+def text_of(token: Token) -> str | None:
+    """Return the text of a token where a string is expected; None for booleans and floating point numbers."""
+    if token.kind == "STRING":
+        return _unquoted(token)
+    if token.kind == "HEREDOC":
+        return _heredoc(token.text)
+    return token.text if token.kind in ("NUMBER", "PLAIN") else None
+
+
+def error_at(place: Any, message: str) -> HCLError:
+    """Return an error with the position of an item, a body, a list or a token."""
+    return HCLError(message, place.line, place.column)
+
+
+class _Ended(Exception):
+    """The text ended where an item or its value was expected."""
+
+
+class _Reader:
+    """Parses tokens to items."""
+
+    def __init__(self, scanner: Scanner, once: bool) -> None:
+        self._scanner = scanner
+        self._once = once
+        self._depth = 0
+
+    def items(self, inside: bool) -> list[Item]:
+        """Parse items up to the end, or up to the closing brace, which is not consumed."""
+        found: list[Item] = []
+        arguments: set[str] = set()
+        while True:
+            if inside:
+                kind = self._scanner.scan().kind
+                self._scanner.unscan()
+                if kind == "RBRACE":
+                    return found
+            try:
+                found.append(self._item(arguments))
+            except _Ended:
+                return found
+            if self._scanner.scan().kind != "COMMA":
+                self._scanner.unscan()
+
+    def _item(self, arguments: set[str]) -> Item:
+        keys = self._keys()
+        token = self._scanner.token
+        if token.kind == "ASSIGN":
+            value = self._value(self._scanner.scan())
+            name = keys[0]
+            if self._once and name.text in arguments:
+                raise HCLError(
+                    f"The argument {quote(name.text)} at {name.line}:{name.column} was already set."
+                    " Each argument can only be defined once"
+                )
+            arguments.add(name.text)
+        elif token.kind == "LBRACE":
+            value = self._body(token)
+        else:
+            names = " ".join(key.text for key in keys)
+            raise error_at(token, f"key '{names}' expected start of object ('{{') or assignment ('=')")
+        return Item(tuple(map(_key_text, keys)), value, tuple([(key.line, key.column) for key in keys]))
+
+    def _keys(self) -> list[Token]:
+        keys: list[Token] = []
+        while True:
+            token = self._scanner.scan()
+            if token.kind in ("IDENT", "STRING"):
+                keys.append(token)
+            elif token.kind == "ASSIGN":
+                if len(keys) > 1:
+                    raise error_at(token, "nested object expected: LBRACE got: ASSIGN")
+                if not keys:
+                    raise error_at(token, "no object keys found!")
+                return keys
+            elif token.kind == "LBRACE":
+                if not keys:
+                    raise error_at(token, "expected: IDENT | STRING got: LBRACE")
+                return keys
+            elif token.kind == "EOF" and not keys:
+                raise _Ended
+            elif keys and token.kind in ("EOF", "RBRACE"):
+                return keys
+            else:
+                raise error_at(token, f"expected: IDENT | STRING | ASSIGN | LBRACE got: {token.kind}")
+
+    def _value(self, token: Token) -> Any:
+        if token.kind in ("NUMBER", "FLOAT", "BOOL", "STRING", "HEREDOC"):
+            return token
+        if token.kind == "LBRACE":
+            return self._body(token)
+        if token.kind == "LBRACK":
+            return self._list(token)
+        if token.kind == "EOF":
+            raise _Ended
+        raise error_at(token, f"Unknown token: {token.line}:{token.column} {token.kind} {token.text}")
+
+    def _body(self, opening: Token) -> Body:
+        self._enter(opening)
+        items = self.items(inside=True)
+        token = self._scanner.scan()
+        if token.kind != "RBRACE":
+            raise error_at(token, f"object expected closing RBRACE got: {token.kind}")
+        self._depth -= 1
+        return Body(items, opening.line, opening.column)
+
+    def _list(self, opening: Token) -> Elements:
+        self._enter(opening)
+        elements: list[Any] = []
+        comma_needed = False
+        while True:
+            token = self._scanner.scan()
+            if comma_needed and token.kind not in ("COMMA", "RBRACK"):
+                raise error_at(token, f"error parsing list, expected comma or list end, got: {token.kind}")
+            if token.kind == "RBRACK":
+                self._depth -= 1
+                return Elements(elements, opening.line, opening.column)
+            if token.kind == "COMMA":
+                comma_needed = False
+                continue
+            if token.kind == "LBRACE":
+                elements.append(self._inner(token, self._body, "object within list"))
+            elif token.kind == "LBRACK":
+                elements.append(self._inner(token, self._list, "list within list"))
+            elif token.kind in ("NUMBER", "FLOAT", "BOOL", "STRING", "HEREDOC"):
+                elements.append(token)
+            else:
+                raise error_at(token, f"unexpected token while parsing list: {token.kind}")
+            # In a list of lists, the comma between two lists is optional.
+            comma_needed = token.kind != "LBRACK"
+
+    def _inner(self, token: Token, read: Any, what: str) -> Any:
+        try:
+            return read(token)
+        except ScanError:
+            raise
+        except HCLError as error:
+            raise error_at(token, f"error while trying to parse {what}: {error}") from None
+
+    def _enter(self, opening: Token) -> None:
+        self._depth += 1
+        if self._depth > DEPTH_MAX:
+            raise error_at(opening, TOO_DEEP)
+
+
+# ---- tokens to texts ----
+
+
+def _key_text(token: Token) -> str:
+    return _unquoted(token) if token.kind == "STRING" else token.text
+
+
+_ESCAPED = re.compile(r'\\([abfnrtv\\"]|[0-7]{3}|x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8})')
+_SIMPLE = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", "\\": "\\", '"': '"'}
+
+
+def _unquoted(token: Token) -> str:
+    """Return the content of a string. C{${...}} is kept as written."""
+    body = token.text[1:-1]
+    if "\\" not in body:
+        return body
+    parts, at = [], 0
+    while at < len(body):
+        opening = body.find("${", at)
+        plain = body[at:] if opening < 0 else body[at:opening]
+        parts.append(_ESCAPED.sub(lambda found: _unescaped(found[1], token), plain))
+        if opening < 0:
+            break
+        at, braces = opening + 2, 1
+        while at < len(body) and braces:
+            braces += {"{": 1, "}": -1}.get(body[at], 0)
+            at += 1
+        parts.append(body[opening:at])
+    return "".join(parts)
+
+
+def _unescaped(escape: str, token: Token) -> str:
+    if escape in _SIMPLE:
+        return _SIMPLE[escape]
+    code = int(escape[1:], 16) if escape[0] in "xuU" else int(escape, 8)
+    if code > 0x10FFFF or 0xD800 <= code < 0xE000 or (escape[0] in "01234567" and code > 0xFF):
+        raise error_at(token, f"unquote {token.text} err: invalid syntax")
+    return chr(code)
+
+
+def _heredoc(text: str) -> str:
+    """
+    Return the lines between the anchors. C{<<-} removes the closing anchor's indentation from every line that has it.
+    """
+    head, _, rest = text.partition("\n")
+    lines = rest.rstrip(" \t\r\n").split("\n")
+    anchor = head[2:].lstrip("-").rstrip(" \t")
+    indent = lines[-1][: lines[-1].rindex(anchor)]
+    lines[-1] = indent
+    if head[2] != "-":
+        return "\n".join(lines)
+    if all(line.startswith(indent) for line in lines):
+        return "\n".join([*(line[len(indent) :] for line in lines[:-1]), ""])
+    return "\n".join(lines).rstrip(" \t")
+
+
+# ---- JSON ----
+
+
+def _from_json(text: str) -> list[Item]:
+    """Each object in an object is a block, and the keys between them are its labels."""
+
+    def body(pairs: list[tuple[str, Any]]) -> Body:
+        return Body([Item((key,), _node(value)) for key, value in pairs])
+
+    numbers: Any = {"parse_int": lambda text: _token("NUMBER", text), "parse_float": lambda text: _token("FLOAT", text)}
+    decoder = json.JSONDecoder(object_pairs_hook=body, parse_constant=lambda text: _token("FLOAT", text), **numbers)
+    try:
+        # Text after the object is ignored.
+        root, _ = decoder.raw_decode(text.lstrip())
+        return _labelled(root.items, 1)
+    except json.JSONDecodeError as error:
+        raise HCLError(error.msg, error.lineno, error.colno) from None
+    except (RecursionError, ValueError) as error:
+        raise HCLError(f"invalid JSON: {error}") from None
+
+
+def _token(kind: str, text: str) -> Token:
+    return Token(kind, text, 0, 0)
+
+
+def _node(value: Any) -> Any:
+    if isinstance(value, list):
+        return Elements([_node(element) for element in value])
+    if isinstance(value, bool):
+        return _token("BOOL", str(value).lower())
+    return _token("PLAIN", value or "") if value is None or type(value) is str else value
+
+
+def _labelled(items: list[Item], depth: int) -> list[Item]:
+    return [
+        Item(inner.keys, _within(inner.value, depth + len(inner.keys))) for item in items for inner in _unfolded(item)
+    ]
+
+
+def _unfolded(item: Item) -> Iterator[Item]:
+    value = item.value
+    if isinstance(value, Body) and value.items and all(isinstance(inner.value, Body) for inner in value.items):
+        for inner in value.items:
+            yield from _unfolded(Item(item.keys + inner.keys, inner.value))
+    elif (
+        isinstance(value, Elements) and value.elements and all(isinstance(element, Body) for element in value.elements)
+    ):
+        for inner in value.elements:
+            yield from _unfolded(Item(item.keys, inner))
+    else:
+        yield item
+
+
+def _within(value: Any, depth: int) -> Any:
+    if depth > DEPTH_MAX and isinstance(value, Body | Elements):
+        raise HCLError(TOO_DEEP)
+    if isinstance(value, Body):
+        return Body(_labelled(value.items, depth))
+    if isinstance(value, Elements):
+        return Elements([_within(element, depth + 1) for element in value.elements])
+    return value

@@ -1,0 +1,188 @@
+"""
+Parse HCL 1, the language of Consul's configuration files, to plain values.
+
+The values are dict, list, str, int, float and bool. Every object is a list of dicts, because a block may be repeated:
+C{check { ttl = "1m" }} is C{{"check": [{"ttl": "1m"}]}}, and a second C{check} block adds a second dict. A label is a
+dict around the body, so C{key "a" { policy = "read" }} is C{{"key": [{"a": [{"policy": "read"}]}]}}. Only the elements
+of a list are dicts without a list around them. A text that begins with an opening brace is JSON, and gives the same
+structure.
+
+Source: the HCL 1 syntax specification (github.com/hashicorp/hcl).
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+from txconsul.language.go.quote import quote
+from txconsul.language.go.strconv import NumError, parse_float, parse_int
+from txconsul.language.hcl.scanner import HCLError, Token
+from txconsul.language.hcl.tree import TEXT_CHARACTERS_MAX, Body, Elements, Item, error_at, read, text_of
+from txconsul.language.nesting import TOO_DEEP, is_deep
+
+
+def parse(
+    text: str, characters_max: int = TEXT_CHARACTERS_MAX, warn: Callable[[str], object] | None = None
+) -> dict[str, Any]:
+    """
+    Parse a text. This takes about 4 us for each word.
+
+    @param warn: called with a message for each key that is set twice in one body. As in Consul, the last value counts.
+    @return: the values by key; see the module for their structure.
+    @raise HCLError: the message begins with C{At LINE:COLUMN:} if the position is known.
+    """
+    if len(text) > characters_max:
+        raise HCLError(f"the text has more than {characters_max} characters")
+    if text.lstrip()[:1] == "{":
+        return _from_json(text)
+    items = read(text, characters_max)
+    if warn is not None:
+        _warn_repeated(items, warn)
+    return _as_dict({}, items, "root")
+
+
+def _warn_repeated(items: list[Item], warn: Callable[[str], object]) -> None:
+    seen = set()
+    for item in items:
+        key = item.keys[0] if len(item.keys) == 1 else ""
+        if isinstance(item.value, Token):
+            if key in seen:
+                warn(f"key {quote(key)} is set again in line {item.line}: its last value counts")
+            seen.add(key)
+        bodies = item.value.elements if isinstance(item.value, Elements) else [item.value]
+        for body in bodies:
+            if isinstance(body, Body):
+                _warn_repeated(body.items, warn)
+
+
+class _Blocks(list[Any]):
+    """A list of repeated blocks. Only more blocks can be added to it."""
+
+
+# ---- items to values ----
+
+
+def _as_dict(into: dict[str, Any], items: list[Item], where: str) -> dict[str, Any]:
+    """Add items to a dict. Repeated keys are merged with the values that are already there."""
+    done = set()
+    blocks_of: dict[str, list[Item]] = {}
+    for item in items:
+        if not item.keys:
+            raise error_at(item, f"{where}: map must have string keys")
+        key = item.keys[0]
+        if key in done:
+            continue
+        name = f"{where}.{key}"
+        if len(item.keys) == 1:
+            into[key] = _merged(into.get(key), item.value, name)
+            continue
+        # All blocks of this key are merged, whatever the case of their first word.
+        done.add(key)
+        blocks = into.get(key, [])
+        if not isinstance(blocks, list):
+            raise error_at(item, f"{name}: unknown type *ast.ObjectList")
+        blocks = _Blocks(blocks)
+        if not blocks_of:
+            for other in items:
+                if other.keys:
+                    blocks_of.setdefault(other.keys[0].casefold(), []).append(other)
+        for other in blocks_of[key.casefold()]:
+            inner = Item(other.keys[1:], other.value, other.places[:1])
+            blocks.append(_as_dict({}, [inner], f"{name}[{len(blocks)}]"))
+        into[key] = blocks
+    return into
+
+
+def _merged(old: Any, node: Any, name: str) -> Any:
+    """Return the value of a repeated key. C{old} is the earlier value, or None."""
+    if isinstance(node, Token):
+        value = _literal(node, name)
+        if old is None or type(old) is type(value):
+            return value
+        return _in_place_of(old, node, value, name)
+    if isinstance(node, Body):
+        added: list[Any] = _Blocks([_as_dict({}, node.items, f"{name}[0]")])
+    else:
+        added = _elements(node, name)
+    if old is None:
+        return added
+    if not isinstance(old, list):
+        raise error_at(node, f"{name}: unknown type {'*ast.ObjectType' if isinstance(node, Body) else '*ast.ListType'}")
+    if isinstance(old, _Blocks):
+        for index, element in enumerate(node.elements if isinstance(node, Elements) else []):
+            if not isinstance(element, Body):
+                kind = "ListType" if isinstance(element, Elements) else "LiteralType"
+                raise error_at(element, f"{name}[{index}]: not an object type for map (*ast.{kind})")
+    # The list was created here, so it can be changed.
+    old.extend(added)
+    return old
+
+
+def _in_place_of(old: Any, node: Token, value: Any, name: str) -> Any:
+    """Convert the value of a repeated key to the type of its first value."""
+    if isinstance(old, str) and node.kind == "NUMBER":
+        return node.text
+    if isinstance(old, float) and node.kind == "NUMBER":
+        return float(value)
+    if isinstance(old, int) and not isinstance(old, bool) and node.kind == "STRING":
+        try:
+            return parse_int(value)
+        except NumError as error:
+            raise HCLError(str(error)) from None
+    kind = " for string" if isinstance(old, str) else ""
+    what = "unknown slice type: " if isinstance(old, list) else f"{name}: unknown type{kind} "
+    raise error_at(node, f"{what}*ast.LiteralType")
+
+
+def _elements(node: Elements, name: str) -> list[Any]:
+    found: list[Any] = []
+    for index, element in enumerate(node.elements):
+        inner = f"{name}[{index}]"
+        if isinstance(element, Body):
+            found.append(_as_dict({}, element.items, inner))
+        elif isinstance(element, Elements):
+            found.append(_elements(element, inner))
+        else:
+            found.append(_literal(element, inner))
+    return found
+
+
+def _literal(token: Token, name: str) -> Any:
+    if token.kind in ("STRING", "HEREDOC"):
+        return text_of(token)
+    if token.kind == "BOOL":
+        return token.text == "true"
+    try:
+        return parse_int(token.text) if token.kind == "NUMBER" else parse_float(token.text)
+    except NumError as error:
+        raise error_at(token, str(error)) from None
+
+
+# ---- JSON ----
+
+
+def _from_json(text: str) -> dict[str, Any]:
+    try:
+        value = json.loads(text)
+    except json.JSONDecodeError as error:
+        raise HCLError(error.msg, error.lineno, error.colno) from None
+    except (RecursionError, ValueError) as error:
+        raise HCLError(f"invalid JSON: {error}") from None
+    if is_deep(value):
+        raise HCLError(TOO_DEEP)
+    return _json_dict(value)
+
+
+def _json_dict(value: dict[str, Any]) -> dict[str, Any]:
+    elements = {key: _json_element(inner) for key, inner in value.items()}
+    return {key: [element] if isinstance(element, dict) else element for key, element in elements.items()}
+
+
+def _json_element(value: Any) -> Any:
+    if isinstance(value, dict):
+        return _json_dict(value)
+    if isinstance(value, list):
+        return [_json_element(element) for element in value]
+    return "" if value is None else value

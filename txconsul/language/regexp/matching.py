@@ -1,0 +1,196 @@
+r"""
+Go's regular expressions: whether a text has a match.
+
+Python's module C{re} backtracks, and takes years for some patterns: C{(a+)+$} on thirty letters. Filters come from
+every client that may read. So this follows RE2: the pattern becomes an automaton that looks at each character once.
+States are made when a text reaches them, and cached for the next text.
+
+Making states can still be expensive, up to C{PROGRAM_MAX} steps for a character. So the steps are counted: patterns
+share an L{Allowance}, and raise L{TooCostly} when it is used up.
+
+Source: Cox, Regular Expression Matching Can Be Simple And Fast (2007); Regular Expression Matching in the Wild (2010).
+"""
+
+from __future__ import annotations
+
+from typing import Never
+
+from txconsul.errors import InvalidRequest
+from txconsul.language.regexp.program import PROGRAM_MAX, Program
+from txconsul.language.regexp.syntax import Chars, parse
+
+#: Cached transitions, about 100 bytes each. When there are more, the cache is cleared, as in RE2.
+STEPS_KEPT = 10_000
+#: Instructions in states that use about as much memory as one transition.
+_PLACES_A_STEP = 12
+#: Maximum number of instructions that are followed to make states: about half a second of CPU time.
+WORK_MAX = 500_000
+
+
+class TooCostly(InvalidRequest):
+    """The patterns needed too many states for these texts."""
+
+    text = "Regular expression takes too long to match"
+
+
+class Allowance:
+    """
+    The work that several patterns may do together.
+
+    @ivar spent: instructions that were followed since the last L{refill}.
+    """
+
+    __slots__ = ("spent",)
+
+    def __init__(self) -> None:
+        self.spent = 0
+
+    def refill(self) -> None:
+        """Reset the count for a new request."""
+        self.spent = 0
+
+
+class _State:
+    """
+    A state of the automaton.
+
+    @ivar places: instructions, before empty steps are followed: which of them apply depends on the next character.
+    @ivar before: the previous character; empty at the beginning of the text.
+    @ivar steps: the next state, by the next character.
+    @ivar at_end: whether the text may end here; None before this was computed.
+    """
+
+    __slots__ = ("at_end", "before", "places", "steps")
+
+    def __init__(self, places: tuple[int, ...], before: str) -> None:
+        self.places = places
+        self.before = before
+        self.steps: dict[str, _State] = {}
+        self.at_end: bool | None = None
+
+
+#: The final state: a match was found, and the rest of the text does not matter.
+_FOUND = _State((), "")
+
+
+class Pattern(Program[Never]):
+    """
+    A compiled pattern.
+
+    @param allowance: limits the work, and may be shared with other patterns.
+    @param size_max: the maximum number of instructions.
+    @ivar kept: the size of the cache, in transitions.
+    @raise BadRegexp: the pattern is not valid in Go, or too large.
+    """
+
+    def __init__(self, pattern: str, allowance: Allowance, size_max: int = PROGRAM_MAX) -> None:
+        super().__init__(pattern, size_max)
+        self._allowance = allowance
+        end = self._emit(None)
+        self._start = self._compile(parse(pattern), end)
+        self.forget()
+
+    @property
+    def size(self) -> int:
+        """The number of instructions."""
+        return len(self._tests)
+
+    def search(self, text: str) -> bool:
+        """
+        Return whether there is a match anywhere in the text.
+
+        @raise TooCostly: the search takes too long.
+        """
+        state = self._first
+        for letter in text:
+            following = state.steps.get(letter)
+            if following is None:
+                following = self._step(state, letter)
+            if following is _FOUND:
+                return True
+            state = following
+        if state.at_end is None:
+            state.at_end = self._follow(state, "") is None
+        return state.at_end
+
+    def forget(self) -> None:
+        """Clear the cached states."""
+        self._states: dict[tuple[tuple[int, ...], str], _State] = {}
+        self.kept = 0
+        self._first = _State((self._start,), "")
+
+    # ---- states ----
+
+    def _step(self, state: _State, letter: str) -> _State:
+        """Make and cache the state after a character."""
+        if self.kept >= STEPS_KEPT:
+            self.forget()
+        places = self._follow(state, letter)
+        if places is None:
+            found = _FOUND
+        else:
+            places.add(self._start)  # a match may begin anywhere
+            key = tuple(sorted(places)), _kind(letter)
+            known = self._states.get(key)
+            if known is None:
+                known = self._states[key] = _State(*key)
+                self.kept += len(places) // _PLACES_A_STEP
+            found = known
+        state.steps[letter] = found
+        self.kept += 1
+        return found
+
+    def _follow(self, state: _State, letter: str) -> set[int] | None:
+        """
+        Return the instructions after C{letter}, or None if there is a match before it.
+
+        @param letter: the next character; empty at the end of the text.
+        """
+        if self._allowance.spent > WORK_MAX:
+            raise TooCostly()
+        tests, following = self._tests, self._next
+        seen = set(state.places)
+        waiting = list(seen)
+        reached: set[int] = set()
+        while waiting:
+            place = waiting.pop()
+            test = tests[place]
+            if isinstance(test, Chars):
+                if letter and test.has(letter):
+                    reached.update(following[place])
+                continue
+            if test is None:
+                if not following[place]:
+                    return None
+            elif not holds(test.kind, state.before, letter):
+                continue
+            for target in following[place]:
+                if target not in seen:
+                    seen.add(target)
+                    waiting.append(target)
+        self._allowance.spent += len(seen)
+        return reached
+
+
+def _kind(letter: str) -> str:
+    """Return a character of the same class, for anchors: newline, word character or other."""
+    return "\n" if letter == "\n" else "a" if _is_word(letter) else " "
+
+
+def _is_word(letter: str) -> bool:
+    return letter == "_" or (letter.isascii() and letter.isalnum())
+
+
+def holds(kind: str, before: str, letter: str) -> bool:
+    """
+    Return whether an anchor matches between two characters, which are empty at the beginning and the end of the text.
+    """
+    if kind == "^":
+        return not before
+    if kind == "$":
+        return not letter
+    if kind == "<":
+        return before in ("", "\n")
+    if kind == ">":
+        return letter in ("", "\n")
+    return (_is_word(before) is not _is_word(letter)) is (kind == "b")

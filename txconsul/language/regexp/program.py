@@ -1,0 +1,73 @@
+"""
+Compile a pattern to a program: instructions for a matcher, made from the end of the pattern to its beginning.
+
+Subclasses compile repetitions and groups in their own way. Source: Cox, Regular Expression Matching: the Virtual
+Machine Approach (2009).
+"""
+
+from __future__ import annotations
+
+from typing import Generic, TypeVar
+
+from txconsul.language.regexp.syntax import Alternate, Anchor, BadRegexp, Chars, Concat, Group, Node, Repeat
+
+#: Instructions of a pattern. C{a{1000}} has a thousand. RE2 allows three million, which is too slow in Python.
+PROGRAM_MAX = 4000
+
+#: Additional instructions of a subclass.
+T = TypeVar("T")
+
+
+class Program(Generic[T]):
+    """
+    The common base of compiled patterns.
+
+    @raise BadRegexp: (from compiling) the pattern has too many instructions.
+    """
+
+    def __init__(self, pattern: str, size_max: int = PROGRAM_MAX) -> None:
+        self._pattern = pattern
+        self._size_max = size_max
+        #: What each instruction tests: a character, an anchor, or (None) nothing.
+        self._tests: list[Chars | Anchor | T | None] = []
+        #: The next instructions; none means a match. The preferred one is first.
+        self._next: list[tuple[int, ...]] = []
+
+    def _emit(self, test: Chars | Anchor | T | None, *following: int) -> int:
+        if len(self._tests) >= self._size_max:
+            raise BadRegexp("expression too large", self._pattern)
+        self._tests.append(test)
+        self._next.append(following)
+        return len(self._tests) - 1
+
+    def _compile(self, node: Node, after: int) -> int:
+        """Compile C{node}, with C{after} as the next instruction. Return the first instruction."""
+        if isinstance(node, (Chars, Anchor)):
+            return self._emit(node, after)
+        if isinstance(node, Concat):
+            for part in reversed(node.parts):
+                after = self._compile(part, after)
+            return after
+        if isinstance(node, Alternate):
+            return self._emit(None, *[self._compile(part, after) for part in node.parts])
+        if isinstance(node, Group):
+            return self._group(node, after)
+        return self._repeat(node, after)
+
+    def _group(self, node: Group, after: int) -> int:
+        """A group without captures is only its content."""
+        return self._compile(node.part, after)
+
+    def _repeat(self, node: Repeat, after: int) -> int:
+        """The order of the alternatives does not matter to a matcher that follows all at once."""
+        if node.most < 0:
+            loop = self._emit(None, after)
+            self._next[loop] = (self._compile(node.part, loop), after)
+            first = loop
+        else:
+            first = after
+            for _ in range(node.most - node.least):
+                first = self._emit(None, self._compile(node.part, first), after)
+        for _ in range(node.least):
+            first = self._compile(node.part, first)
+        return first

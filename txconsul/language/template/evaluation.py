@@ -1,0 +1,396 @@
+"""
+Go's text templates: text with actions in double braces.
+
+Actions are pipelines, C{if}, C{with}, C{range}, C{break}, C{continue}, variables and comments. Braces with a dash
+remove the adjacent white space. The caller provides functions, in addition to Go's own for comparisons, logic and
+texts. C{define}, C{template} and C{block} are not supported, and raise an error.
+
+Source: the documentation of Go's package text/template.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
+
+from txconsul.language.go.quote import unquote
+from txconsul.language.nesting import DEPTH_MAX
+from txconsul.language.template.functions import BUILTINS, BadTemplate, is_true
+from txconsul.language.template.scanner import KEYWORDS, Reader, Word
+
+
+class Caller(NamedTuple):
+    """
+    The functions and types that the caller provides, in addition to strings, numbers and booleans.
+
+    @ivar functions: by name. They raise L{BadTemplate}.
+    @ivar field: returns the field C{.NAME} of a value, or the result of its method of this name with the given
+        arguments.
+    @ivar show: formats a value as text.
+    """
+
+    functions: Mapping[str, Callable[..., Any]]
+    field: Callable[[Any, str, list[Any]], Any]
+    show: Callable[[Any], str]
+
+
+class _Scope:
+    """@ivar variables: names and values, the innermost scope last."""
+
+    __slots__ = ("caller", "dot", "out", "variables")
+
+    def __init__(self, caller: Caller, dot: Any) -> None:
+        self.caller = caller
+        self.dot = dot
+        self.out: list[str] = []
+        self.variables: list[list[Any]] = [["$", dot]]
+
+    def variable(self, name: str) -> list[Any]:
+        """Return the name and value of a variable. The parser checked that it exists."""
+        return next(variable for variable in reversed(self.variables) if variable[0] == name)
+
+    def bind(self, names: list[str], declared: bool, values: list[Any]) -> None:
+        """Assign values to variables, or create them if they are C{declared} here."""
+        for name, value in zip(names, values, strict=False):
+            if declared:
+                self.variables.append([name, value])
+            else:
+                self.variable(name)[1] = value
+
+
+_Value = Callable[[_Scope], Any]
+_Run = Callable[[_Scope], None]
+
+
+class _Break(Exception):
+    """Leave the innermost C{range}."""
+
+
+class _Continue(Exception):
+    """Continue with the next element of C{range}."""
+
+
+def render(text: str, caller: Caller, dot: Any) -> str:
+    """
+    Fill in a template.
+
+    @param dot: the value of C{.}.
+    @raise BadTemplate: the template is invalid. The message gives the cause.
+    """
+    run = _Parser(text, caller.functions).whole()
+    scope = _Scope(caller, dot)
+    try:
+        run(scope)
+    except RecursionError:
+        raise BadTemplate("a pipeline has too many stages") from None
+    except ValueError as error:
+        raise BadTemplate(str(error)) from None
+    return "".join(scope.out)
+
+
+class _Parser:
+    """Compile a template to functions."""
+
+    def __init__(self, text: str, functions: Mapping[str, Any]) -> None:
+        self._reader = Reader(text)
+        self._functions = functions
+        self._words: list[Word] = []
+        self._names = ["$"]
+        self._depth = 0
+        self._loops = 0
+
+    def whole(self) -> _Run:
+        run, end = self._block()
+        if end != "":
+            raise BadTemplate(f"unexpected {{{{{end}}}}}")
+        return run
+
+    def _block(self) -> tuple[_Run, str]:
+        """Compile everything up to C{end}, C{else} or the end of the text."""
+        self._depth += 1
+        if self._depth > DEPTH_MAX:
+            raise BadTemplate(f"more than {DEPTH_MAX} actions in each other")
+        steps: list[_Run] = []
+        names = len(self._names)
+        while True:
+            steps.append(self._plain_text())
+            if not self._words:
+                end = ""
+                break
+            word = self._words[0].text if self._words[0].kind == "name" else ""
+            if word in ("end", "else"):
+                self._words.pop(0)
+                end = word
+                break
+            steps.append(self._action(word))
+        del self._names[names:]
+        self._depth -= 1
+
+        def run(scope: _Scope) -> None:
+            for step in steps:
+                step(scope)
+
+        return run, end
+
+    def _plain_text(self) -> _Run:
+        """Compile the text before the next action, and read the words of that action."""
+        text, self._words = self._reader.next()
+        return lambda scope: scope.out.append(text)
+
+    # ---- actions ----
+
+    def _action(self, word: str) -> _Run:
+        if word in ("if", "with", "range"):
+            self._words.pop(0)
+            return self._range() if word == "range" else self._choice(word)
+        if word in ("break", "continue"):
+            self._words.pop(0)
+            self._close(word)
+            if not self._loops:
+                raise BadTemplate(f"{{{{{word}}}}} outside {{{{range}}}}")
+            return _leave(_Break if word == "break" else _Continue)
+        if word in KEYWORDS:
+            raise BadTemplate(f"{{{{{word}}}}} cannot be used here")
+        names, declared, value = self._declaration()
+        self._close("action")
+        if not names:
+            return lambda scope: scope.out.append(scope.caller.show(value(scope)))
+        return lambda scope: scope.bind(names, declared, [value(scope)])
+
+    def _choice(self, word: str) -> _Run:
+        """Compile C{if} or C{with}."""
+        outer = len(self._names)
+        names, declared, value = self._declaration()
+        self._close(word)
+        body, end = self._block()
+        other = self._else(end, word)
+        del self._names[outer:]
+
+        def run(scope: _Scope) -> None:
+            dot, variables = scope.dot, len(scope.variables)
+            found = value(scope)
+            scope.bind(names, declared, [found])
+            if is_true(found):
+                if word == "with":
+                    scope.dot = found
+                body(scope)
+            else:
+                other(scope)
+            scope.dot = dot
+            del scope.variables[variables:]
+
+        return run
+
+    def _range(self) -> _Run:
+        outer = len(self._names)
+        names, declared, value = self._declaration(several=True)
+        self._close("range")
+        self._loops += 1
+        body, end = self._block()
+        self._loops -= 1
+        other = self._else(end, "range")
+        del self._names[outer:]
+
+        def run(scope: _Scope) -> None:
+            dot, variables = scope.dot, len(scope.variables)
+            found = value(scope)
+            if found is not None and not isinstance(found, list):
+                raise BadTemplate(f"range can't iterate over {found}")
+            for at, element in enumerate(found or ()):
+                scope.dot = element
+                scope.bind(names, declared, [at, element] if len(names) > 1 else [element])
+                try:
+                    body(scope)
+                except _Continue:
+                    continue
+                except _Break:
+                    break
+                finally:
+                    del scope.variables[variables:]
+            scope.dot = dot
+            if not found:
+                other(scope)
+
+        return run
+
+    def _else(self, end: str, word: str) -> _Run:
+        """Compile the C{else} branch, up to the C{end} of the whole action."""
+        if end == "":
+            raise BadTemplate(f"{{{{{word}}}}} without {{{{end}}}}")
+        if end == "end":
+            self._close("end")
+            return lambda scope: None
+        again = self._words[0].text
+        if again == word != "range":
+            self._words.pop(0)
+            return self._choice(again)
+        self._close("else")
+        other, end = self._block()
+        if end != "end":
+            raise BadTemplate(f"expected {{{{end}}}} after {{{{else}}}} of {{{{{word}}}}}")
+        self._close("end")
+        return other
+
+    def _close(self, what: str) -> None:
+        if self._words[0].kind != "closing":
+            raise BadTemplate(f"unexpected {self._words[0].text!r} in {what}")
+
+    # ---- values ----
+
+    def _declaration(self, several: bool = False) -> tuple[list[str], bool, _Value]:
+        """Parse a pipeline, and the variables that get its value: C{$x := ...}."""
+        names: list[str] = []
+        words = self._words
+        shape = " ".join(word.text if word.kind == "sign" else word.kind for word in words[:4])
+        if several and shape.startswith("variable , variable :="):
+            names = [words[0].text, words[2].text]
+        elif shape.startswith(("variable :=", "variable =")):
+            names = [words[0].text]
+        declared = bool(names) and words[2 * len(names) - 1].text == ":="
+        del words[: 2 * len(names)]
+        value = self._pipeline()
+        for name in names:
+            if not declared and name not in self._names:
+                raise BadTemplate(f'undefined variable "{name}"')
+        if declared:
+            self._names += names
+        return names, declared, value
+
+    def _pipeline(self) -> _Value:
+        value = self._command(None)
+        while self._words[0].text == "|" and self._words[0].kind == "sign":
+            self._words.pop(0)
+            value = self._command(value)
+        return value
+
+    def _command(self, last: _Value | None) -> _Value:
+        """
+        Parse one stage of a pipeline: a function or method with its arguments. The result of the previous stage is the
+        last argument.
+        """
+        if self._words[0].kind == "closing" or self._words[0].text in ("|", ")"):
+            raise BadTemplate("missing value for command")
+        first = self._words[0]
+        if (first.kind, first.text) == ("name", "nil"):
+            raise BadTemplate("nil is not a command")
+        called = self._operand()
+        arguments: list[_Value] = []
+        while self._words[0].kind != "closing" and self._words[0].text not in ("|", ")"):
+            if self._words[0].beside:
+                raise BadTemplate(f"unexpected {self._words[0].text!r} in operand")
+            operand = self._operand()
+            arguments.append(operand(()) if isinstance(operand, _Callable) else operand)
+        given = tuple(arguments) if last is None else (*arguments, last)
+        if isinstance(called, _Callable):
+            return called(given)
+        if given:
+            raise BadTemplate(f"can't give argument to non-function {first.text}")
+        return called
+
+    def _operand(self) -> _Value | _Callable:
+        word = self._words.pop(0)
+        found: _Value | _Callable
+        if word.kind == "text":
+            found = _constant(unquote(word.text))
+            if unquote(word.text) is None:
+                raise BadTemplate(f"{word.text} is no text")
+        elif word.kind == "number":
+            found = _constant(_number(word.text))
+        elif word.kind == "variable":
+            found = self._variable(word.text)
+        elif word.kind == "field":
+            found = _Callable(_field(word.text[1:], lambda scope: scope.dot))
+        elif word.text == "(":
+            found = self._parenthesis()
+        elif word.text == ".":
+            found = lambda scope: scope.dot  # noqa: E731
+        elif word.kind == "name":
+            found = self._named(word.text)
+        else:
+            raise BadTemplate(f"unexpected {word.text!r} in command")
+        while self._words[0].kind == "field" and self._words[0].beside:
+            holder = found(()) if isinstance(found, _Callable) else found
+            found = _Callable(_field(self._words.pop(0).text[1:], holder))
+        return found
+
+    def _variable(self, name: str) -> _Value:
+        if name not in self._names:
+            raise BadTemplate(f'undefined variable "{name}"')
+        return lambda scope: scope.variable(name)[1]
+
+    def _parenthesis(self) -> _Value:
+        self._depth += 1
+        if self._depth > DEPTH_MAX:
+            raise BadTemplate(f"more than {DEPTH_MAX} parentheses in each other")
+        value = self._pipeline()
+        if self._words.pop(0).text != ")":
+            raise BadTemplate("unclosed left paren")
+        self._depth -= 1
+        return value
+
+    def _named(self, name: str) -> _Value | _Callable:
+        constants = {"true": True, "false": False, "nil": None}
+        if name in constants:
+            return _constant(constants[name])
+        if name in ("and", "or"):
+            return _Callable(lambda arguments: _logic(name, arguments))
+        function = self._functions.get(name) or BUILTINS.get(name)
+        if function is None:
+            raise BadTemplate(f'function "{name}" not defined')
+        called = function
+        return _Callable(lambda arguments: lambda scope: called(*[argument(scope) for argument in arguments]))
+
+
+class _Callable:
+    """A function or method, which may have arguments."""
+
+    __slots__ = ("_bind",)
+
+    def __init__(self, bind: Callable[[tuple[_Value, ...]], _Value]) -> None:
+        self._bind = bind
+
+    def __call__(self, arguments: tuple[_Value, ...]) -> _Value:
+        return self._bind(arguments)
+
+
+def _leave(how: type[Exception]) -> _Run:
+    def run(scope: _Scope) -> None:
+        raise how
+
+    return run
+
+
+def _constant(value: Any) -> _Value:
+    return lambda scope: value
+
+
+def _field(name: str, holder: _Value) -> Callable[[tuple[_Value, ...]], _Value]:
+    return lambda arguments: (
+        lambda scope: scope.caller.field(holder(scope), name, [argument(scope) for argument in arguments])
+    )
+
+
+def _logic(name: str, arguments: tuple[_Value, ...]) -> _Value:
+    """C{and} returns the first empty argument, C{or} the first that is not empty, otherwise both return the last."""
+    if not arguments:
+        raise BadTemplate(f"wrong number of args for {name}: want at least 1 got 0")
+
+    def value(scope: _Scope) -> Any:
+        for argument in arguments:
+            found = argument(scope)
+            if is_true(found) == (name == "or"):
+                break
+        return found
+
+    return value
+
+
+def _number(text: str) -> int | float:
+    try:
+        return int(text, 0)
+    except ValueError:
+        pass
+    try:
+        return int(text, 8) if text.lstrip("+-").isdigit() else float(text)
+    except ValueError:
+        raise BadTemplate(f"bad number syntax: {text!r}") from None

@@ -1,0 +1,84 @@
+"""
+Deletes expired ACL tokens.
+
+Source: Consul's documentation of token expiration.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import islice
+from typing import TYPE_CHECKING, Any
+
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.python.failure import Failure
+
+from txconsul.language.go.time import unpack_time
+from txconsul.leader.state_watcher import StateWatcher
+from txconsul.records.acl.objects import ACLTokenBatchDeleteRequest
+from txconsul.records.command import Command
+from txconsul.state.commands import encode_command
+from txconsul.state.db.watches import table
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
+
+#: Tokens deleted by one command.
+BATCH = 4096
+#: The longest time between two checks, in seconds, because the time of day may jump.
+LOOK_SECONDS = 60.0
+#: How much later than its expiration a token may be deleted, in seconds.
+LATE_SECONDS = 0.1
+#: Seconds between two commands.
+PAUSE_SECONDS = 1.0
+_NANOSECONDS = 1_000_000_000
+
+
+class ACLExpiry(StateWatcher):
+    """While leading: delete tokens when they expire."""
+
+    name = "acl-expiry"
+
+    def __init__(
+        self,
+        store: Store,
+        propose: Callable[[bytes, object], Deferred[Any]],
+        *,
+        with_global: bool,
+        wall: Callable[[], bytes],
+        clock: IReactorTime,
+    ) -> None:
+        """
+        @param propose: see L{txconsul.door.server_context.Consensus.propose}.
+        @param with_global: whether to delete global tokens too, which is the primary datacenter's duty.
+        @param wall: the time of day, as Go's 15 bytes.
+        """
+        super().__init__(store, clock)
+        self._propose = propose
+        self._localities = (True, False) if with_global else (True,)
+        self._wall = wall
+
+    def _check(self) -> None:
+        """Delete expired tokens, then wait for the next expiration or for a change of the tokens."""
+        self._unwatch()
+        acl, now = self._store.tables.acl, self._wall()
+        for local in self._localities:
+            ended = [*islice(acl.expiring.before(now, local=local), BATCH)]
+            if ended:
+                self._delete(tuple([acl.tokens.rows[secret].accessor_id for secret in ended]))
+                return
+        ends = [acl.expiring.first(local=local) for local in self._localities]
+        left = [unpack_time(now[:1] + end + now[13:]) - unpack_time(now) for end in ends if end is not None]
+        if left:
+            self._check_in(min(LOOK_SECONDS, max(LATE_SECONDS, min(left) / _NANOSECONDS)))
+        self._watch_keys(table("acl-tokens"))
+
+    def _delete(self, accessors: tuple[str, ...]) -> None:
+        self._log.info("Deleting expired tokens: {number}", number=len(accessors))
+        request = ACLTokenBatchDeleteRequest(token_ids=accessors)
+        done = self._propose(encode_command(Command.ACL_TOKEN_DELETE, request), request)
+        done.addErrback(self._not_deleted).addCallback(lambda _: self._check_in(PAUSE_SECONDS))
+
+    def _not_deleted(self, reason: Failure) -> None:
+        self._log.error("Cannot delete expired tokens: {error}", error=reason.getErrorMessage())

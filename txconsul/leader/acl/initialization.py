@@ -1,0 +1,128 @@
+"""
+Creates the initial ACL objects: the built-in policies, the initial management token and the anonymous token.
+
+Source: Consul's documentation of the ACL system and of C{acl.tokens.initial_management}.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from txconsul.driver import Alarm
+from txconsul.errors import InvalidRequest
+from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET, BUILTIN_POLICIES, MANAGEMENT
+from txconsul.records.acl.objects import (
+    ACLLink,
+    ACLPolicyBatchSetRequest,
+    ACLToken,
+    ACLTokenBatchSetRequest,
+    ACLTokenBootstrapRequest,
+)
+from txconsul.records.base import Record
+from txconsul.records.command import Command
+from txconsul.state.acl.hashes import policy_hash, token_hash
+from txconsul.state.commands import encode_command
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
+
+#: Seconds before a failed write is repeated.
+RETRY_SECONDS = 5.0
+
+
+class ACLInitialization(Service):
+    """While leading in the primary datacenter: create the initial ACL objects if they are missing."""
+
+    name = "acl-beginning"
+    _log = Logger("txconsul.leader")
+
+    def __init__(
+        self,
+        store: Store,
+        propose: Callable[[bytes, object], Deferred[Any]],
+        *,
+        initial: str,
+        new_id: Callable[[], str],
+        wall: Callable[[], bytes],
+        clock: IReactorTime,
+    ) -> None:
+        """
+        @param propose: see L{txconsul.door.server_context.Consensus.propose}.
+        @param initial: the secret of the initial management token; empty for none.
+        @param wall: the time of day, as Go's 15 bytes.
+        """
+        self._store = store
+        self._propose = propose
+        self._initial = initial
+        self._new_id = new_id
+        self._wall = wall
+        self._clock = clock
+        self._alarm = Alarm(clock, self._begin)
+
+    def startService(self) -> None:
+        """Leadership was gained."""
+        super().startService()
+        self._begin()
+
+    def stopService(self) -> None:
+        """Leadership was lost."""
+        super().stopService()
+        self._alarm.cancel()
+
+    def _begin(self) -> None:
+        Deferred.fromCoroutine(self._write()).addErrback(self._not_written)
+
+    def _not_written(self, reason: Failure) -> None:
+        if self.running:
+            self._log.error("Cannot initialize the ACL system yet: {error}", error=reason.getErrorMessage())
+            self._alarm.set(self._clock.seconds() + RETRY_SECONDS)
+
+    async def _apply(self, command: Command, request: Record) -> None:
+        await self._propose(encode_command(command, request), request)
+
+    async def _write(self) -> None:
+        acl = self._store.acl_policies
+        for id, policy in BUILTIN_POLICIES.items():
+            present = acl.policy(id)[1]
+            if present is None or present.rules != policy.rules:
+                if present is not None:
+                    policy = replace(policy, name=present.name, description=present.description)
+                policy = replace(policy, hash=policy_hash(policy))
+                await self._apply(Command.ACL_POLICY_SET, ACLPolicyBatchSetRequest(policies=(policy,)))
+        if self._initial and self._store.acl_tokens.with_secret(self._initial)[1] is None:
+            await self._write_initial()
+        if self._store.acl_tokens.with_secret(ANONYMOUS_SECRET)[1] is None:
+            token = self._dated(
+                ACLToken(accessor_id=ANONYMOUS, secret_id=ANONYMOUS_SECRET, description="Anonymous Token")
+            )
+            await self._apply(Command.ACL_TOKEN_SET, ACLTokenBatchSetRequest(tokens=(token,)))
+
+    def _dated(self, token: ACLToken) -> ACLToken:
+        return replace(token, create_time=self._wall(), hash=token_hash(token))
+
+    async def _write_initial(self) -> None:
+        """Bootstrap the ACL system with the initial token, or add the token if that was done already."""
+        token = self._dated(
+            ACLToken(
+                accessor_id=self._new_id(),
+                secret_id=self._initial,
+                description="Initial Management Token",
+                policies=(ACLLink(id=MANAGEMENT),),
+            )
+        )
+        if not self._store.acl_tokens.bootstrapped:
+            try:
+                await self._apply(Command.ACL_BOOTSTRAP, ACLTokenBootstrapRequest(token=token))
+            except InvalidRequest as error:
+                self._log.warn("The ACL system was bootstrapped already: {error}", error=error)
+            else:
+                return
+        await self._apply(Command.ACL_TOKEN_SET, ACLTokenBatchSetRequest(tokens=(token,)))

@@ -1,0 +1,1 @@
+"""The leader's duties for the catalog: members and their coordinates."""

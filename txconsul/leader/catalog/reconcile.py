@@ -1,0 +1,300 @@
+"""
+Keeps the catalog and the Raft servers consistent with the gossip pool.
+
+It checks all members when leadership is gained and then every minute, and a single member when gossip reports a change.
+
+Source: Consul's documentation of its architecture; see L{txconsul.leader.catalog.member_registration} for the registrations.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred, DeferredList, maybeDeferred
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from txconsul.interfaces import ICaller
+from txconsul.leader.autopilot import Group
+from txconsul.leader.catalog import member_registration
+from txconsul.leader.catalog.member_index import MemberIndex, node_id_of
+from txconsul.leader.catalog.member_registration import Write
+from txconsul.leader.raft_membership import RaftMembership
+from txconsul.metrics.metrics import Metrics
+from txconsul.raft.autopilot import Change, ChangeKind, TooManyRemovals, addition, moves
+from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
+from txconsul.records.query import ITSELF
+from txconsul.serf.messages import Status
+from txconsul.serf.server_members import ServerParts, server_of
+
+if TYPE_CHECKING:
+    from txconsul.consensus import Consensus
+    from txconsul.serf.members import Member
+    from txconsul.state.store import Store
+
+#: Seconds between two checks of all members (Consul's value), and before a new leader deregisters nodes that are not in
+#: the pool: after a restart of all servers, or a restored snapshot, they may join it a moment later.
+INTERVAL_SECONDS = 60.0
+#: Seconds before a failed write is repeated.
+RETRY_SECONDS = 5.0
+#: How many members are checked in one reactor turn and written in one batch.
+MEMBERS_PER_TURN = 32
+
+
+class Reconcile(Service):
+    """While leading: register and deregister members."""
+
+    name = "reconcile"
+    _log = Logger("txconsul.leader")
+
+    def __init__(
+        self,
+        store: Store,
+        door: ICaller,
+        consensus: Consensus,
+        tending: RaftMembership,
+        group: Group,
+        registration: RegisterRequest,
+        clock: IReactorTime,
+        *,
+        guarded: bool = False,
+        metrics: Metrics | None = None,
+    ) -> None:
+        """
+        @param registration: the registration of this server's own node.
+        @param guarded: whether ACLs are enabled. Then this server registers only what it registers for any other node,
+            and its agent adds the rest with its own token.
+        """
+        self._store = store
+        self._door = door
+        self._consensus = consensus
+        self._tending = tending
+        self._group = group
+        self._own = registration
+        self._clock = clock
+        self._guarded = guarded
+        self._timer: IDelayedCall | None = None
+        self._turn: IDelayedCall | None = None
+        #: The pending checks, by node name. A newer one replaces an older one.
+        self._waiting: dict[str, Callable[[], Deferred[Any] | None]] = {}
+        self._members = MemberIndex()
+        self._busy = False
+        self._retry = False
+        metrics = metrics or Metrics()
+        self._took = metrics.sample("leader.reconcile")
+        self._took_for_member = metrics.sample("leader.reconcileMember")
+        #: When the current check of all members began.
+        self._began: float | None = None
+        #: Before this time, nodes that are not in the pool are not deregistered.
+        self._forgets_from = 0.0
+
+    def change(self, registration: RegisterRequest) -> None:
+        """Use this registration for the own node from now on."""
+        self._own = registration
+
+    def startService(self) -> None:
+        """Leadership was gained."""
+        super().startService()
+        self._retry = False
+        self._forgets_from = self._clock.seconds() + INTERVAL_SECONDS
+        self._look_at_all()
+        if self._turn is not None and self._turn.active():  # run the first batch at once: clients wait for this node
+            self._turn.cancel()
+            self._look_at_some()
+
+    def stopService(self) -> None:
+        """Leadership was lost: the next leader checks all members."""
+        super().stopService()
+        self._waiting.clear()
+        self._members = MemberIndex()
+        self._began = None
+        for call in (self._timer, self._turn):
+            if call is not None and call.active():
+                call.cancel()
+
+    # ---- scheduling ----
+
+    def member_changed(self, member: Member, *, reaped: bool = False) -> None:
+        """Gossip reports a change of a member. @param reaped: whether the member was forgotten."""
+        if not self.running:
+            return
+        if reaped:
+            self._members.remove(member.name)
+            self._wait(member.name, partial(self._look_at_reaped, replace(member, status=Status.LEFT)))
+        else:
+            self._members.put(member)
+            self._wait(member.name, partial(self._look_at, member))
+        for renamed in self._members.with_id(node_id_of(member)):
+            self._wait(renamed.name, partial(self._look_at, renamed))
+
+    def _look_at_all(self) -> None:
+        self._timer = self._clock.callLater(INTERVAL_SECONDS, self._look_at_all)
+        self._began = self._clock.seconds()
+        # The own node first: a leader with a new address must not be removed because another server has its old one.
+        members = sorted(self._group.members(), key=lambda member: not self._is_own(member))
+        self._members = MemberIndex(members)
+        self._waiting.update({member.name: partial(self._look_at, member) for member in members})
+        self._next()
+        if self._members.get(self._own.node) is None:  # before the pool is open, no other member is known
+            self._wait(self._own.node, self._look_at_own)
+            return
+        if self._clock.seconds() >= self._forgets_from:
+            for node in self._store.tables.nodes.rows.values():
+                if member_registration.is_forgotten(self._store, self._members, node.node):
+                    self._wait(node.node, partial(self._forget, node.node))
+
+    def _wait(self, name: str, look: Callable[[], Deferred[Any] | None]) -> None:
+        self._waiting[name] = look
+        self._next()
+
+    def _next(self) -> None:
+        """Schedule the next batch, unless one is being written."""
+        if self.running and self._waiting and not self._busy and (self._turn is None or not self._turn.active()):
+            self._turn = self._clock.callLater(0, self._look_at_some)
+
+    def _look_at_some(self) -> None:
+        self._busy = True
+        batch = [(name, self._waiting.pop(name)) for name in [*islice(self._waiting, MEMBERS_PER_TURN)]]
+        began = self._clock.seconds()
+        looks = [
+            maybeDeferred(look).addErrback(self._not_done, name).addCallback(self._member_done, began)
+            for name, look in batch
+        ]
+        DeferredList(looks).addCallback(self._looked)
+
+    def _member_done(self, _: object, began: float) -> None:
+        self._took_for_member.add((self._clock.seconds() - began) * 1000)
+
+    def _looked(self, _: object) -> None:
+        self._busy = False
+        if self._began is not None and not self._waiting:
+            self._took.add((self._clock.seconds() - self._began) * 1000)
+            self._began = None
+        self._next()
+        if self._retry and self.running and not self._waiting and self._timer is not None:
+            self._retry = False
+            self._timer.reset(RETRY_SECONDS)
+
+    def _not_done(self, reason: Failure, name: str) -> None:
+        self._retry = True
+        if self.running:
+            self._log.warn("Cannot reconcile member node={node}: {error}", node=name, error=reason.getErrorMessage())
+
+    # ---- one member ----
+
+    def _look_at(self, member: Member) -> Deferred[Any] | None:
+        return self._after(self._update_group(member), lambda: self._update_node(member.name, self._members))
+
+    def _look_at_reaped(self, member: Member) -> Deferred[Any] | None:
+        """@param member: it has left, and is no longer in the index."""
+        return self._after(
+            self._update_group(member),
+            lambda: self._update_node(member.name, MemberIndex([member, *self._members.named(member.name)])),
+        )
+
+    def _update_node(self, name: str, members: MemberIndex) -> Deferred[Any] | None:
+        """Update the node of this name. Its member may have the name in another case."""
+        store, datacenter = self._store, self._own.datacenter
+        member = member_registration.member_of(store, members, name)
+        if member is None or not self._is_ours(member, server_of(member)):
+            return None
+        if member.status is Status.FAILED:
+            return self._write(member_registration.failed(store, self._members, datacenter, name))
+        if member.status is Status.LEFT and not self._is_own(member):  # the next leader deregisters this server
+            return self._write(member_registration.gone(store, datacenter, name))
+        if member.status is not Status.ALIVE:
+            return None
+        if self._is_own(member) and not self._guarded:
+            return self._look_at_own()
+        registration = member_registration.gossiped_registration(store, datacenter, member)
+        return self._write(member_registration.alive(store, self._members, registration))
+
+    def _is_own(self, member: Member) -> bool:
+        return member.name == self._own.node
+
+    def _look_at_own(self) -> Deferred[Any] | None:
+        own = member_registration.first_words(self._own) if self._guarded else self._own
+        return self._write(member_registration.alive(self._store, self._members, own))
+
+    def _forget(self, name: str) -> Deferred[Any] | None:
+        if not member_registration.is_forgotten(self._store, self._members, name):  # it has joined meanwhile
+            return None
+        return self._write(member_registration.gone(self._store, self._own.datacenter, name))
+
+    def _is_ours(self, member: Member, server: ServerParts | None) -> bool:
+        """Whether this is an agent of this datacenter. The pool may have others, which are not in the catalog."""
+        if server is not None:
+            return server.datacenter == self._own.datacenter
+        return member.tags.get("role") == "node" and member.tags.get("dc") == self._own.datacenter
+
+    # ---- the Raft servers ----
+
+    def _update_group(self, member: Member) -> Deferred[None] | None:
+        server = server_of(member)
+        if server is None or not self._is_ours(member, server):
+            return None
+        if member.status is Status.ALIVE:
+            return self._add(member, server)
+        # A renamed server has the same ID under its new name.
+        is_renamed = any(other.status is not Status.LEFT for other in self._members.with_id(server.id))
+        if member.status is Status.LEFT and not is_renamed and not self._is_own(member):
+            return self._remove(server)
+        return None
+
+    def _add(self, member: Member, server: ServerParts) -> Deferred[None] | None:
+        """Add a server to the Raft group, with its present address."""
+        if server.bootstrap and any(
+            other.bootstrap
+            for known in self._group.members()
+            if known.name != member.name and (other := server_of(known)) is not None and other.id != server.id
+        ):
+            self._log.error("Two servers are in bootstrap mode, only one may be: not adding {name}", name=member.name)
+            return None
+        if any(
+            (known.id, known.address) == (server.id, server.address) for known in self._consensus.configuration.servers
+        ):
+            return None
+
+        def join() -> list[Change]:
+            try:
+                changes = addition(self._consensus.configuration, server.id, server.address)
+            except TooManyRemovals as error:
+                self._log.error("Cannot add server {name}: {error}", name=member.name, error=error)
+                return []
+            return [change._replace(name=member.name) if change.id == server.id else change for change in changes]
+
+        carry_out = self._tending.carry_out
+        done = carry_out(lambda: moves(self._consensus.configuration, self._group.servers()))
+        return done.addCallback(lambda _: carry_out(join)).addCallback(lambda _: carry_out(self._tending.dead))
+
+    def _remove(self, server: ServerParts) -> Deferred[None] | None:
+        """Remove a gone server from the Raft group."""
+        if all(known.id != server.id for known in self._consensus.configuration.servers):
+            return None
+        change = Change(ChangeKind.REMOVE, server.id, server.address, server.short_name)
+        return self._tending.carry_out(lambda: [change])
+
+    # ---- writing ----
+
+    def _after(self, before: Deferred[None] | None, write: Callable[[], Deferred[Any] | None]) -> Deferred[Any] | None:
+        """Write when the change of the Raft group is done."""
+        return write() if before is None else before.addCallback(lambda _: write())
+
+    def _write(self, requests: list[Write]) -> Deferred[None] | None:
+        return Deferred.fromCoroutine(self._write_in_order(requests)) if requests else None
+
+    async def _write_in_order(self, requests: list[Write]) -> None:
+        for request in requests:
+            method = "Catalog.Register"
+            if isinstance(request, DeregisterRequest):
+                method = "Catalog.Deregister"
+                self._log.info("Deregistering node={node}, it left the gossip pool", node=request.node)
+            elif request.node != self._own.node and request.check is not None:
+                self._log.info("Member changed node={node} status={how}", node=request.node, how=request.check.status)
+            await maybeDeferred(self._door.call, method, request, ITSELF)

@@ -1,0 +1,1 @@
+"""The leader's duties for keys and sessions."""

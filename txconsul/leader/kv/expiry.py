@@ -1,0 +1,145 @@
+"""
+Deletes expired keys.
+
+The log has ordinary commands for that, which delete a key if its index is unchanged. But a write that only renews the
+time of expiry keeps the index (L{txconsul.state.kv.keys}). So no deletion is proposed while such a write is under way.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any
+
+from twisted.internet.defer import DeferredList
+from twisted.internet.interfaces import IReactorTime
+
+from txconsul.errors import Unavailable
+from txconsul.leader.state_watcher import StateWatcher
+from txconsul.records.command import Command
+from txconsul.records.kv.keys import DirEntry, KVSRequest
+from txconsul.records.txn import TxnRequest
+from txconsul.state.commands import encode_command
+from txconsul.state.schema.expiring_keys import NEXT_EXPIRY
+
+if TYPE_CHECKING:
+    from txconsul.consensus import Consensus
+    from txconsul.state.store import Store
+
+#: Keys deleted in one turn: about 5 ms of work.
+BATCH = 100
+#: The longest time between two checks, in seconds, because the time of day may jump.
+LOOK_SECONDS = 0.5
+#: Seconds until a key is checked again that is being written, or could not be deleted.
+RETRY_SECONDS = 0.1
+#: Since this release, a server knows when keys expire. The release of Consul's own servers counts as zero.
+RELEASE = (0, 1, 0)
+#: Seconds for which the list of Consul's servers is kept.
+KNOWN_SECONDS = 1.0
+_MILLISECOND = 1_000_000
+
+
+class KeyExpiry(StateWatcher):
+    """While leading: delete keys when they expire."""
+
+    name = "key-expiry"
+
+    def __init__(
+        self,
+        store: Store,
+        consensus: Consensus,
+        releases: Callable[[], Mapping[str, tuple[int, int, int]]],
+        wall_ns: Callable[[], int],
+        clock: IReactorTime,
+    ) -> None:
+        """
+        @param releases: see L{txconsul.leader.autopilot.Group}.
+        @param wall_ns: the time of day, in ns since 1970.
+        """
+        super().__init__(store, clock)
+        self._consensus = consensus
+        self._releases = releases
+        self._wall_ns = wall_ns
+        self._deleting = False
+        self._others: list[str] = []
+        self._known_until = float("-inf")
+
+    def startService(self) -> None:
+        """Leadership was gained."""
+        self._deleting = False
+        super().startService()
+
+    def other_servers(self) -> list[str]:
+        """See L{txconsul.door.leader_context.ExpirySupport}."""
+        now = self._clock.seconds()
+        if now >= self._known_until:
+            known, servers = self._releases(), self._consensus.configuration.servers
+            # A server that is down may be unknown to gossip. That is no reason to refuse writes.
+            self._others = [server.address for server in servers if known.get(server.id, RELEASE) < RELEASE]
+            self._known_until = now + KNOWN_SECONDS
+        return self._others
+
+    def _check(self) -> None:
+        """Delete what has expired, then wait for the next key."""
+        self._unwatch()
+        if self._deleting:
+            return
+        keys, now = self._store.tables.expiring_keys, self._wall_ns() // _MILLISECOND
+        first = keys.first()
+        if 0 < first <= now:
+            self._delete(now)
+        elif first:
+            self._check_in(min(LOOK_SECONDS, (first - now) / 1000))
+        self._watch_keys(NEXT_EXPIRY)
+
+    def _delete(self, now: int) -> None:
+        proposed = self._consensus.unapplied()
+        if proposed is None:  # a snapshot is being restored
+            self._check_in(RETRY_SECONDS)
+            return
+        writes = _writes(proposed)
+        deletions = []
+        for key in self._store.tables.expiring_keys.until(now):
+            entry = self._store.tables.kv.get(key)
+            if entry is None or not 0 < entry.expires_at <= now:
+                continue  # its tree was deleted a moment ago
+            if not any(_may_renew(entry, *write) for write in writes.get(key, ())):
+                expired = DirEntry(key=key, modify_index=entry.modify_index, expires_at=entry.expires_at)
+                request = KVSRequest(op="delete-cas", dir_ent=expired)
+                deletions.append(self._consensus.propose(encode_command(Command.KVS, request), request))
+                if len(deletions) == BATCH:
+                    break
+        if not deletions:
+            self._check_in(RETRY_SECONDS)
+            return
+        self._deleting = True
+        DeferredList(deletions, consumeErrors=True).addCallback(self._deleted)
+
+    def _deleted(self, results: list[tuple[bool, Any]]) -> None:
+        self._deleting = False
+        failed = next((result for done, result in results if not done), None)
+        if failed is not None and self.running and not failed.check(Unavailable):
+            self._log.error("Cannot delete expired keys: {error}", error=failed.getErrorMessage())
+        self._check_in(0 if failed is None else RETRY_SECONDS)
+
+
+def _writes(proposed: list[object]) -> dict[bytes, list[tuple[str, DirEntry]]]:
+    """The operations on each key in commands that are not applied yet."""
+    found: dict[bytes, list[tuple[str, DirEntry]]] = {}
+    for record in proposed:
+        if isinstance(record, KVSRequest):
+            found.setdefault(record.dir_ent.key, []).append((record.op, record.dir_ent))
+        elif isinstance(record, TxnRequest):
+            for op in record.ops or ():
+                if op.kv is not None:
+                    found.setdefault(op.kv.dir_ent.key, []).append((op.kv.verb, op.kv.dir_ent))
+    return found
+
+
+def _may_renew(entry: DirEntry, op: str, written: DirEntry) -> bool:
+    """
+    Whether a write may change the time of expiry without the index. Others are no danger: they change the index, or
+    fail.
+    """
+    if op not in ("set", "cas") and not (op == "lock" and written.session == entry.session):
+        return False
+    return (written.value or b"") == (entry.value or b"") and written.flags == entry.flags

@@ -1,0 +1,294 @@
+"""
+Replication of keys from another datacenter, which may run Consul: the setting C{kv_replication}.
+
+Each round reads all keys of the source by a blocking query, and writes only the differences, by ordinary transactions.
+Locks are not copied, and neither are times of expiry: a key that expires is deleted here when the source has deleted
+it. (A write that only renews this time wakes no blocking query, so a copied time could be too early.)
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from twisted.internet.defer import DeferredList
+from twisted.internet.task import deferLater
+
+from txconsul.door import long_reads
+from txconsul.errors import InvalidRequest, TxconsulError
+from txconsul.language.duration import SECOND
+from txconsul.language.go.quote import quote
+from txconsul.leader.replication import (
+    PAUSE_SECONDS,
+    REQUESTS_AT_ONCE,
+    Replication,
+    ask_datacenter,
+    is_anonymous,
+    may_read,
+    run_steps,
+)
+from txconsul.metrics.metrics import Gauge
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.command import Command
+from txconsul.records.kv.keys import DirEntry, KeyRequest
+from txconsul.records.kv.replication import KeyCopy, KeyReplication, KeyReplicationStatus, KeySet
+from txconsul.records.query import QueryOptions
+from txconsul.records.raft.log import NO_TIME
+from txconsul.records.txn import TxnKVOp, TxnOp, TxnRequest
+from txconsul.state.commands import encode_command
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
+    from txconsul.state.store import Store
+
+#: How long a query waits for a change. It may have reached a server that has lost its datacenter, and would see none.
+WAIT_SECONDS = 60.0
+#: Operations in a transaction, and the bytes of values after which it ends: Consul's first limits, which hold for every
+#: version.
+OPS_MAX = 64
+VALUE_BYTES = 512 * 1024
+#: Transactions that are written to the log together.
+PROPOSED_AT_ONCE = 4
+#: The longest pause after errors: short, so that the keys are equal soon after a cut.
+RETRY_SECONDS_MAX = 1.0
+#: Each round reads all keys. This pause for each of them limits the work for keys that change all the time.
+PAUSE_SECONDS_PER_KEY = 30e-6
+#: Seconds between two checks for a circle.
+CHECK_SECONDS = 60.0
+#: The same where the source runs Consul, which logs an error for each.
+CHECK_CONSUL_SECONDS = 3600.0
+#: How many datacenters are asked in such a check.
+ASKED_MAX = 16
+
+
+class KeyReplicator(Replication):
+    """While leading: copy the keys with one prefix."""
+
+    retry_max = RETRY_SECONDS_MAX
+
+    def __init__(self, server: ServerContext, copied: KeyReplication, wall: Callable[[], bytes]) -> None:
+        """@param wall: the time of day, as Go's 15 bytes."""
+        super().__init__(server, f"keys below {quote(copied.destination)}", copied.source_datacenter)
+        self._copied = copied
+        self._wall = wall
+        self._keys = 0
+        self._check_at = 0.0
+        self._last_success = NO_TIME
+        #: Since when the keys may differ; None while they are equal.
+        self._behind_since: float | None = None
+        server.metrics.gauges(self._gauges)
+
+    def startService(self) -> None:
+        """See L{Replication}."""
+        self._behind_since = self._check_at = self._server.clock.seconds()
+        self._last_success = NO_TIME
+        super().startService()
+
+    # ---- the state ----
+
+    @property
+    def _lag(self) -> float:
+        """For how many seconds the keys have not been known to be equal."""
+        return 0.0 if self._behind_since is None else self._server.clock.seconds() - self._behind_since
+
+    @property
+    def status(self) -> KeyReplicationStatus:
+        """See there."""
+        copied = self._copied
+        return KeyReplicationStatus(
+            prefix=copied.prefix,
+            source_datacenter=copied.source_datacenter,
+            destination=copied.destination,
+            exclude=copied.exclude,
+            index=self.index,
+            lag=round(self._lag * SECOND),
+            last_success=self._last_success,
+            error=self._problem,
+        )
+
+    def _gauges(self) -> Iterator[Gauge]:
+        if self.running:
+            labels = (("prefix", self._copied.destination),)
+            yield Gauge("kv.replication.status", int(self.index > 0 and not self.lack), labels)
+            yield Gauge("kv.replication.lag", self._lag, labels)
+
+    # ---- one round ----
+
+    def pause(self) -> float:
+        """See L{Replication}."""
+        return max(PAUSE_SECONDS, self._keys * PAUSE_SECONDS_PER_KEY)
+
+    def report(self, error: TxconsulError | None) -> None:
+        """See L{Replication}."""
+        if error is None and not self.lack:
+            self._behind_since, self._last_success = None, self._wall()
+        else:
+            self._is_behind()
+
+    def _is_behind(self) -> None:
+        if self._behind_since is None:
+            self._behind_since = self._server.clock.seconds()
+
+    async def copy(self, seen: int) -> int:
+        """See L{Replication}. All keys are compared in every round, which also undoes what others changed here."""
+        server, copied = self._server, self._copied
+        if server.clock.seconds() >= self._check_at:
+            runs_consul = await self._refuse_circle()
+            self._check_at = server.clock.seconds() + (CHECK_CONSUL_SECONDS if runs_consul else CHECK_SECONDS)
+        request = KeyRequest(
+            datacenter=copied.source_datacenter,
+            key=copied.prefix.encode(),
+            options=QueryOptions(min_query_index=seen, max_query_time=round(WAIT_SECONDS * SECOND)),
+        )
+        answer = await ask_datacenter(server, "KVS.List", request, copied.token)
+        index, hidden, rows = int(answer.index), answer.hidden, [*answer.value]
+        del answer  # others may have it, so only the copy of the list can be emptied
+        if index != seen:
+            self._is_behind()
+        self._keys = len(rows)
+        gone, changed = await run_steps(server, differences(server.store, copied, rows))
+        if is_anonymous(server, copied.token):
+            hidden = hidden or not await self._may_read_all(gone)
+        self.lack = ""
+        if hidden:
+            gone = []  # keys that this token cannot read may still exist
+            self.lack = (
+                f"the token may not read all keys below {quote(copied.prefix)}, so no key is deleted here. It needs"
+                f' key_prefix {quote(copied.prefix)} {{ policy = "read" }}'
+            )
+        written, rest = len(changed), transactions(server.status.datacenter, gone, changed)
+        while some := [*islice(rest, PROPOSED_AT_ONCE)]:
+            proposed = [server.consensus.propose(encode_command(Command.TXN, one), one) for one in some]
+            for succeeded, result in await DeferredList(proposed, consumeErrors=True):
+                if not succeeded:
+                    result.raiseException()
+            await deferLater(server.clock, 0)  # other requests come in between
+        if gone or written:
+            self._log.info(
+                "Replicated {name} from datacenter={datacenter}: {written} written, {deleted} deleted",
+                name=self._name,
+                datacenter=self._source,
+                written=written,
+                deleted=len(gone),
+            )
+        return index
+
+    async def _may_read_all(self, keys: list[bytes]) -> bool:
+        """Whether the token may read the sources of these local keys."""
+        copied = self._copied
+        prefix, length = copied.prefix.encode(), len(copied.destination.encode())
+        for start in range(0, len(keys), REQUESTS_AT_ONCE):
+            requests = [
+                KeyRequest(datacenter=self._source, key=prefix + key[length:])
+                for key in keys[start : start + REQUESTS_AT_ONCE]
+            ]
+            if not all(await may_read(self._server, "KVS.Get", requests, copied.token)):
+                return False
+        return True
+
+    # ---- circles ----
+
+    async def _refuse_circle(self) -> bool:
+        """
+        Follow the keys to where they come from.
+
+        @return: whether the source runs Consul, which copies nothing.
+        @raise InvalidRequest: they come from here.
+        """
+        here, written = self._server.status.datacenter, self._copied.written
+        ways: list[tuple[KeySet, tuple[str, ...]]] = [(self._copied.read, (here, self._source))]
+        for _ in range(ASKED_MAX):
+            if not ways:
+                break
+            keys, way = ways.pop()
+            try:
+                others = await self._replications_of(way[-1])
+            except TxconsulError as error:
+                if way[-1] != self._source:
+                    continue  # it runs Consul, or is down, which is no reason to stop
+                if "can't find method" in str(error):
+                    return True
+                raise
+            for other in others:
+                common = keys.common(other.written)
+                if common is None:
+                    continue
+                origin, longer = common.renamed(other.destination, other.prefix), (*way, other.source_datacenter)
+                if other.source_datacenter == here and origin.common(written) is not None:
+                    raise InvalidRequest(
+                        f"these keys are copied in a circle, {' from '.join(longer)}. Remove one kv_replication of"
+                        f" {quote(origin.prefix)}, or exclude these keys there"
+                    )
+                ways.append((origin, longer))
+        return False
+
+    async def _replications_of(self, datacenter: str) -> Sequence[KeyCopy]:
+        """What a datacenter copies from others."""
+        request = DCSpecificRequest(datacenter=datacenter)
+        answer = await ask_datacenter(self._server, "KVS.Replications", request, self._copied.token)
+        found: Sequence[KeyCopy] = answer.replications
+        return found
+
+
+def differences(
+    store: Store, copied: KeyCopy, rows: list[DirEntry]
+) -> long_reads.Steps[tuple[list[bytes], list[DirEntry]]]:
+    """
+    Compare the keys of the source with those here.
+
+    @param rows: all keys of the source with the prefix. The list is emptied, because freeing it at once takes long.
+    @return: the keys to delete here, and the entries to write, the last ones first.
+    """
+    old, new = len(copied.prefix.encode()), copied.destination.encode()
+    excluded = tuple(name.encode() for name in copied.exclude)
+    find, names, changed = store.tables.kv.get, set(), []
+    while rows:
+        some = rows[-long_reads.STEP_ROWS :]
+        del rows[-long_reads.STEP_ROWS :]
+        for theirs in some:
+            key = new + theirs.key[old:]
+            if theirs.key.startswith(excluded) or not key:  # a key that is just the prefix may have no name here
+                continue
+            names.add(key)
+            ours = find(key)
+            if ours is None or not _is_same(ours, theirs):
+                lock_index = 0 if ours is None else ours.lock_index
+                changed.append(DirEntry(key=key, flags=theirs.flags, value=theirs.value, lock_index=lock_index))
+        yield
+    excluded = tuple(name.encode() for name in copied.written.exclude)
+    gone: list[bytes] = []
+    for some in long_reads.in_steps(store.kv.list(new)[1]):
+        gone += [ours.key for ours in some if ours.key not in names and not ours.key.startswith(excluded)]
+        yield
+    while names:
+        for _ in range(min(len(names), long_reads.STEP_ROWS)):
+            names.pop()
+        yield
+    return gone, changed
+
+
+def _is_same(ours: DirEntry, theirs: DirEntry) -> bool:
+    return (ours.value or b"") == (theirs.value or b"") and ours.flags == theirs.flags and not ours.expires_at
+
+
+def transactions(datacenter: str, gone: Iterable[bytes], changed: list[DirEntry]) -> Iterator[TxnRequest]:
+    """The transactions that delete and write these keys. Entries are taken from the end of the list."""
+    ops: list[TxnOp] = []
+    size = 0
+
+    def all_ops() -> Iterator[TxnKVOp]:
+        for key in gone:
+            yield TxnKVOp(verb="delete", dir_ent=DirEntry(key=key))
+        while changed:
+            yield TxnKVOp(verb="set", dir_ent=changed.pop())
+
+    for op in all_ops():
+        length = len(op.dir_ent.value or b"")
+        if ops and (len(ops) == OPS_MAX or size + length > VALUE_BYTES):
+            yield TxnRequest(datacenter=datacenter, ops=tuple(ops))
+            ops, size = [], 0
+        ops.append(TxnOp(kv=op))
+        size += length
+    if ops:
+        yield TxnRequest(datacenter=datacenter, ops=tuple(ops))

@@ -1,0 +1,142 @@
+"""
+Destroys sessions that were not renewed within their TTL.
+
+Only the leader has the timers. A new leader restarts the timers of all sessions, so that a change of leaders never ends
+a session early. A session lives for twice its TTL, because Consul promises "at least" the TTL.
+
+Source: Consul's documentation of sessions.
+"""
+
+from __future__ import annotations
+
+import heapq
+from typing import TYPE_CHECKING
+
+from twisted.application.service import Service
+from twisted.internet.defer import maybeDeferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from txconsul.driver import Alarm
+from txconsul.interfaces import ICaller
+from txconsul.language.duration import SECOND, BadDuration, parse_duration
+from txconsul.metrics.metrics import Metrics
+from txconsul.records.kv.sessions import Session, SessionRequest
+from txconsul.records.query import ITSELF
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
+
+#: How many TTLs a session lives without being renewed.
+TTL_MULTIPLIER = 2
+#: Seconds before an expired session that could not be destroyed is tried again; doubled with each attempt.
+RETRY_SECONDS = 10.0
+RETRY_ATTEMPTS = 6
+
+
+class SessionTTL(Service):
+    """
+    The leader's session timers; see L{txconsul.door.leader_context.SessionTimers}.
+
+    The deadlines are in a heap. Outdated ones stay there until they are due, so a renewal costs the same for any number
+    of sessions.
+    """
+
+    name = "session TTL"
+    _log = Logger("txconsul.leader")
+
+    def __init__(
+        self, store: Store, door: ICaller, datacenter: str, clock: IReactorTime, metrics: Metrics | None = None
+    ) -> None:
+        self._took = (metrics or Metrics()).sample("session_ttl.invalidate")
+        self._store = store
+        self._door = door
+        self._datacenter = datacenter
+        self._clock = clock
+        self._deadlines: dict[str, float] = {}
+        self._heap: list[tuple[float, str]] = []
+        self._attempts: dict[str, int] = {}
+        self._alarm = Alarm(clock, self._ring)
+
+    @property
+    def active(self) -> int:
+        """The number of sessions with a timer."""
+        return len(self._deadlines)
+
+    def startService(self) -> None:
+        """Leadership was gained: restart all timers."""
+        super().startService()
+        _, sessions = self._store.sessions.list()
+        for session in sessions:
+            self.renew(session)
+
+    def stopService(self) -> None:
+        """Leadership was lost: the next leader has the timers."""
+        self._deadlines.clear()
+        self._heap.clear()
+        self._attempts.clear()
+        self._alarm.cancel()
+        super().stopService()
+
+    def renew(self, session: Session) -> None:
+        """Restart a session's timer."""
+        ttl = _ttl_seconds(session.ttl)
+        if self.running and ttl > 0:
+            self._attempts.pop(session.id, None)
+            self._set(session.id, self._clock.seconds() + ttl * TTL_MULTIPLIER)
+
+    def forget(self, session_id: str) -> None:
+        """The session was destroyed."""
+        self._deadlines.pop(session_id, None)
+        self._attempts.pop(session_id, None)
+
+    def _set(self, session_id: str, deadline: float) -> None:
+        self._deadlines[session_id] = deadline
+        if len(self._heap) > 64 and len(self._heap) > 4 * len(self._deadlines):
+            self._heap = [(until, session) for session, until in self._deadlines.items()]
+            heapq.heapify(self._heap)
+        else:
+            heapq.heappush(self._heap, (deadline, session_id))
+        self._alarm.set(self._heap[0][0])
+
+    def _ring(self) -> None:
+        now = self._clock.seconds()
+        while self._heap and self._heap[0][0] <= now:
+            deadline, session_id = heapq.heappop(self._heap)
+            if self._deadlines.get(session_id) == deadline:
+                del self._deadlines[session_id]
+                self._expire(session_id)
+        self._alarm.set(self._heap[0][0] if self._heap else None)
+
+    def _expire(self, session_id: str) -> None:
+        if self._store.sessions.get(session_id)[1] is None:
+            return  # it was destroyed because its node or a check is gone
+        request = SessionRequest(datacenter=self._datacenter, op="destroy", session=Session(id=session_id))
+        began = self._clock.seconds()
+
+        def destroyed(_: object) -> None:
+            self._took.add((self._clock.seconds() - began) * 1000)
+            self._log.debug("Session TTL expired: session={id}", id=session_id)
+
+        done = maybeDeferred(self._door.call, "Session.Apply", request, ITSELF)
+        done.addCallbacks(
+            destroyed,
+            self._retry,
+            errbackArgs=(session_id,),
+        )
+
+    def _retry(self, reason: Failure, session_id: str) -> None:
+        attempt = self._attempts.get(session_id, 0)
+        self._log.error("Cannot destroy expired session: session={id} error={why}", id=session_id, why=reason.value)
+        if self.running and attempt < RETRY_ATTEMPTS:
+            self._attempts[session_id] = attempt + 1
+            self._set(session_id, self._clock.seconds() + RETRY_SECONDS * 2**attempt)
+
+
+def _ttl_seconds(text: str) -> float:
+    """A session's TTL in seconds; 0 if it has none."""
+    try:
+        return parse_duration(text) / SECOND if text else 0.0
+    except BadDuration:
+        return 0.0

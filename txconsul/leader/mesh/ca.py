@@ -1,0 +1,405 @@
+"""
+The certificate authority (CA) of the service mesh, on the leader: it signs certificates, initializes the CA of a new
+cluster, and rotates roots.
+
+All lasting data is in the replicated state, in the form of Consul's leaders, so any server can continue. Only requests
+for certificates wait for the CA of a new cluster.
+
+Source: Consul's documentation of its certificate authority and of root rotation.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from cryptography import x509
+from msgspec.structs import replace
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
+from twisted.internet.task import deferLater
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from txconsul.connect import signing
+from txconsul.connect.ca_settings import INTERMEDIATE_TTL, PROVIDERS, AuthoritySettings, settings_for
+from txconsul.connect.certificate_parsing import hex_text, nanoseconds, read_certificate, root_record
+from txconsul.connect.intermediate_certificates import read_intermediate_request
+from txconsul.connect.leaf_signing_requests import LeafSubject, read_leaf_subject
+from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID, SpiffeID, trust_domain
+from txconsul.endpoints.mesh.ca import NotInitialized, SigningTooOften, StateReadOnly
+from txconsul.errors import InvalidRequest
+from txconsul.interfaces import ICAProvider
+from txconsul.language.duration import SECOND, format_duration
+from txconsul.language.go.quote import quote
+from txconsul.language.go.time import format_time, pack_time, unpack_time
+from txconsul.leader.mesh.concurrency_limit import ConcurrencyLimit
+from txconsul.providers.builtin_ca import BuiltinCA, provider_state
+from txconsul.records.command import Command
+from txconsul.records.mesh.ca import CAConfiguration, CALeafRequest, CARequest, CARoot
+from txconsul.records.mesh.certificate_requests import IssuedCert
+from txconsul.records.raft.log import NO_TIME
+from txconsul.state.commands import encode_command
+from txconsul.state.mesh.ca import ROOTS
+from txconsul.storage.disk_thread import Worker
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
+
+#: Seconds before a failed initialization is repeated.
+RETRY_SECONDS = 5.0
+#: Seconds between two removals of old roots.
+PRUNE_SECONDS = 3600.0
+#: Seconds before a failed removal is repeated.
+LOOK_AGAIN_SECONDS = 300.0
+#: The longest time in seconds that a request waits because of the signing rate limit.
+TURN_SECONDS_MAX = 0.5
+#: Leaf certificates that are signed at the same time.
+SIGNING_MAX = 16
+
+
+class CertificateAuthority(Service):
+    """While leading: see L{Authority<txconsul.door.server_context.Authority>}."""
+
+    name = "certificate authority"
+    #: Whether this is the primary datacenter, which has its own root certificates.
+    _is_primary = True
+    _log = Logger("txconsul.leader")
+
+    def __init__(
+        self,
+        store: Store,
+        propose: Callable[[bytes, object], Deferred[Any]],
+        *,
+        datacenter: str,
+        domain: str,
+        first: CAConfiguration,
+        worker: Worker,
+        entropy: Callable[[int], bytes],
+        new_id: Callable[[], str],
+        now: Callable[[], float],
+        clock: IReactorTime,
+    ) -> None:
+        """
+        @param propose: see L{txconsul.door.server_context.Consensus.propose}.
+        @param domain: of DNS.
+        @param first: the initial configuration of a cluster without a CA.
+        @param worker: runs key generation and signing.
+        @param entropy: returns this many unpredictable bytes.
+        @param new_id: returns a random UUID as text.
+        @param now: the time of day, in seconds since 1970.
+        """
+        self._store = store
+        self._propose = propose
+        self._datacenter = datacenter
+        self._domain = domain
+        self._first = first
+        self._worker = worker
+        self._entropy = entropy
+        self._new_id = new_id
+        self._now = now
+        self._clock = clock
+        #: Held during each change of the CA.
+        self._changing = DeferredLock()
+        self._timer: IDelayedCall | None = None
+        self._next_turn = 0.0
+        self._parsing = ConcurrencyLimit(SIGNING_MAX, clock)
+        self._signing = ConcurrencyLimit(SIGNING_MAX, clock)
+
+    # ---- start and stop ----
+
+    def startService(self) -> None:
+        """Leadership was gained."""
+        super().startService()
+        self._try()
+
+    def stopService(self) -> None:
+        """Leadership was lost. Writes in progress fail by themselves."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        super().stopService()
+
+    def _try(self) -> None:
+        self._timer = None
+        self._changing.run(self._begin).addCallbacks(self._initialized, self._not_initialized)
+
+    def _initialized(self, _: object) -> None:
+        self._later(PRUNE_SECONDS, self._prune)
+
+    def _not_initialized(self, reason: Failure) -> None:
+        if self.running:
+            self._log.warn("Cannot initialize the certificate authority: {error}", error=reason.getErrorMessage())
+        self._later(RETRY_SECONDS, self._try)
+
+    def _later(self, seconds: float, call: Callable[[], object]) -> None:
+        if self.running and self._timer is None:
+            self._timer = self._clock.callLater(seconds, call)
+
+    async def _begin(self) -> None:
+        """Initialize the CA if necessary."""
+        if self.running:
+            await self._have_configuration()
+            await self._have_root()
+
+    async def _have_configuration(self) -> None:
+        configuration = self._configuration()
+        if configuration is None:
+            await self._change(CARequest(op="set-config", config=self._first_configuration()))
+        elif "IntermediateCertTTL" not in (configuration.config or {}):
+            settings = {**(configuration.config or {}), "IntermediateCertTTL": format_duration(INTERMEDIATE_TTL)}
+            await self._change(CARequest(op="set-config", config=replace(configuration, config=settings)))
+
+    def _first_configuration(self) -> CAConfiguration:
+        first = replace(self._first, cluster_id=self._first.cluster_id or self._new_id())
+        return replace(first, state=provider_state(first))
+
+    async def _have_root(self) -> None:
+        """Create a root certificate if there is no active one."""
+        if self._active() is None:
+            configuration = self._configured()
+            pem = await self._provider(configuration).root()
+            root = root_record(pem, configuration.provider, configuration.cluster_id)
+            await self._write_roots((*self._roots(), root), configuration)
+            self._log.info("Initialized the certificate authority trust_domain={domain}", domain=self._trust())
+
+    # ---- present state ----
+
+    def _configuration(self) -> CAConfiguration | None:
+        return self._store.tables.ca_config.rows.get("")
+
+    def _configured(self) -> CAConfiguration:
+        """@raise InvalidRequest: the CA is not initialized."""
+        configuration = self._configuration()
+        if configuration is None:
+            raise NotInitialized()
+        return configuration
+
+    def _roots(self) -> tuple[CARoot, ...]:
+        return tuple(self._store.tables.ca_roots.rows.values())
+
+    def _active(self) -> CARoot | None:
+        return next((root for root in self._roots() if root.active), None)
+
+    def _trust(self) -> str:
+        return trust_domain(self._configured().cluster_id)
+
+    def _provider(self, configuration: CAConfiguration) -> ICAProvider:
+        """
+        Return the provider for a configuration.
+
+        @raise InvalidRequest: there is none, or its settings are invalid.
+        """
+        if configuration.provider not in PROVIDERS:
+            raise InvalidRequest(f"could not initialize provider: unknown CA provider {quote(configuration.provider)}")
+        try:
+            settings_for(configuration.provider, configuration.config, self._is_primary)
+        except InvalidRequest as error:
+            raise InvalidRequest(f"error configuring provider: {error}") from None
+        if configuration.provider != "consul":
+            raise InvalidRequest(f"the CA provider {configuration.provider} is not in this release of txconsul")
+        store = self._store
+        return BuiltinCA(
+            configuration,
+            lambda: store.tables.ca_builtin.rows,
+            self._change,
+            self._worker,
+            self._entropy,
+            self._now,
+            self._is_primary,
+        )
+
+    # ---- changes ----
+
+    def _change(self, request: CARequest) -> Deferred[Any]:
+        return self._propose(encode_command(Command.CONNECT_CA, request), request)
+
+    async def _write_roots(self, roots: tuple[CARoot, ...], configuration: CAConfiguration) -> None:
+        present = self._configured()
+        await self._change(
+            CARequest(
+                op="set-roots-config",
+                index=self._store.tables.index(ROOTS),
+                roots=roots,
+                config=replace(configuration, modify_index=present.modify_index),
+            )
+        )
+
+    def configure(self, wanted: CAConfiguration) -> Deferred[None]:
+        """See L{Authority<txconsul.door.server_context.Authority>}."""
+        return self._changing.run(self._configure, wanted)
+
+    async def _configure(self, wanted: CAConfiguration) -> None:
+        await self._begin()
+        present, active = self._configured(), self._active()
+        if wanted.state and wanted.state != present.state:
+            raise StateReadOnly()
+        if (wanted.provider, wanted.config) == (present.provider, present.config):
+            return
+        state = present.state if wanted.provider == present.provider else None
+        wanted = replace(wanted, cluster_id=present.cluster_id, state=state, create_index=0, modify_index=0)
+        provider = self._provider(wanted)
+        wanted = replace(wanted, state=provider_state(wanted))
+        if await self._takes_over(provider, wanted, present, active):
+            self._log.info("The certificate authority has a new root")
+
+    async def _takes_over(
+        self, provider: ICAProvider, wanted: CAConfiguration, present: CAConfiguration, active: CARoot | None
+    ) -> bool:
+        """
+        Switch to a new provider.
+
+        @return: whether its root certificate is a new one.
+        """
+        try:
+            pem = await provider.root()
+            root = root_record(pem, wanted.provider, wanted.cluster_id)
+        except InvalidRequest as error:
+            await provider.forget()
+            raise InvalidRequest(f"error generating CA root certificate: {error}") from None
+        if active is not None and active.id == root.id:
+            await self._change(CARequest(op="set-config", config=wanted))
+            return False
+        old = self._provider(present)
+        try:
+            if not wanted.force_without_cross_signing:
+                root = replace(root, intermediate_certs=(await old.cross_sign(read_certificate(pem)),))
+            now = pack_time(int(self._now() * SECOND))
+            before = [
+                replace(root, active=False, rotated_out_at=now) if root.active else root for root in self._roots()
+            ]
+            await self._write_roots((*before, root), wanted)
+        except InvalidRequest:
+            await provider.forget()
+            raise
+        await old.forget()
+        return True
+
+    def _prune(self) -> None:
+        self._timer = None
+        self._changing.run(self._remove_old_roots).addBoth(self._pruned)
+
+    def _pruned(self, result: object) -> None:
+        if isinstance(result, Failure) and self.running:
+            self._log.warn("Cannot remove old root certificates: {error}", error=result.getErrorMessage())
+        self._later(LOOK_AGAIN_SECONDS if isinstance(result, Failure) else PRUNE_SECONDS, self._prune)
+
+    async def _remove_old_roots(self) -> None:
+        """Remove old roots when all of their leaf certificates have expired."""
+        lifetime = AuthoritySettings.read(self._configured().config).leaf_cert_ttl
+        oldest = int(self._now() * SECOND) - 2 * lifetime
+        roots = self._roots()
+        kept = tuple(
+            root
+            for root in roots
+            if root.active or root.rotated_out_at == NO_TIME or unpack_time(root.rotated_out_at) > oldest
+        )
+        if len(kept) < len(roots):
+            await self._change(CARequest(op="set-roots", index=self._store.tables.index(ROOTS), roots=kept))
+
+    # ---- signing ----
+
+    async def _wait_until_initialized(self) -> None:
+        """Wait until the CA is initialized. @raise NotInitialized: that is not possible yet."""
+        if self._active() is None:
+            await self._changing.run(lambda: None)
+            if self._active() is None:
+                raise NotInitialized()
+
+    async def wanted(self, csr: str) -> LeafSubject:
+        """See L{Authority<txconsul.door.server_context.Authority>}."""
+        await self._wait_until_initialized()
+        async with self._parsing:
+            return await self._worker.run(read_leaf_subject, csr, self._datacenter, self._domain, self._trust())
+
+    async def sign(self, wanted: LeafSubject) -> IssuedCert:
+        """See L{Authority<txconsul.door.server_context.Authority>}."""
+        await self._turn(AuthoritySettings.read(self._configured().config).csr_max_per_second)
+        async with self._signing:
+            return await self._sign(wanted)
+
+    async def _sign(self, wanted: LeafSubject) -> IssuedCert:
+        configuration, root = self._configured(), self._active()
+        if root is None:
+            raise NotInitialized()
+        self._check_time("root", root.not_after)
+        pem = await self._provider(configuration).sign(wanted.request, wanted.names)
+        pem = _with_intermediates(pem, root)
+        request = CALeafRequest(op="increment-index", datacenter=self._datacenter)
+        index = await self._propose(encode_command(Command.CONNECT_CA_LEAF, request, ignorable=True), request)
+        return _issued(pem, wanted, index)
+
+    async def vouch(self, id: SpiffeID, name: str) -> tuple[str, str]:
+        """
+        See L{Authority<txconsul.door.server_context.Authority>}. The signing key is in the state, so every server
+        has it.
+        """
+        configuration, root = self._configured(), self._active()
+        if root is None:
+            raise NotInitialized()
+        key, written = await self._worker.run(signing.new_key, "ec", 256, self._entropy)
+        names = [x509.DNSName(name), x509.UniformResourceIdentifier(str(id))]
+        pem = await self._provider(configuration).vouch(key.public_key(), x509.SubjectAlternativeName(names))
+        return _with_intermediates(pem, root), written
+
+    def _check_time(self, whose: str, until: bytes) -> None:
+        """@raise InvalidRequest: the signing certificate has expired."""
+        if unpack_time(until) < self._now() * SECOND:
+            raise InvalidRequest(f"{whose} expired: certificate expired, expiration date: {format_time(until)}")
+
+    async def sign_intermediate(self, csr: str) -> str:
+        """See L{Authority<txconsul.door.server_context.Authority>}."""
+        await self._wait_until_initialized()
+        request, names = read_intermediate_request(csr, self._trust())
+        pem: str = await self._provider(self._configured()).sign_intermediate(request, names)
+        return pem
+
+    async def _turn(self, rate: float) -> None:
+        """
+        Wait for the signing rate limit.
+
+        @param rate: certificates per second; 0 for no limit.
+        @raise SigningTooOften: the wait would be too long.
+        """
+        if rate <= 0:
+            return
+        now = self._clock.seconds()
+        turn = max(now, self._next_turn)
+        if turn > now + TURN_SECONDS_MAX:
+            raise SigningTooOften()
+        self._next_turn = turn + 1 / rate
+        if turn > now:
+            await deferLater(self._clock, turn - now)
+
+
+def _with_intermediates(pem: str, root: CARoot) -> str:
+    """Return a certificate with its intermediate certificates."""
+    for cert in root.intermediate_certs or ():
+        if cert.strip() not in pem:
+            pem += cert if cert.endswith("\n") else f"{cert}\n"
+    return pem
+
+
+def _issued(pem: str, wanted: LeafSubject, index: int) -> IssuedCert:
+    """Return the description of a new certificate."""
+    certificate, id = read_certificate(pem), wanted.id
+    uri = str(id)
+    if isinstance(id, ServiceID):
+        whose = {"service": id.service, "service_uri": uri}
+    elif isinstance(id, AgentID):
+        whose = {"agent": id.node, "agent_uri": uri}
+    elif isinstance(id, GatewayID):
+        whose = {"kind": "mesh-gateway", "kind_uri": uri}
+    else:
+        whose = {"server_uri": uri}
+    number = certificate.serial_number
+    return IssuedCert(
+        cert_pem=pem,
+        create_index=index,
+        modify_index=index,
+        serial_number=hex_text(number.to_bytes((number.bit_length() + 7) // 8, "big")),
+        valid_after=pack_time(nanoseconds(certificate.not_valid_before_utc)),
+        valid_before=pack_time(nanoseconds(certificate.not_valid_after_utc)),
+        **whose,
+    )

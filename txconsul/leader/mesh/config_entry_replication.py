@@ -1,0 +1,308 @@
+"""
+Replication of config entries, including intentions, from the primary datacenter.
+
+The state machine validates each change against the other entries. So there may be no order in which the differences can
+be written one by one: two services with a route between them cannot change their protocol, for example. The primary
+datacenter got there through intermediate states, and L{rebuild_plan} finds such states, too.
+
+Source: Consul's documentation of configuration entries.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from txconsul.connect.chain_config_entries import CHAIN_KINDS
+from txconsul.door.long_reads import Steps, in_steps
+from txconsul.errors import InvalidRequest
+from txconsul.leader.replication import Change, may_read, run_steps
+from txconsul.records.command import Command
+from txconsul.records.config_entry.api_gateway import BoundAPIGatewayConfigEntry
+from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.exported_services import ExportedServicesConfigEntry
+from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
+from txconsul.records.config_entry.kinds import KINDS
+from txconsul.records.config_entry.mesh import MeshConfigEntry
+from txconsul.records.config_entry.requests import ConfigEntryListAllRequest, ConfigEntryQuery, ConfigEntryRequest
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
+from txconsul.records.query import QueryOptions
+from txconsul.state.machine import StateMachine
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
+
+#: Exported services belong to the primary datacenter only, and each leader computes the bound API gateways itself.
+_KINDS = KINDS.keys() - {ExportedServicesConfigEntry.KIND, BoundAPIGatewayConfigEntry.KIND}
+_INGRESS, _INTENTIONS = "ingress-gateway", "service-intentions"
+#: The kinds that connect services, and so require them to have the same protocol.
+_ROUTING_KINDS = frozenset({*CHAIN_KINDS, _INGRESS})
+
+Key = tuple[str, str]
+
+
+def _key(entry: ConfigEntry) -> Key:
+    return entry.KIND, entry.entry_name.lower()
+
+
+def _is_same(ours: Any, theirs: Any) -> bool:
+    """Compare everything but the indexes and the status, which each datacenter has for itself."""
+    local = {"create_index": ours.create_index, "modify_index": ours.modify_index}
+    if hasattr(ours, "status"):
+        local["status"] = ours.status
+    return bool(replace(theirs, **local) == ours)
+
+
+class ConfigEntries:
+    """See L{ReplicatedType<txconsul.leader.replication.ReplicatedType>}."""
+
+    name = "config entries"
+    metric = "config-entries"
+    method = "ConfigEntry.ListAll"
+    needs_token = False
+    key = staticmethod(_key)
+    is_same = staticmethod(_is_same)
+
+    def __init__(self, server: ServerContext) -> None:
+        self._server = server
+
+    def request(self, datacenter: str, options: QueryOptions) -> ConfigEntryListAllRequest:
+        """All replicated kinds."""
+        return ConfigEntryListAllRequest(datacenter=datacenter, kinds=tuple(sorted(_KINDS)), options=options)
+
+    def present(self) -> list[ConfigEntry]:
+        """The entries of these kinds."""
+        return [entry for entry in self._server.store.tables.config_entries.rows.values() if entry.KIND in _KINDS]
+
+    async def readable(self, records: Sequence[ConfigEntry]) -> list[bool]:
+        """Request each entry by its name."""
+        primary, options = self._server.primary, QueryOptions(allow_stale=True)
+        requests = [
+            ConfigEntryQuery(datacenter=primary, kind=entry.KIND, name=entry.entry_name, options=options)
+            for entry in records
+        ]
+        return await may_read(self._server, "ConfigEntry.Get", requests)
+
+    async def changes(self, gone: Sequence[ConfigEntry], changed: Sequence[ConfigEntry]) -> list[Change]:
+        """One command for each entry."""
+        return self._commands([*map(_deletion, gone), *map(_write, changed)])
+
+    async def recovery(self, refused: Sequence[Change]) -> list[Change]:
+        """See L{rebuild_plan}."""
+        stored = [*self._server.store.tables.config_entries.rows.values()]
+        plan = await run_steps(self._server, rebuild_plan(stored, [request for _, request in refused]))
+        return self._commands(plan)
+
+    def _commands(self, requests: Iterable[ConfigEntryRequest]) -> list[Change]:
+        datacenter = self._server.status.datacenter
+        return [(Command.CONFIG_ENTRY, replace(request, datacenter=datacenter)) for request in requests]
+
+
+def _write(entry: ConfigEntry) -> ConfigEntryRequest:
+    return ConfigEntryRequest(op="upsert", entry=entry)
+
+
+def _deletion(entry: ConfigEntry) -> ConfigEntryRequest:
+    return ConfigEntryRequest(op="delete", entry=entry)
+
+
+def rebuild_plan(
+    stored: Sequence[ConfigEntry], refused: Sequence[ConfigEntryRequest]
+) -> Steps[list[ConfigEntryRequest]]:
+    """
+    Find writes that have the same result as the refused ones. The routing entries around them are deleted and written
+    again: first the nearest ones, then more, until it works on a copy of the entries.
+
+    @return: the writes in their order. If only some of the refused ones can succeed, the others come last, and fail
+        again. If none can, there are no writes, so that no route is deleted in vain.
+    """
+    wanted: dict[Key, ConfigEntry] = {}
+    routes: list[tuple[ConfigEntry, set[str]]] = []
+    for entries in in_steps(stored):
+        wanted |= {_key(entry): entry for entry in entries}
+        routes += [(entry, _services(entry)) for entry in entries if entry.KIND in _ROUTING_KINDS]
+        yield
+    services: set[str] = set()
+    for request in refused:
+        services |= _services(request.entry)
+        if request.op == "delete":
+            wanted.pop(_key(request.entry), None)
+        else:
+            wanted[_key(request.entry)] = request.entry
+    differing = {_key(request.entry) for request in refused}
+    obstacles: list[ConfigEntry] = []
+    plan: list[ConfigEntryRequest] = []
+    while True:
+        for routes_first in (False, True):
+            trial = _Trial(wanted, differing)
+            yield from trial.load(stored)
+            remaining = yield from trial.rebuild(obstacles, routes_first)
+            if not remaining:
+                return trial.writes
+            failed = {_key(request.entry) for request in remaining}
+            written = {_key(request.entry) for request in trial.writes}
+            if not plan and failed < differing and failed.isdisjoint(written):  # none stays in an intermediate state
+                plan = [*trial.writes, *remaining]
+        nearest = [(entry, names) for entry, names in routes if not services.isdisjoint(names)]
+        if len(nearest) == len(obstacles):
+            nearest = routes  # proxy-defaults affects all services
+        if len(nearest) <= len(obstacles):
+            return plan
+        obstacles = [entry for entry, _ in nearest]
+        services.update(*[names for _, names in nearest])
+
+
+def _services(entry: ConfigEntry) -> set[str]:
+    return {name.lower() for name in (entry.entry_name, *entry.related_services)}
+
+
+class _Trial:
+    """
+    One attempt to reach the wanted entries, on a copy of the stored ones.
+
+    @ivar writes: the accepted writes so far.
+    """
+
+    def __init__(self, wanted: Mapping[Key, ConfigEntry], differing: Iterable[Key]) -> None:
+        self.writes: list[ConfigEntryRequest] = []
+        self._wanted = wanted
+        self._differing = set(differing)
+        self._store = StateMachine().store
+
+    def load(self, stored: Sequence[ConfigEntry]) -> Steps[None]:
+        """Copy the stored entries."""
+        for entry in stored:
+            self._store.tables.config_entries.put(_key(entry), entry)
+            yield
+
+    def rebuild(self, obstacles: Sequence[ConfigEntry], routes_first: bool) -> Steps[list[ConfigEntryRequest]]:
+        """
+        Delete the obstacles, then write what is wanted.
+
+        @param routes_first: write the routes while the services still have the protocols of their gateways' listeners.
+        @return: the writes that are still refused.
+        """
+        yield from self._apply_all([*map(_deletion, obstacles)])
+        entries = [self._wanted[key] for key in sorted(self._differing) if key in self._wanted]
+        for entry in entries:
+            if isinstance(entry, ServiceIntentionsConfigEntry):
+                self._release_legacy_ids(entry)
+                yield
+        gateways: list[Any] = [entry for entry in entries if entry.KIND == _INGRESS]
+        # another listener for the same service would forbid the protocol tcp
+        gateways.sort(key=lambda gateway: all(listener.protocol != "tcp" for listener in gateway.listeners or ()))
+        for gateway in gateways:
+            yield from self._write_gateway(gateway)
+        if routes_first:
+            yield from self._settle(key for key in self._differing if key[0] in CHAIN_KINDS)
+            # a gateway is only validated again when a service that it names changes, so those come next
+            for name in self._reached_from(name for gateway in gateways for name in gateway.related_services):
+                yield from self._settle([(ServiceConfigEntry.KIND, name.lower())])
+        mesh = self._stored(MeshConfigEntry.KIND, "mesh") or MeshConfigEntry()
+        if any(getattr(self._wanted.get(key), "mutual_tls_mode", "") == "permissive" for key in self._differing):
+            # the primary datacenter has withdrawn this permission after it was used
+            self._apply(_write(replace(mesh, allow_enabling_permissive_mutual_tls=True)))
+        yield from self._settle(self._differing - {_key(mesh)})
+        yield from self._settle(self._differing)
+        return self._remaining(self._differing)
+
+    def _write_gateway(self, gateway: Any) -> Steps[None]:
+        """
+        A listener can only be written while its services have its protocol. But they may have changed it afterwards:
+        behind a TCP listener, or as the target of another service's route.
+        """
+        yield from self._settle(key for key in self._differing if key[0] not in _ROUTING_KINDS)
+        if self._apply(_write(gateway)):
+            return
+        for listener in gateway.listeners or ():
+            for name in self._reached_from(service.name for service in listener.services or ()):
+                intentions = self._stored(_INTENTIONS, name)
+                sources = () if intentions is None else intentions.sources or ()
+                if listener.protocol == "tcp" and any(source.permissions for source in sources):
+                    self._apply(_write(_denying(intentions, sources)))
+                defaults = self._stored(ServiceConfigEntry.KIND, name) or ServiceConfigEntry(name=name)
+                self._apply(_write(replace(defaults, protocol=listener.protocol)))
+                yield
+        self._apply(_write(gateway))
+
+    def _reached_from(self, services: Iterable[str]) -> list[str]:
+        """These services, and those to which their wanted routes lead."""
+        reached = [name for name in services if name != "*"]
+        for name in reached:
+            for kind in CHAIN_KINDS:
+                route = self._wanted.get((kind, name.lower()))
+                reached += [other for other in (route.related_services if route else ()) if other not in reached]
+        return reached
+
+    def _release_legacy_ids(self, wanted: ServiceIntentionsConfigEntry) -> None:
+        """
+        A source can get another legacy ID only if it was removed in between. The wildcard denies the removed sources
+        meanwhile. While the wildcard itself is removed, the named sources are denied.
+        """
+        present = self._stored(*_key(wanted))
+        if present is None or _keeps_legacy_ids(wanted, present):
+            return
+        sources = {
+            (source.peer, source.name): source for source in (*present.sources, *(wanted.sources or ())) if source
+        }
+        wildcard = sources.pop(("", "*"), SourceIntention(name="*"))
+        peers = [source for source in present.sources if source.peer and not source.legacy_id]
+        if not self._apply(_write(_denying(present, [wildcard, *peers]))) and sources:
+            self._apply(_write(_denying(present, [replace(wildcard, legacy_id=""), *peers])))
+            self._apply(_write(_denying(present, sources.values())))
+        if not _keeps_legacy_ids(wanted, self._stored(*_key(wanted))):
+            self._apply(_deletion(present))
+
+    def _stored(self, kind: str, name: str) -> Any:
+        return self._store.config_entries.get(kind, name)
+
+    def _remaining(self, keys: Iterable[Key]) -> list[ConfigEntryRequest]:
+        """The writes that these entries still need."""
+        requests = []
+        for key in sorted(keys):
+            present, wanted = self._stored(*key), self._wanted.get(key)
+            if wanted is None and present is not None:
+                requests.append(_deletion(present))
+            elif wanted is not None and (present is None or not _is_same(present, wanted)):
+                requests.append(_write(wanted))
+        return requests
+
+    def _settle(self, keys: Iterable[Key]) -> Steps[None]:
+        """Make these entries as they are wanted, as far as that is accepted."""
+        yield from self._apply_all(self._remaining(keys))
+
+    def _apply_all(self, requests: list[ConfigEntryRequest]) -> Steps[None]:
+        """Repeat refused writes as long as others succeed."""
+        while True:
+            refused = []
+            for request in requests:
+                if not self._apply(request):
+                    refused.append(request)
+                yield
+            if len(refused) == len(requests):
+                return
+            requests = refused
+
+    def _apply(self, request: ConfigEntryRequest) -> bool:
+        try:
+            self._store.config_entries.change(len(self.writes) + 1, request)
+        except InvalidRequest:
+            return False
+        self.writes.append(request)
+        self._differing.add(_key(request.entry))
+        return True
+
+
+def _keeps_legacy_ids(entry: ServiceIntentionsConfigEntry, previous: ServiceIntentionsConfigEntry) -> bool:
+    try:
+        entry.written_over(previous)
+    except InvalidRequest:
+        return False
+    return True
+
+
+def _denying(entry: ServiceIntentionsConfigEntry, sources: Iterable[SourceIntention]) -> ServiceIntentionsConfigEntry:
+    """An intermediate state of intentions that denies these sources."""
+    return replace(entry, sources=tuple([replace(source, action="deny", permissions=None) for source in sources]))

@@ -1,0 +1,71 @@
+"""
+Replication of federation states, with the mesh gateways of each datacenter, from the primary datacenter.
+
+Source: Consul's documentation of WAN federation through mesh gateways.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from txconsul.leader.replication import Change
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.command import Command
+from txconsul.records.mesh.federation import FederationState, FederationStateRequest
+from txconsul.records.query import QueryOptions
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
+
+
+class FederationStates:
+    """See L{ReplicatedType<txconsul.leader.replication.ReplicatedType>}."""
+
+    name = "federation states"
+    metric = "federation-state"
+    method = "FederationState.List"
+    needs_token = False
+
+    def __init__(self, server: ServerContext) -> None:
+        self._server = server
+
+    def request(self, datacenter: str, options: QueryOptions) -> DCSpecificRequest:
+        """All."""
+        return DCSpecificRequest(datacenter=datacenter, options=options)
+
+    def key(self, record: FederationState) -> str:
+        """The datacenter's name."""
+        return record.datacenter.lower()
+
+    def present(self) -> list[FederationState]:
+        """All."""
+        return [*self._server.store.tables.federation_states.rows.values()]
+
+    def is_same(self, ours: FederationState, theirs: FederationState) -> bool:
+        """Compare everything except the local indexes."""
+        return replace(_copy(theirs), create_index=ours.create_index, modify_index=ours.modify_index) == ours
+
+    async def readable(self, records: Sequence[FederationState]) -> list[bool]:
+        """The list has all states, or it is refused."""
+        return [True] * len(records)
+
+    async def changes(self, gone: Sequence[FederationState], changed: Sequence[FederationState]) -> list[Change]:
+        """One command for each state."""
+        datacenter = self._server.status.datacenter
+        writes = [*(("delete", state) for state in gone), *(("upsert", _copy(state)) for state in changed)]
+        return [
+            (Command.FEDERATION_STATE, FederationStateRequest(datacenter=datacenter, op=op, state=state))
+            for op, state in writes
+        ]
+
+    async def recovery(self, refused: Sequence[Change]) -> list[Change]:
+        """States do not depend on each other."""
+        return []
+
+
+def _copy(theirs: FederationState) -> FederationState:
+    """The copy contains the index in the primary datacenter."""
+    return replace(theirs, primary_modify_index=theirs.modify_index)

@@ -1,0 +1,57 @@
+"""
+Sends the addresses of this datacenter's mesh gateways to the primary datacenter.
+
+Source: Consul's documentation of WAN federation through mesh gateways.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from twisted.internet.defer import maybeDeferred
+
+from txconsul.leader.state_watcher import StateWatcher
+from txconsul.records.mesh.federation import FederationState, FederationStateRequest
+from txconsul.records.query import ITSELF, Context
+from txconsul.state.db.watches import instances_of_kind
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
+
+_KIND = "mesh-gateway"
+
+
+class Federation(StateWatcher):
+    """While leading: send the mesh gateways when they change."""
+
+    name = "federation"
+
+    def __init__(self, server: ServerContext, datacenter: str) -> None:
+        super().__init__(server.store, server.clock)
+        self._server = server
+        self._datacenter = datacenter
+        self._sent: FederationState | None = None
+
+    def startService(self) -> None:
+        """Leadership was gained. The previous leader may have sent the present state."""
+        present = self._store.tables.federation_states.rows.get(self._datacenter.lower())
+        if present is not None:
+            self._sent = FederationState(datacenter=self._datacenter, mesh_gateways=present.mesh_gateways)
+        super().startService()
+
+    def _check(self) -> None:
+        gateways = tuple(self._store.catalog.instances_of_kind(_KIND))
+        state = FederationState(datacenter=self._datacenter, mesh_gateways=gateways or None)
+        if state == self._sent:
+            self._watch_keys(instances_of_kind(_KIND))
+            return
+        request = FederationStateRequest(datacenter=self._datacenter, op="upsert", state=state)
+        # the primary datacenter accepts this server only with a token
+        context = Context(token=self._server.acl.replication_token()) if self._server.primary else ITSELF
+        done = maybeDeferred(self._server.ask, "FederationState.Apply", request, context)
+        problem = "Cannot send this datacenter's mesh gateways to the primary datacenter"
+        done.addCallbacks(self._written, self._try_again, callbackArgs=(state,), errbackArgs=(problem,))
+
+    def _written(self, result: object, state: FederationState) -> None:
+        self._sent = state
+        self._check_in(0)

@@ -1,0 +1,1 @@
+"""The leader's duties for cluster peering."""

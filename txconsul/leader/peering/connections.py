@@ -1,0 +1,343 @@
+"""
+The streams to peered clusters: the leader calls the peers whose tokens were used here, and accepts calls from the
+others.
+
+When a peering is deleted on either side, the data imported from that peer is deleted.
+
+Source: Consul's documentation of cluster peering.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
+from twisted.python.failure import Failure
+
+from txconsul.codec.gomsgpack import BadMessage
+from txconsul.codec.peer_stream import decode, encode
+from txconsul.errors import BadRequest, PermissionDenied, TxconsulError
+from txconsul.grpc.client import Call, CallFailed
+from txconsul.grpc.server import REQUEST_BYTES_MAX, Aborted, Misplaced, Status, Stream
+from txconsul.leader.peering.stream import MESSAGE_BYTES_MAX, PeerStatus, PeerStream, StreamTransport
+from txconsul.leader.state_watcher import StateWatcher
+from txconsul.metrics.metrics import Gauge, Metrics
+from txconsul.records.base import Record
+from txconsul.records.catalog.nodes import DeregisterRequest
+from txconsul.records.command import Command
+from txconsul.records.peer_stream import Open, ReplicationMessage
+from txconsul.records.peering import (
+    ACTIVE,
+    DELETING,
+    FAILING,
+    Peering,
+    PeeringDeleteRequest,
+    PeeringTrustBundleDeleteRequest,
+    PeeringWriteRequest,
+    PromotePendingSecret,
+    RemoteInfo,
+    SecretsWriteRequest,
+    StreamSecrets,
+    StreamStatus,
+)
+from txconsul.records.secrets import same_secret
+from txconsul.state.commands import encode_command
+from txconsul.state.db.uuid_keys import digits
+from txconsul.state.db.watches import table
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
+
+#: The gRPC method of the stream.
+STREAM = "/hashicorp.consul.internal.peerstream.PeerStreamService/StreamResources"
+
+#: Seconds before the next call after a failure, doubled each time up to the second value.
+RETRY_SECONDS, RETRY_SECONDS_MAX = 2.0, 64.0
+#: The same after a call to a follower, which refuses at once.
+FOLLOWER_SECONDS, FOLLOWER_SECONDS_MAX = 0.01, 8.0
+
+#: Opens a connection: C{(address, peering, call) -> Deferred}, which fails with a L{TxconsulError}.
+Dial = Callable[[str, Peering, Call], Deferred[Any]]
+
+
+class Peers(StateWatcher):
+    """
+    While leading: one stream with each peer.
+
+    @ivar dial: set during the setup of the agent.
+    """
+
+    name = "peers"
+    dial: Dial
+
+    def __init__(
+        self,
+        store: Store,
+        propose: Callable[[bytes, object], Deferred[Any]],
+        clock: IReactorTime,
+        metrics: Metrics,
+        remote: RemoteInfo,
+        wall: Callable[[], bytes],
+    ) -> None:
+        """
+        @param propose: writes a command to the log.
+        @param remote: the location of this cluster, for its peers.
+        @param wall: the time of day, as Go's 15 bytes.
+        """
+        super().__init__(store, clock)
+        self._propose = propose
+        self._remote = remote
+        self._wall = wall
+        self._links: dict[str, PeerStatus] = {}
+        self._forgetting: set[str] = set()
+        metrics.gauges(self._gauges)
+
+    def _gauges(self) -> Iterator[Gauge]:
+        for peering in self._store.peerings.all() if self.running else ():
+            link = self._links.get(digits(peering.id))
+            labels = (("peer_name", peering.name), ("peer_id", peering.id))
+            exported = () if link is None else link.status.exported_services
+            yield Gauge("peering.exported_services", len(exported), labels)
+            yield Gauge("peering.healthy", int(link is not None and link.exchange is not None), labels)
+
+    # ---- start and stop ----
+
+    def stopService(self) -> None:
+        """Leadership was lost: the peers find the next leader."""
+        super().stopService()
+        links, self._links = self._links, {}
+        for link in links.values():
+            if link.calling is not None:
+                link.calling.cancel()
+            if link.exchange is not None:
+                link.exchange.give_up(Misplaced("node is not a leader anymore; cannot continue streaming"))
+
+    def _check(self) -> None:
+        """Start, keep or end the stream of every peering."""
+        self._watch_keys(table("peering"), table("peering-secrets"))
+        for peering in self._store.peerings.all():
+            if not peering.is_active:
+                self._end(peering)
+            elif peering.dials:
+                self._ensure_calling(peering)
+
+    # ---- status ----
+
+    def shown(self, peering: Peering) -> Peering:
+        """The peering with the present status of its stream."""
+        link = self._links.get(digits(peering.id))
+        if link is None or not peering.is_active:
+            return replace(peering, stream_status=StreamStatus())
+        state = ACTIVE if link.exchange is not None else FAILING if link.error else peering.state
+        return replace(peering, state=state, stream_status=link.status)
+
+    def is_connected(self, peering: Peering) -> bool:
+        """Whether there is a stream with this peer."""
+        link = self._links.get(digits(peering.id))
+        return link is not None and link.exchange is not None
+
+    # ---- outgoing calls ----
+
+    def _ensure_calling(self, peering: Peering) -> None:
+        """Call the peer until the peering ends. With a new secret, call again at once."""
+        secret = self._secrets(peering.id).active_secret_id
+        link = self._links.setdefault(digits(peering.id), PeerStatus())
+        if not secret or (link.calling is not None and (link.exchange is not None or link.secret == secret)):
+            return
+        if link.calling is not None:
+            link.calling.cancel()
+        link.calling = Deferred.fromCoroutine(self._call(peering.id, link))
+        link.calling.addErrback(self._not_calling, peering)
+
+    def _not_calling(self, reason: Failure, peering: Peering) -> None:
+        if not reason.check(CancelledError):
+            self._log.failure("Stopped calling peer {name} after an error", reason, name=peering.name)
+
+    async def _call(self, id: str, link: PeerStatus) -> None:
+        failures, turn = 0, 0
+        while (peering := self._store.peerings.get(id)) is not None and peering.is_active:
+            addresses = peering.manual_server_addresses or peering.peer_server_addresses
+            address = addresses[turn % len(addresses)]
+            turn += 1
+            began = self._clock.seconds()
+            sent_on = True
+            try:
+                await self._stream(address, peering, link)
+            except TxconsulError as error:
+                sent_on = isinstance(error, CallFailed) and error.status == Status.FAILED_PRECONDITION
+                if sent_on:
+                    link.error = ""
+                else:
+                    self._log.warn(
+                        "Peer {name} at {address}: {error}", name=peering.name, address=address, error=str(error)
+                    )
+            if self._clock.seconds() - began > RETRY_SECONDS_MAX:
+                failures = 0
+            await deferLater(self._clock, _pause(failures, sent_on))
+            failures += 1
+
+    def _secrets(self, id: str) -> StreamSecrets:
+        return self._store.peerings.secrets(id).stream or StreamSecrets()
+
+    async def _stream(self, address: str, peering: Peering, link: PeerStatus) -> None:
+        """Call one server, and exchange resources until the stream ends."""
+        link.secret = self._secrets(peering.id).active_secret_id
+        opened = Open(peer_id=peering.peer_id, stream_secret_id=link.secret, remote=self._remote)
+
+        def create_exchange(call: Call) -> PeerStream:
+            exchange = self._exchange(peering, link, call)
+            exchange.send_first(encode(ReplicationMessage(open=opened)))
+            return exchange
+
+        call = Call(STREAM, peering.peer_server_name or address, create_exchange)
+        await self.dial(address, peering, call)
+        await call.ended
+
+    def _exchange(self, peering: Peering, link: PeerStatus, line: StreamTransport) -> PeerStream:
+        return PeerStream(peering, link, line, self._store, self.apply, self._wall, self._clock)
+
+    # ---- incoming calls ----
+
+    def accept(self, stream: Stream) -> _Caller:
+        """
+        Accept a call. The caller must prove that it has the token of a peering.
+
+        @raise Misplaced: this server is not the leader.
+        """
+        if not self.running:
+            raise Misplaced("cannot establish a peering stream on a follower node")
+        return _Caller(self, stream)
+
+    async def admit(self, opened: Open | None, stream: Stream) -> PeerStream:
+        """
+        Check the caller's secret and start the exchange.
+
+        @raise TxconsulError: the caller is refused.
+        """
+        if opened is None:
+            raise BadRequest("first message when initiating a peering must be: Open")
+        peering = self._peering(opened)
+        secrets = self._secrets(peering.id)
+        if same_secret(secrets.pending_secret_id, opened.stream_secret_id):
+            promoted = PromotePendingSecret(active_stream_secret=secrets.pending_secret_id)
+            request = PeeringWriteRequest(
+                peering=replace(peering, remote=opened.remote),
+                secrets_request=SecretsWriteRequest(peer_id=peering.id, promote_pending=promoted),
+            )
+            await self.apply(Command.PEERING_WRITE, request)
+            peering = self._peering(opened)
+        elif not same_secret(secrets.active_secret_id, opened.stream_secret_id):
+            raise PermissionDenied("invalid peering stream secret")
+        if not self.running:
+            raise Misplaced("node is not a leader anymore; cannot continue streaming")
+        link = self._links.setdefault(digits(peering.id), PeerStatus())
+        if link.exchange is not None:  # the peer has called again, so the old stream is dead
+            link.exchange.give_up(Aborted("the peer has called again"))
+        self._log.info("Peer {name} has called", name=peering.name)
+        return self._exchange(peering, link, stream)
+
+    def _peering(self, opened: Open) -> Peering:
+        peering = self._store.peerings.get(opened.peer_id)
+        if peering is None:
+            raise BadRequest(f"initial subscription for unknown PeerID: {opened.peer_id}")
+        if not peering.is_active:
+            raise Aborted(f"peering is marked as deleted: {opened.peer_id}")
+        return peering
+
+    # ---- deleted peerings ----
+
+    def _end(self, peering: Peering) -> None:
+        link = self._links.pop(digits(peering.id), None)
+        if link is not None:
+            if link.exchange is not None:
+                link.exchange.terminate()
+            elif link.calling is not None:
+                link.calling.cancel()
+        if peering.id not in self._forgetting:
+            self._forgetting.add(peering.id)
+            problem = f"Cannot delete the data of peer {peering.name} yet"
+            Deferred.fromCoroutine(self._forget(peering)).addErrback(self._try_again, problem)
+
+    async def _forget(self, peering: Peering) -> None:
+        """Delete the imported data. If the peer deleted the peering, its entry stays, so that an operator sees it."""
+        store, name = self._store, peering.name
+        try:
+            for node in [*store.of_peer(name).catalog.nodes()[1]]:
+                await self.apply(Command.DEREGISTER, DeregisterRequest(node=node.node, peer_name=name))
+            if store.peerings.trust_bundle(name) is not None:
+                await self.apply(Command.PEERING_TRUST_BUNDLE_DELETE, PeeringTrustBundleDeleteRequest(name=name))
+            if peering.state == DELETING:
+                await self.apply(Command.PEERING_DELETE, PeeringDeleteRequest(name=name))
+        finally:
+            self._forgetting.discard(peering.id)
+
+    async def apply(self, command: Command, record: Record) -> Any:
+        """Replicate a change of the state."""
+        return await self._propose(encode_command(command, record), record)
+
+
+def _pause(failures: int, sent_on: bool) -> float:
+    """
+    Seconds before the next call.
+
+    @param failures: how many short calls came before this one.
+    @param sent_on: whether the called server was only not the leader.
+    """
+    first, most = (FOLLOWER_SECONDS, FOLLOWER_SECONDS_MAX) if sent_on else (RETRY_SECONDS, RETRY_SECONDS_MAX)
+    return min(first * 2.0 ** min(failures, 16), most)
+
+
+class _Caller:
+    """
+    An incoming call; after its secret was checked, its L{PeerStream}. See L{txconsul.grpc.framing.Conversation}.
+    """
+
+    def __init__(self, peers: Peers, stream: Stream) -> None:
+        self._peers = peers
+        self._stream = stream
+        self._exchange: PeerStream | None = None
+        self._is_over = False
+
+    @property
+    def message_bytes_max(self) -> int:
+        """Unauthenticated callers may send only small messages."""
+        return REQUEST_BYTES_MAX if self._exchange is None else MESSAGE_BYTES_MAX
+
+    def next(self) -> bytes | None:
+        """The next message, or None."""
+        return None if self._exchange is None else self._exchange.next()
+
+    def received(self, message: bytes) -> Deferred[None] | None:
+        """Handle a message."""
+        if self._exchange is not None:
+            return self._exchange.received(message)
+        return Deferred.fromCoroutine(self._open(message))
+
+    async def _open(self, message: bytes) -> None:
+        try:
+            opened = decode(ReplicationMessage, message).open
+        except BadMessage as error:
+            raise BadRequest(str(error)) from None
+        exchange = await self._peers.admit(opened, self._stream)
+        if self._is_over:
+            exchange.stop()
+            return
+        self._exchange = exchange
+        self._stream.wake()
+
+    def finished(self) -> None:
+        """The peer has sent everything."""
+        if self._exchange is None:
+            self._stream.end()
+        else:
+            self._exchange.finished()
+
+    def stop(self) -> None:
+        """The stream is closed."""
+        self._is_over = True
+        if self._exchange is not None:
+            self._exchange.stop()

@@ -1,0 +1,191 @@
+"""
+The resources that a cluster sends to a peer: exported services, its trust bundle, and the addresses of its servers.
+
+Source: Consul's documentation of cluster peering, and the messages of its servers.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec.structs import replace
+
+from txconsul.codec.peer_stream import ADDRESSES, BUNDLE, SERVICE, SERVICES
+from txconsul.connect.sni import exported_name
+from txconsul.connect.spiffe import GatewayID, ServiceID, trust_domain
+from txconsul.records.base import Record
+from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, PeeringServiceMeta, ServiceConnect
+from txconsul.records.health import CRITICAL, MAINTENANCE, PASSING, WARNING, HealthCheck
+from txconsul.records.peer_stream import ExportedService, ExportedServiceList, PeeringServerAddresses
+from txconsul.records.peering import PeeringTrustBundle
+from txconsul.state.db.watches import Key, instances_of_kind, service, table
+from txconsul.state.mesh.ca import ROOTS
+from txconsul.state.mesh.exported_services import EXPORTED, exported_to
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
+
+_SERVERS = "consul"
+_GATEWAY = "mesh-gateway"
+#: The suffix for the service name of mesh gateways that lead to an exported service. Exported services cannot have it.
+_PROXY_SUFFIX = "-sidecar-proxy"
+#: In increasing order of severity.
+_STATUSES = (PASSING, WARNING, CRITICAL, MAINTENANCE)
+#: The ids of maintenance checks.
+_MAINTENANCE = ("_node_maintenance", "_service_maintenance:")
+
+
+class ExportedResource(NamedTuple):
+    """
+    A resource to send to a peer.
+
+    @ivar kind: see L{txconsul.codec.peer_stream}.
+    @ivar way_to: if the resource is the mesh gateways that lead to a service, its name. Nothing is sent if there are no
+        gateways.
+    """
+
+    kind: str
+    id: str
+    way_to: str = ""
+
+
+ALL_SERVICES = ExportedResource(SERVICES, "exported-service-list")
+THE_BUNDLE = ExportedResource(BUNDLE, "roots")
+THE_ADDRESSES = ExportedResource(ADDRESSES, "server-addrs")
+
+
+def ways_of(name: str) -> tuple[ExportedResource, ...]:
+    """The resources for a service: its instances, and the gateways that lead to it."""
+    return ExportedResource(SERVICE, name), ExportedResource(SERVICE, f"{name}{_PROXY_SUFFIX}", way_to=name)
+
+
+def keys(resource: ExportedResource) -> tuple[Key, ...]:
+    """The keys to watch for changes of a resource."""
+    if resource.way_to:
+        return instances_of_kind(_GATEWAY), table("config-entries")
+    if resource.kind == SERVICE:
+        return (service(resource.id),)
+    if resource.kind == SERVICES:
+        return EXPORTED
+    return (table(ROOTS),) if resource.kind == BUNDLE else (service(_SERVERS),)
+
+
+def present_state(store: Store, peer: str, resource: ExportedResource) -> Record:
+    """
+    The present state of a resource.
+
+    @param peer: the peer's local name.
+    """
+    if resource.way_to:
+        return ExportedService(nodes=_gateways(store, peer, resource.way_to))
+    if resource.kind == SERVICE:
+        instances = store.catalog.check_service_nodes(resource.id)[1]
+        return ExportedService(nodes=tuple([_shown(instance) for instance in instances if _is_shown(instance)]))
+    if resource.kind == SERVICES:
+        return ExportedServiceList(services=tuple(exported_to(store, peer)))
+    if resource.kind == BUNDLE:
+        return _bundle(store)
+    return PeeringServerAddresses(addresses=server_addresses(store))
+
+
+def _bundle(store: Store) -> PeeringTrustBundle:
+    configuration = store.tables.ca_config.rows.get("")
+    return PeeringTrustBundle(
+        trust_domain="" if configuration is None else trust_domain(configuration.cluster_id),
+        root_pems=tuple([root.root_cert for _, root in sorted(store.tables.ca_roots.rows.items())]),
+    )
+
+
+def server_addresses(store: Store) -> tuple[str, ...]:
+    """The addresses of this cluster's servers for peers, C{host:port}."""
+    found = []
+    for node in store.catalog.service_nodes(_SERVERS)[1]:
+        meta = node.service_meta or {}
+        host = (node.tagged_addresses or {}).get("wan") or node.address
+        port = meta.get("grpc_tls_port") or meta.get("grpc_port")
+        if port:
+            found.append(f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
+    return tuple(found)
+
+
+# ---- services ----
+
+
+def _is_shown(instance: CheckServiceNode) -> bool:
+    """Proxies and gateways are not exported."""
+    service = instance.service
+    return service is not None and not service.kind and not service.service.endswith(_PROXY_SUFFIX)
+
+
+def _shown(instance: CheckServiceNode) -> CheckServiceNode:
+    """An instance without data that is only valid in this cluster, and with one combined check."""
+    node, service = instance.node, instance.service
+    assert node is not None
+    assert service is not None
+    addresses = {tag: address for tag, address in (service.tagged_addresses or {}).items() if tag != "consul-virtual"}
+    return CheckServiceNode(
+        node=replace(node, create_index=0, modify_index=0),
+        service=replace(
+            service,
+            connect=ServiceConnect(),
+            proxy=ConnectProxyConfig(),
+            tagged_addresses=addresses or None,
+            create_index=0,
+            modify_index=0,
+        ),
+        checks=_overall(instance) if instance.checks else None,
+    )
+
+
+def _gateways(store: Store, peer: str, name: str) -> tuple[CheckServiceNode, ...]:
+    """The mesh gateways, represented as proxies of the service, with the metadata that the peer's proxies need."""
+    configuration = store.tables.ca_config.rows.get("")
+    if configuration is None:
+        return ()
+    trust, found = trust_domain(configuration.cluster_id), []
+    protocol = store.tables.gateways.protocol(name)
+    for number, gateway in enumerate(store.catalog.instances_of_kind(_GATEWAY)):
+        shown = _shown(gateway)
+        assert shown.node is not None
+        assert shown.service is not None
+        datacenter = shown.node.datacenter
+        meta = PeeringServiceMeta(
+            sni=(exported_name(trust, peer, name),),
+            spiffe_id=(str(ServiceID(trust, datacenter, name)), str(GatewayID(trust, datacenter))),
+            protocol=protocol,
+        )
+        proxy = ConnectProxyConfig(destination_service_name=name, destination_service_id=f"{name}-instance-{number}")
+        service = NodeService(
+            kind="connect-proxy",
+            service=f"{name}{_PROXY_SUFFIX}",
+            id=f"{name}{_PROXY_SUFFIX}-instance-{number}",
+            proxy=proxy,
+            address=shown.service.address,
+            tagged_addresses=shown.service.tagged_addresses,
+            port=shown.service.port,
+            weights=shown.service.weights,
+            connect=ServiceConnect(peer_meta=meta),
+        )
+        instance = CheckServiceNode(node=shown.node, service=service, checks=gateway.checks)
+        found.append(replace(instance, checks=_overall(instance) if gateway.checks else None))
+    return tuple(found)
+
+
+def _overall(instance: CheckServiceNode) -> tuple[HealthCheck, ...]:
+    assert instance.node is not None
+    assert instance.service is not None
+    checks, id = instance.checks or (), instance.service.id or instance.service.service
+    status = max([check.status for check in checks if check.status in _STATUSES], key=_STATUSES.index, default=PASSING)
+    if any(check.check_id.startswith(_MAINTENANCE) for check in checks):
+        status = MAINTENANCE
+    return (
+        HealthCheck(
+            check_id=f"{id}:overall-check",
+            name="overall-check",
+            status=status,
+            node=instance.node.node,
+            service_id=id,
+            service_name=instance.service.service,
+        ),
+    )

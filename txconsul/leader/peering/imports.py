@@ -1,0 +1,120 @@
+"""
+Converts the resources received from a peer into changes of its imported catalog. Unchanged data is not written.
+
+Source: Consul's documentation of cluster peering.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from txconsul.records.catalog.nodes import CheckServiceNode, DeregisterRequest, RegisterRequest
+from txconsul.records.command import Command
+from txconsul.records.health import HealthCheck
+
+if TYPE_CHECKING:
+    from collections.abc import Container, Iterable
+
+    from txconsul.records.base import Record
+    from txconsul.state.catalog.reads import Catalog
+    from txconsul.state.store import Store
+
+Change = tuple[Command, "Record"]
+#: The name of a node and the id of its service, in lower case as in the catalog's keys.
+Instance = tuple[str, str]
+
+
+def unknown_services(store: Store, peer: str, names: Iterable[str]) -> list[str]:
+    """The imported services of a peer that are not in C{names}, the list of all that it exports."""
+    shared = {name.lower() for name in names}
+    shared |= {f"{name}-sidecar-proxy" for name in shared}
+    return [name for name in store.of_peer(peer).catalog.services()[1] if name.lower() not in shared]
+
+
+def of_list(store: Store, peer: str, names: Iterable[str]) -> list[Change]:
+    """The changes after which a peer's catalog has only these services."""
+    catalog = store.of_peer(peer).catalog
+    gone = [
+        _key(instance)
+        for name in unknown_services(store, peer, names)
+        for instance in catalog.check_service_nodes(name)[1]
+    ]
+    return _removals(catalog, peer, gone)
+
+
+def of_service(store: Store, peer: str, name: str, instances: Iterable[CheckServiceNode]) -> list[Change]:
+    """The changes after which a peer's service has only these instances."""
+    catalog = store.of_peer(peer).catalog
+    existing = {_key(instance): instance for instance in catalog.check_service_nodes(name)[1]}
+    wanted = {
+        _key(instance): instance for instance in instances if instance.node is not None and instance.service is not None
+    }
+    changes: list[Change] = []
+    for key, instance in wanted.items():
+        present = existing.get(key)
+        if present is None or _plain(present, peer) != _plain(instance, peer):
+            changes.append((Command.REGISTER, _registration(instance, peer)))
+        if present is not None:
+            checks = {check.check_id.lower() for check in instance.checks or ()}
+            changes += [
+                (Command.DEREGISTER, DeregisterRequest(node=key[0], check_id=check.check_id, peer_name=peer))
+                for check in present.checks or ()
+                if check.check_id.lower() not in checks
+            ]
+    gone = [key for key in existing if key not in wanted]
+    return changes + _removals(catalog, peer, gone, {node for node, _ in wanted})
+
+
+def _removals(catalog: Catalog, peer: str, gone: list[Instance], kept: Container[str] = ()) -> list[Change]:
+    """The changes that remove these instances, and nodes without other instances. @param kept: nodes that stay."""
+    changes: list[Change] = [
+        (Command.DEREGISTER, DeregisterRequest(node=node, service_id=id, peer_name=peer)) for node, id in gone
+    ]
+    removed = set(gone)
+    for node in sorted({node for node, _ in gone if node not in kept}):
+        found = catalog.node_services(node)[1]
+        if found is not None and all((node, id.lower()) in removed for id in found[1]):
+            changes.append((Command.DEREGISTER, DeregisterRequest(node=node, peer_name=peer)))
+    return changes
+
+
+def _key(instance: CheckServiceNode) -> Instance:
+    assert instance.node is not None
+    assert instance.service is not None
+    return instance.node.node.lower(), (instance.service.id or instance.service.service).lower()
+
+
+def _registration(instance: CheckServiceNode, peer: str) -> RegisterRequest:
+    node, service = instance.node, instance.service
+    assert node is not None
+    assert service is not None
+    return RegisterRequest(
+        datacenter=node.datacenter,
+        id=node.id,
+        node=node.node,
+        address=node.address,
+        tagged_addresses=node.tagged_addresses,
+        node_meta=node.meta,
+        locality=node.locality,
+        peer_name=peer,
+        service=replace(service, peer_name=peer),
+        checks=tuple([replace(check, peer_name=peer) for check in instance.checks or ()]) or None,
+    )
+
+
+def _plain(instance: CheckServiceNode, peer: str) -> tuple[object, ...]:
+    """The received data of an instance, without local indexes and derived fields."""
+    node, service = instance.node, instance.service
+    assert node is not None
+    assert service is not None
+    return (
+        replace(node, peer_name=peer, partition="", create_index=0, modify_index=0),
+        replace(service, peer_name=peer, create_index=0, modify_index=0),
+        frozenset([_words(check) for check in instance.checks or ()]),
+    )
+
+
+def _words(check: HealthCheck) -> tuple[str, ...]:
+    return check.check_id, check.name, check.status, check.notes, check.output

@@ -1,0 +1,370 @@
+"""
+One stream between two peered clusters, at either end. This side subscribes to the peer's resources and stores them; it
+sends the resources that the peer has subscribed to, now and whenever they change.
+
+Nothing accumulates for a slow peer: changes are only recorded, and the resource is read from the state when it can be
+sent.
+
+Source: Consul's documentation of cluster peering, and the messages of its servers.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TYPE_CHECKING, Protocol
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
+from twisted.internet.task import LoopingCall
+from twisted.logger import Logger
+
+from txconsul.codec.gomsgpack import BadMessage
+from txconsul.codec.peer_stream import ADDRESSES, BUNDLE, KINDS, SERVICE, SERVICES, decode, encode
+from txconsul.errors import BadRequest, CallTimedOut, TxconsulError
+from txconsul.leader.peering import exports as peer_exports
+from txconsul.leader.peering import imports as peer_imports
+from txconsul.leader.peering.exports import ALL_SERVICES, THE_ADDRESSES, THE_BUNDLE, ExportedResource, ways_of
+from txconsul.records.command import Command
+from txconsul.records.peer_stream import (
+    UPSERT,
+    ExportedService,
+    ExportedServiceList,
+    Heartbeat,
+    PeeringServerAddresses,
+    Problem,
+    ReplicationMessage,
+    Request,
+    Resource,
+    Response,
+    Terminated,
+)
+from txconsul.records.peering import (
+    Peering,
+    PeeringTerminateByIDRequest,
+    PeeringTrustBundle,
+    PeeringTrustBundleWriteRequest,
+    PeeringWriteRequest,
+    StreamStatus,
+)
+from txconsul.state.db.watches import Wait
+
+if TYPE_CHECKING:
+    from txconsul.records.base import Record
+    from txconsul.state.store import Store
+
+#: Consul's values in seconds: between two heartbeats, and without any message before the stream ends.
+HEARTBEAT_SECONDS = 15.0
+SILENCE_SECONDS = 120.0
+#: How long the peer may take, in seconds, to close a terminated stream.
+PARTING_SECONDS = 5.0
+#: The size limit of a message, as in Consul's servers: a service with about ten thousand instances.
+MESSAGE_BYTES_MAX = 8 << 20
+#: gRPC status codes for refused resources.
+_INVALID_ARGUMENT, _INTERNAL = 3, 13
+
+_HEARTBEAT = encode(ReplicationMessage(heartbeat=Heartbeat()))
+_TERMINATED = encode(ReplicationMessage(terminated=Terminated()))
+
+
+class StreamTransport(Protocol):
+    """The gRPC call; see L{txconsul.grpc.server.Stream} and L{txconsul.grpc.client.Call}."""
+
+    def wake(self) -> None:
+        """There are messages to send."""
+
+    def end(self) -> None:
+        """This side has sent everything."""
+
+    def fail(self, error: BaseException) -> None:
+        """End the call with an error."""
+
+
+class PeerStatus:
+    """
+    The state of a peering across its streams.
+
+    @ivar exchange: the present stream.
+    @ivar calling: on the dialing side: the task that calls again and again.
+    @ivar secret: the stream secret of these calls.
+    @ivar error: why the last stream failed; empty if it ended normally.
+    """
+
+    def __init__(self) -> None:
+        self.exchange: PeerStream | None = None
+        self.calling: Deferred[None] | None = None
+        self.secret = ""
+        self.error = ""
+        self.status = StreamStatus()
+
+
+class PeerStream:
+    """See L{txconsul.grpc.framing.Conversation}."""
+
+    message_bytes_max = MESSAGE_BYTES_MAX
+    _log = Logger("txconsul.leader")
+
+    def __init__(
+        self,
+        peering: Peering,
+        link: PeerStatus,
+        line: StreamTransport,
+        store: Store,
+        apply: Callable[[Command, Record], Awaitable[object]],
+        wall: Callable[[], bytes],
+        clock: IReactorTime,
+    ) -> None:
+        """
+        @param apply: replicates a change of the state.
+        @param wall: the time of day, as Go's 15 bytes.
+        """
+        self._peering = peering
+        self._link = link
+        self._line = line
+        self._store = store
+        self._apply = apply
+        self._wall = wall
+        self._clock = clock
+        self._queue: deque[bytes] = deque()
+        self._subscribed: set[str] = set()
+        #: Resources to send, in order.
+        self._due: dict[ExportedResource, None] = {}
+        self._waits: dict[ExportedResource, Wait] = {}
+        self._sent: dict[ExportedResource, Record] = {}
+        self._nonce = 0
+        self._is_over = False
+        self._close_timer: IDelayedCall | None = None
+        self._received_at = clock.seconds()
+        self._heartbeat_loop = LoopingCall(self._heartbeat)
+        self._heartbeat_loop.clock = clock
+        self._heartbeat_loop.start(HEARTBEAT_SECONDS, now=False)
+        link.exchange, link.error = self, ""
+        kinds = [SERVICE, SERVICES, BUNDLE, *([ADDRESSES] if peering.dials else ())]
+        for kind in kinds:
+            request = Request(resource_url=kind, peer_id=peering.peer_id)
+            self._queue.append(encode(ReplicationMessage(request=request)))
+
+    # ---- the stream ----
+
+    def send_first(self, message: bytes) -> None:
+        """Queue a message before all others."""
+        self._queue.appendleft(message)
+
+    def give_up(self, error: TxconsulError) -> None:
+        """End this stream, because another server or stream takes over."""
+        self._is_over = True
+        self._line.fail(error)
+
+    def terminate(self) -> None:
+        """The peering was deleted here: inform the peer."""
+        if not self._is_over:
+            self._queue.append(_TERMINATED)
+            self._terminate_stream()
+            self._line.wake()
+
+    def _terminate_stream(self) -> None:
+        """Stop sending and accepting resources. The dialing side closes the stream after the peer has been informed."""
+        self._is_over = True
+        self._due.clear()
+        if self._peering.dials:
+            self._line.end()
+        else:
+            self._close_timer = self._clock.callLater(PARTING_SECONDS, self._line.end)
+
+    def finished(self) -> None:
+        """The peer has sent everything."""
+        if self._is_over:
+            self._line.end()
+        else:
+            self._line.fail(BadRequest("stream ended unexpectedly"))
+
+    def stop(self) -> None:
+        """The stream is closed."""
+        if self._heartbeat_loop.running:
+            self._heartbeat_loop.stop()
+        if self._close_timer is not None and self._close_timer.active():
+            self._close_timer.cancel()
+        for wait in self._waits.values():
+            self._store.watches.cancel(wait)
+        self._waits.clear()
+        if self._link.exchange is self:
+            self._link.exchange = None
+            if not self._is_over:
+                self._link.error = self._link.error or "stream ended unexpectedly"
+        self._is_over = True
+
+    def _heartbeat(self) -> None:
+        if self._clock.seconds() - self._received_at > SILENCE_SECONDS:
+            self._link.error = "heartbeat timeout"
+            self._line.fail(CallTimedOut("heartbeat timeout"))
+        elif not self._is_over:
+            self._queue.append(_HEARTBEAT)
+            self._line.wake()
+
+    # ---- outgoing messages ----
+
+    def next(self) -> bytes | None:
+        """The next message, or None."""
+        if self._queue:
+            return self._queue.popleft()
+        while self._due:
+            resource = next(iter(self._due))
+            del self._due[resource]
+            message = self._message_about(resource)
+            if message is not None:
+                return message
+        return None
+
+    def _message_about(self, resource: ExportedResource) -> bytes | None:
+        """The message about a resource; None if the peer already has its present state."""
+        store, name = self._store, self._peering.name
+        if resource not in self._waits:
+            self._waits[resource] = store.watches.wait(peer_exports.keys(resource), partial(self._changed, resource))
+        found = peer_exports.present_state(store, name, resource)
+        if self._sent.get(resource, ExportedService() if resource.way_to else None) == found:
+            return None
+        self._sent[resource] = found
+        value = encode(found)
+        if len(value) > MESSAGE_BYTES_MAX:
+            self._log.error("Resource is too large to send peer={name} resource={id}", id=resource.id, name=name)
+            return None
+        if isinstance(found, ExportedServiceList):
+            self._share(found.services)
+        self._nonce += 1
+        self._link.status = replace(self._link.status, last_send=self._wall())
+        response = Response(
+            nonce=f"{self._nonce:08x}",
+            resource_url=resource.kind,
+            resource_id=resource.id,
+            resource=Resource(type_url=resource.kind, value=value),
+            operation=UPSERT,
+        )
+        return encode(ReplicationMessage(response=response))
+
+    def _changed(self, resource: ExportedResource) -> None:
+        del self._waits[resource]
+        self._schedule(resource)
+
+    def _schedule(self, *resource: ExportedResource) -> None:
+        if not self._is_over:
+            self._due.update(dict.fromkeys(resource))
+            self._clock.callLater(0, self._line.wake)  # not within the write
+
+    def _share(self, names: tuple[str, ...]) -> None:
+        """Update the exported services: these, and no others."""
+        self._link.status = replace(self._link.status, exported_services=names)
+        shared = dict.fromkeys([resource for name in names for resource in ways_of(name)])
+        for resource in [sent for sent in self._sent if sent.kind == SERVICE and sent not in shared]:
+            del self._sent[resource]
+            self._due.pop(resource, None)
+            if resource in self._waits:
+                self._store.watches.cancel(self._waits.pop(resource))
+        self._due.update({resource: None for resource in shared if resource not in self._sent})
+
+    # ---- incoming messages ----
+
+    def received(self, data: bytes) -> Deferred[None] | None:
+        """Handle a message."""
+        self._received_at = self._clock.seconds()
+        if self._is_over:
+            return None
+        try:
+            message = decode(ReplicationMessage, data)
+        except BadMessage as error:
+            raise BadRequest(str(error)) from None
+        if message.heartbeat is not None:
+            self._link.status = replace(self._link.status, last_heartbeat=self._wall(), last_receive=self._wall())
+        elif message.request is not None:
+            self._requested(message.request)
+        elif message.response is not None:
+            return Deferred.fromCoroutine(self._store_resource(message.response))
+        elif message.terminated is not None:
+            return Deferred.fromCoroutine(self._terminated())
+        return None
+
+    def _requested(self, request: Request) -> None:
+        kind = request.resource_url
+        if kind not in KINDS:
+            raise BadRequest(f"subscription request to unknown resource URL: {kind}")
+        if kind in self._subscribed:
+            if request.error is not None:
+                self._log.warn(
+                    "Peer {name} refused a resource: {error}",
+                    name=self._peering.name,
+                    error=request.error.message,
+                )
+            return
+        if request.response_nonce or request.error is not None:
+            raise BadRequest("initial subscription requests for a resource type must not contain a nonce or an error")
+        self._subscribed.add(kind)
+        if kind != SERVICES:  # the list is sent together with the services
+            self._schedule({SERVICE: ALL_SERVICES, BUNDLE: THE_BUNDLE, ADDRESSES: THE_ADDRESSES}[kind])
+
+    async def _terminated(self) -> None:
+        """The peer has deleted the peering."""
+        self._log.info("Peer {name} has ended the peering", name=self._peering.name)
+        self._terminate_stream()
+        try:
+            await self._apply(Command.PEERING_TERMINATE_BY_ID, PeeringTerminateByIDRequest(id=self._peering.id))
+        except TxconsulError as error:  # the peer repeats the message on the next call
+            self._log.warn(
+                "Cannot mark the peering {name} as terminated: {error}", name=self._peering.name, error=error
+            )
+
+    async def _store_resource(self, response: Response) -> None:
+        """Store a received resource, and report success or failure to the peer."""
+        problem = None
+        try:
+            await self._carry_out(response)
+        except (BadRequest, BadMessage) as error:
+            problem = Problem(code=_INVALID_ARGUMENT, message=str(error))
+        except TxconsulError as error:
+            problem = Problem(code=_INTERNAL, message=str(error))
+        if problem is not None:
+            self._log.warn(
+                "Refused a resource from peer={name} resource={id}: {error}",
+                name=self._peering.name,
+                id=response.resource_id,
+                error=problem.message,
+            )
+        self._link.status = replace(self._link.status, last_receive=self._wall())
+        request = Request(resource_url=response.resource_url, response_nonce=response.nonce, error=problem)
+        self._queue.append(encode(ReplicationMessage(request=request)))
+        self._line.wake()
+
+    async def _carry_out(self, response: Response) -> None:
+        kind, resource = response.resource_url, response.resource
+        if kind not in KINDS:
+            raise BadRequest(f'received response for unknown resource type "{kind}"')
+        if not response.nonce:
+            raise BadRequest(f"received response without a nonce for: {kind}:{response.resource_id}")
+        if response.operation != UPSERT:
+            raise BadRequest(f"unsupported operation: {response.operation}")
+        if resource is None or resource.type_url != kind:
+            raise BadRequest("received upsert response without the content that it names")
+        found = decode(KINDS[kind], resource.value)
+        for command, record in self._changes(response.resource_id, found):
+            if not self._is_over:
+                await self._apply(command, record)
+
+    def _changes(self, id: str, found: Record) -> list[peer_imports.Change]:
+        store, name = self._store, self._peering.name
+        if isinstance(found, ExportedServiceList):
+            self._link.status = replace(self._link.status, imported_services=found.services)
+            return peer_imports.of_list(store, name, found.services)
+        if isinstance(found, ExportedService):
+            return peer_imports.of_service(store, name, id, found.nodes)
+        if isinstance(found, PeeringTrustBundle):
+            bundle = replace(found, peer_name=name, partition="")
+            present = store.peerings.trust_bundle(name)
+            if present is not None and replace(present, create_index=0, modify_index=0) == bundle:
+                return []
+            return [(Command.PEERING_TRUST_BUNDLE_WRITE, PeeringTrustBundleWriteRequest(peering_trust_bundle=bundle))]
+        assert isinstance(found, PeeringServerAddresses)
+        peering = store.peerings.get(self._peering.id)
+        if peering is None or not peering.is_active or peering.peer_server_addresses == found.addresses:
+            return []
+        changed = replace(peering, peer_server_addresses=found.addresses)
+        return [(Command.PEERING_WRITE, PeeringWriteRequest(peering=changed))]

@@ -1,0 +1,216 @@
+"""
+Creates and uses peering tokens, and exchanges their secrets for stream secrets.
+
+Source: Consul's documentation of cluster peering and its HTTP API.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, DeferredLock, TimeoutError, maybeDeferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
+
+from txconsul.codec.peer_stream import decode, encode
+from txconsul.connect.peering_token import encode_token, read_token, server_name
+from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
+from txconsul.grpc.client import Call, CallFailed, Question
+from txconsul.grpc.server import Status
+from txconsul.language.go.quote import quote
+from txconsul.leader.peering.connections import Peers
+from txconsul.leader.peering.exports import server_addresses
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.command import Command
+from txconsul.records.peer_stream import ExchangeSecretRequest, ExchangeSecretResponse
+from txconsul.records.peering import (
+    ESTABLISHING,
+    EstablishSecret,
+    ExchangeSecret,
+    GenerateTokenSecret,
+    Peering,
+    PeeringEstablishRequest,
+    PeeringGenerateTokenRequest,
+    PeeringToken,
+    PeeringTokenRemote,
+    PeeringWriteRequest,
+    RemoteInfo,
+    SecretsWriteRequest,
+)
+from txconsul.records.query import ITSELF
+from txconsul.records.secrets import same_secret
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import Ask
+    from txconsul.state.store import Store
+
+#: The gRPC method that exchanges a token's secret.
+EXCHANGE = "/hashicorp.consul.internal.peerstream.PeerStreamService/ExchangeSecret"
+#: Seconds: for trying the peer's servers, for each of them, and between two attempts.
+ESTABLISH_SECONDS, CALL_SECONDS, PAUSE_SECONDS = 3.0, 2.0, 0.15
+
+
+class PeeringTokens:
+    """See L{txconsul.door.server_context.PeeringDesk}."""
+
+    def __init__(
+        self,
+        store: Store,
+        ask: Ask,
+        clock: IReactorTime,
+        peers: Peers,
+        remote: RemoteInfo,
+        new_id: Callable[[], str],
+        *,
+        has_mesh: bool,
+        has_port: bool,
+    ) -> None:
+        """
+        @param remote: the location of this cluster.
+        @param has_mesh: whether it has a certificate authority; C{has_port}: whether peers can call this server.
+        """
+        self._store = store
+        self._call_door = ask
+        self._clock = clock
+        self._peers = peers
+        self._remote = remote
+        self._new_id = new_id
+        self._has_mesh = has_mesh
+        self._has_port = has_port
+        #: Concurrent requests could create two peerings with one name.
+        self._one_by_one = DeferredLock()
+        self.shown = peers.shown
+
+    async def _known_as(self) -> tuple[str, tuple[str, ...]]:
+        """The server name of this cluster's certificates, and the CA certificates."""
+        request = DCSpecificRequest(datacenter=self._remote.datacenter)
+        answer: Any = await maybeDeferred(self._call_door, "ConnectCA.Roots", request, ITSELF)
+        roots = answer.value
+        pems = tuple(
+            [root.root_cert if root.root_cert.endswith("\n") else f"{root.root_cert}\n" for root in roots.roots]
+        )
+        return server_name(self._remote.datacenter, roots.trust_domain), pems
+
+    async def _write(self, request: PeeringWriteRequest) -> None:
+        try:
+            await self._peers.apply(Command.PEERING_WRITE, request)
+        except InvalidRequest as error:
+            raise InvalidRequest(f"failed to write peering: {error}") from None
+
+    # ---- creating a token ----
+
+    def generate_token(self, request: PeeringGenerateTokenRequest) -> Deferred[str]:
+        """See L{txconsul.door.server_context.PeeringDesk}."""
+        return self._one_by_one.run(lambda: Deferred.fromCoroutine(self._generate(request)))
+
+    async def _generate(self, request: PeeringGenerateTokenRequest) -> str:
+        if not self._has_mesh:
+            raise InvalidRequest(
+                "connect.enabled must be set to true in the server's configuration when generating peering tokens"
+            )
+        if not self._has_port:
+            raise InvalidRequest("TLS for gRPC must be enabled when generating peering tokens")
+        name, authorities = await self._known_as()
+        peering = self._store.peerings.named(request.peer_name)
+        if peering is None:
+            peering = Peering(id=self._new_id(), name=request.peer_name, meta=request.meta or {})
+        elif peering.dials:
+            raise InvalidRequest(
+                f"cannot create peering with name: {quote(peering.name)}; there is already an established peering"
+            )
+        secret = self._new_id()
+        made = SecretsWriteRequest(peer_id=peering.id, generate_token=GenerateTokenSecret(establishment_secret=secret))
+        await self._write(PeeringWriteRequest(peering=peering, secrets_request=made))
+        addresses = server_addresses(self._store)
+        if not addresses:
+            raise InvalidRequest("a grpc bind port must be specified in the configuration for all servers")
+        return encode_token(
+            PeeringToken(
+                ca=authorities,
+                manual_server_addresses=request.server_external_addresses,
+                server_addresses=addresses,
+                server_name=name,
+                peer_id=peering.id,
+                establishment_secret=secret,
+                remote=PeeringTokenRemote(datacenter=self._remote.datacenter, locality=self._remote.locality),
+            )
+        )
+
+    async def exchange_secret(self, request: ExchangeSecretRequest) -> str:
+        """See L{txconsul.door.server_context.PeeringDesk}."""
+        secret = self._new_id()
+        exchanged = ExchangeSecret(establishment_secret=request.establishment_secret, pending_stream_secret=secret)
+        known = self._store.peerings.secrets(request.peer_id).establishment
+        if known is None or not same_secret(known.secret_id, request.establishment_secret):
+            raise PermissionDenied("invalid peering establishment secret")
+        written = SecretsWriteRequest(peer_id=request.peer_id, exchange_secret=exchanged)
+        await self._peers.apply(Command.PEERING_SECRETS_WRITE, written)
+        return secret
+
+    # ---- using a token ----
+
+    async def establish(self, request: PeeringEstablishRequest) -> None:
+        """See L{txconsul.door.server_context.PeeringDesk}."""
+        token = read_token(request.peering_token)
+        if self._has_mesh and (await self._known_as())[0] == token.server_name:
+            raise InvalidRequest(
+                f"cannot create a peering within the same cluster {quote(token.server_name)}. Refer to the"
+                " `exported-services` documentation if you want to export between partitions without peering"
+            )
+        present = self._store.peerings.named(request.peer_name)
+        if present is not None and not present.dials:
+            raise InvalidRequest(
+                f"cannot create peering with name: {quote(present.name)}; there is an existing peering expecting to be"
+                " dialed"
+            )
+        addresses = token.server_addresses or ()
+        if present is not None and self._peers.is_connected(present):
+            addresses = present.peer_server_addresses  # the peer keeps this list up to date
+        remote = token.remote
+        peering = Peering(
+            id=self._new_id() if present is None else present.id,
+            name=request.peer_name,
+            meta=request.meta or {},
+            peer_id=token.peer_id,
+            peer_ca_pems=token.ca or (),
+            peer_server_name=token.server_name,
+            peer_server_addresses=addresses,
+            manual_server_addresses=token.manual_server_addresses or (),
+            remote=RemoteInfo(partition=remote.partition, datacenter=remote.datacenter, locality=remote.locality),
+        )
+        await self._write(PeeringWriteRequest(peering=peering))
+        secret = await self._exchanged(peering, token.establishment_secret)
+        known = SecretsWriteRequest(peer_id=peering.id, establish=EstablishSecret(active_stream_secret=secret))
+        await self._write(PeeringWriteRequest(peering=replace(peering, state=ESTABLISHING), secrets_request=known))
+
+    async def _exchanged(self, peering: Peering, secret: str) -> str:
+        """Exchange the token's secret with the first of the peer's servers that answers."""
+        clock, problems, turn = self._clock, list[str](), 0
+        addresses = peering.manual_server_addresses or peering.peer_server_addresses
+        until = clock.seconds() + ESTABLISH_SECONDS
+        while clock.seconds() < until:
+            address = addresses[turn % len(addresses)]
+            turn += 1
+            try:
+                return await self._ask(address, peering, secret)
+            except CallFailed as error:
+                if error.status == Status.PERMISSION_DENIED:
+                    raise InvalidRequest(f"a new peering token must be generated: {error}") from None
+                problems.append(f"{address}: {error}")
+            except TxconsulError as error:
+                problems.append(f"{address}: {error}")
+            await deferLater(clock, PAUSE_SECONDS)
+        reasons = "; ".join(dict.fromkeys(problems))
+        raise InvalidRequest(f"failed to exchange peering secret with any of the peer's servers: {reasons}")
+
+    async def _ask(self, address: str, peering: Peering, secret: str) -> str:
+        question = Question(encode(ExchangeSecretRequest(peer_id=peering.peer_id, establishment_secret=secret)))
+        call = Call(EXCHANGE, peering.peer_server_name or address, question.begin)
+        await self._peers.dial(address, peering, call)
+        try:
+            await call.ended.addTimeout(CALL_SECONDS, self._clock)
+        except TimeoutError:
+            raise TxconsulError("no answer") from None
+        return decode(ExchangeSecretResponse, question.answer or b"").stream_secret

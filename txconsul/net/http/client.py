@@ -1,0 +1,233 @@
+"""
+An HTTP client. L{HTTPClient} sends requests to URLs: through the proxies that the environment names, over a connection
+that is kept, and on to where they are redirected. L{request} sends one request to an agent's HTTP API.
+
+Source: RFC 9110; the documentation of Go's C{net/http.Client}, whose behaviour Consul's users know.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Mapping
+from typing import Any
+from urllib.parse import SplitResult, urljoin, urlsplit
+
+from twisted.internet.defer import Deferred
+from twisted.internet.protocol import Factory
+from twisted.protocols.tls import TLSMemoryBIOFactory
+
+from txconsul.errors import PeerMisbehaved
+from txconsul.interfaces import INetwork
+from txconsul.language.host_port import split_address
+from txconsul.net.dial_errors import as_cancelled
+from txconsul.net.dialing import LOOPBACK, Target, TLSOptions, as_go_error, dial
+from txconsul.net.http.http1 import HTTPClientProtocol, Response
+from txconsul.net.http.proxy_settings import PORTS, authorization, proxy_for, tunnel
+
+#: As many as Go's client follows.
+REDIRECTS_MAX = 10
+_REDIRECTS = (301, 302, 303, 307, 308)
+#: After these the next request has no body, and is a GET unless it was a HEAD (RFC 9110, section 15.4).
+_REDIRECTS_TO_GET = (301, 302, 303)
+#: A token of RFC 9110, section 5.6.2.
+_TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
+#: Headers that are not sent to another host after a redirect.
+_SAME_HOST_ONLY = frozenset({"authorization", "cookie", "host", "x-consul-token"})
+#: Headers that the client sets itself.
+_OWN_HEADERS = ("host", "content-length", "transfer-encoding", "connection")
+
+#: Several values a name.
+Headers = Mapping[str, tuple[str, ...] | None]
+_NONE: Headers = {}
+#: Whether a redirect from one URL to another is followed.
+MayFollow = Callable[[SplitResult, SplitResult], bool]
+
+
+def same_host(before: SplitResult, after: SplitResult) -> bool:
+    """Whether a redirect stays at its host."""
+    return (after.scheme, after.netloc) == (before.scheme, before.netloc)
+
+
+class HTTPClient:
+    """Sends one request at a time, and keeps the connection for the next one."""
+
+    def __init__(
+        self,
+        network: INetwork,
+        tls: TLSOptions,
+        environment: Mapping[str, str],
+        may_follow: MayFollow,
+        *,
+        timeout: float,
+        body_size_max: int,
+        defaults: Mapping[str, str],
+        unix: str = "",
+    ) -> None:
+        """
+        @param tls: for URLs with C{https}.
+        @param environment: may name proxies; see L{txconsul.net.http.proxy_settings}.
+        @param timeout: seconds for connecting.
+        @param body_size_max: bytes of a response's body that are kept: the last ones.
+        @param defaults: headers of each request that does not have its own of the same name.
+        @param unix: path of a unix socket to connect to, instead of the hosts of the URLs.
+        """
+        self._network = network
+        self._tls = tls
+        self._environment = environment
+        self._may_follow = may_follow
+        self._timeout = timeout
+        self._body_size_max = body_size_max
+        self._defaults = defaults
+        self._unix = unix
+        self._connected_to = ("", "")
+        self._connection: HTTPClientProtocol | None = None
+
+    def close(self) -> None:
+        """Close the connection, if there is one."""
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    async def request(self, text: str, method: str = "GET", headers: Headers = _NONE, body: bytes = b"") -> Response:
+        """
+        Send a request, and follow redirects.
+
+        @param text: a URL.
+        @raise ValueError: the URL, the method or a header is invalid.
+        @raise CannotDial: there is no connection.
+        @raise PeerMisbehaved: there is no valid response.
+        """
+        url = _parsed(text)
+        response = await self._request(url, method, headers, body)
+        for _ in range(REDIRECTS_MAX):
+            location = response.headers.get("location")
+            if response.status not in _REDIRECTS or not location:
+                break
+            target = _parsed(urljoin(url.geturl(), location))
+            if not self._may_follow(url, target):
+                break
+            if target.hostname != url.hostname:
+                headers = {name: values for name, values in headers.items() if name.lower() not in _SAME_HOST_ONLY}
+            url = target
+            if response.status in _REDIRECTS_TO_GET:
+                method, body = ("HEAD" if method == "HEAD" else "GET"), b""
+            response = await self._request(url, method, headers, body)
+        return response
+
+    async def _request(self, url: SplitResult, method: str, headers: Headers, body: bytes) -> Response:
+        proxy = None if self._unix else proxy_for(url, self._environment)
+        data = self._written(url, method, headers, body, proxy)
+
+        def send(connection: HTTPClientProtocol) -> Deferred[Response]:
+            sent = connection.request(data, body_size_max=self._body_size_max, head_only=method == "HEAD")
+            return sent.addErrback(as_go_error)
+
+        connection = self._connection
+        if connection is not None and connection.usable and self._connected_to == (url.scheme, url.netloc):
+            try:
+                return await send(connection)
+            except PeerMisbehaved:
+                # The server may have closed the idle connection, which says nothing about its health.
+                if connection.has_received or method not in ("GET", "HEAD"):
+                    raise
+        self.close()
+        self._connection = connection = await self._connect(url, proxy)
+        self._connected_to = (url.scheme, url.netloc)
+        return await send(connection)
+
+    async def _connect(self, url: SplitResult, proxy: SplitResult | None) -> HTTPClientProtocol:
+        host, port = split_address(url.netloc.rpartition("@")[2], PORTS[url.scheme])
+        tls = self._tls if url.scheme == "https" else None
+        connect = None
+        if proxy is not None and tls is None:
+            host, port = split_address(proxy.netloc.rpartition("@")[2], PORTS["http"])
+        elif proxy is not None:
+            connect = tunnel(self._network, proxy)
+        factory: Any = Factory.forProtocol(HTTPClientProtocol)
+        target = Target(host or LOOPBACK, port, tls, self._unix)
+        connection: HTTPClientProtocol = await dial(self._network, target, factory, self._timeout, connect)
+        return connection
+
+    def _written(
+        self, url: SplitResult, method: str, headers: Headers, body: bytes, proxy: SplitResult | None
+    ) -> bytes:
+        """A request's bytes. @raise ValueError: the method or a header is invalid."""
+        if not _TOKEN.fullmatch(method):
+            raise ValueError(f'net/http: invalid method "{method}"')
+        address = url.netloc.rpartition("@")[2]
+        path = (url.path or "/").replace(" ", "%20")
+        if url.query:
+            path += f"?{url.query}"
+        to_proxy = proxy is not None and url.scheme == "http"
+        if to_proxy:
+            path = f"http://{address}{path}"
+        given = {name.lower(): values for name, values in headers.items() if values}
+        lines = [f"{method} {path} HTTP/1.1", f"Host: {given.get('host', (address,))[0]}"]
+        lines += [f"{name}: {value}" for name, value in self._defaults.items() if name.lower() not in given]
+        if url.username is not None and "authorization" not in given:
+            lines.append(f"Authorization: {authorization(url)}")
+        if proxy is not None and to_proxy and proxy.username is not None:
+            lines.append(f"Proxy-Authorization: {authorization(proxy)}")
+        if body or method in ("PUT", "POST", "PATCH"):
+            lines.append(f"Content-Length: {len(body)}")
+        for name, values in headers.items():
+            if not _TOKEN.fullmatch(name):
+                raise ValueError(f'net/http: invalid header field name "{name}"')
+            if name.lower() not in _OWN_HEADERS:
+                lines.extend(f"{name}: {value}" for value in values or ())
+        text = "\r\n".join(line.replace("\r", "").replace("\n", "") for line in lines)
+        return text.encode("utf-8", "surrogateescape") + b"\r\n\r\n" + body
+
+
+def _parsed(text: str) -> SplitResult:
+    url = urlsplit(text)
+    if url.scheme not in PORTS:
+        raise ValueError(f'unsupported protocol scheme "{url.scheme}"')
+    if not url.netloc.rpartition("@")[2]:
+        raise ValueError("no Host in request URL")
+    return url
+
+
+def request(
+    network: INetwork,
+    description: str,
+    method: str,
+    target: str,
+    body: bytes | str | dict[str, Any] | list[Any] = b"",
+    headers: Mapping[str, str] | None = None,
+    tls: Any = None,
+) -> Deferred[Response]:
+    """
+    Send a request to an agent, on a connection of its own.
+
+    @param description: where it listens, such as C{tcp:127.0.0.1:8500}.
+    @param target: path and query: C{/v1/kv/a?raw}.
+    @param body: bytes, text, or what is to be encoded as JSON.
+    @param tls: makes connections with TLS, an L{IOpenSSLClientConnectionCreator}; None for connections without.
+    @return: fails if there is no connection (L{ConnectError<twisted.internet.error.ConnectError>}) or if it ends
+        before the response does (L{ConnectionLost<twisted.internet.error.ConnectionLost>},
+        L{ConnectionDone<twisted.internet.error.ConnectionDone>}): the agent may have carried out the request all the
+        same. Cancelling it closes the connection.
+    """
+    if isinstance(body, dict | list):
+        body = json.dumps(body)
+    data = body.encode() if isinstance(body, str) else body
+    lines = [f"{method} {target} HTTP/1.1", "Host: agent", f"Content-Length: {len(data)}", "Connection: close"]
+    lines += [f"{name}: {value}" for name, value in (headers or {}).items()]
+    connection = HTTPClientProtocol()
+    factory: Any = Factory.forProtocol(lambda: connection)  # type: ignore[arg-type]
+    if tls is not None:
+        factory.noisy = False
+        factory = TLSMemoryBIOFactory(tls, True, factory, network.clock)
+    factory.noisy = False
+    written = "\r\n".join(lines).encode("latin-1") + b"\r\n\r\n" + data
+    connecting: Deferred[Any] = network.connect(description, factory)
+    return connecting.addCallbacks(
+        lambda _: connection.request(written, head_only=method == "HEAD").addBoth(_closed, connection), as_cancelled
+    )
+
+
+def _closed(result: Any, connection: HTTPClientProtocol) -> Any:
+    connection.close()
+    return result

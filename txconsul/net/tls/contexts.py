@@ -1,0 +1,197 @@
+"""
+TLS for listeners, with the settings of Consul's configuration.
+
+L{wrap} makes a factory for C{INetwork.listen}, so TLS works on every network.
+
+Source: the C{tls} block of Consul's agent configuration; OpenSSL's names of cipher suites from its ciphers(1).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Any, NamedTuple
+
+from OpenSSL import SSL, crypto
+from twisted.internet.interfaces import IOpenSSLServerConnectionCreator
+from twisted.internet.ssl import (
+    AcceptableCiphers,
+    Certificate,
+    CertificateOptions,
+    TLSVersion,
+    trustRootFromCertificates,
+)
+from twisted.protocols.tls import BufferingTLSTransport, TLSMemoryBIOFactory
+from zope.interface import implementer
+
+from txconsul.net.tls.certificates import Identity, TLSUnusable
+from txconsul.net.tls.errors import verify_callback
+from txconsul.net.tls.half_close import WithoutFrames
+
+#: Values of Consul's C{tls_min_version}, including those from before 1.12.
+TLS_VERSIONS = {
+    "TLS_AUTO": TLSVersion.TLSv1_2,
+    "TLSv1_0": TLSVersion.TLSv1_0,
+    "TLSv1_1": TLSVersion.TLSv1_1,
+    "TLSv1_2": TLSVersion.TLSv1_2,
+    "TLSv1_3": TLSVersion.TLSv1_3,
+    "tls10": TLSVersion.TLSv1_0,
+    "tls11": TLSVersion.TLSv1_1,
+    "tls12": TLSVersion.TLSv1_2,
+    "tls13": TLSVersion.TLSv1_3,
+}
+
+#: Consul's C{tls_cipher_suites} (up to TLS 1.2) in OpenSSL's spelling.
+CIPHER_SUITES = {
+    "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256": "ECDHE-ECDSA-AES128-GCM-SHA256",
+    "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384": "ECDHE-ECDSA-AES256-GCM-SHA384",
+    "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256": "ECDHE-ECDSA-CHACHA20-POLY1305",
+    "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA": "ECDHE-ECDSA-AES128-SHA",
+    "TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA": "ECDHE-ECDSA-AES256-SHA",
+    "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256": "ECDHE-RSA-AES128-GCM-SHA256",
+    "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384": "ECDHE-RSA-AES256-GCM-SHA384",
+    "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256": "ECDHE-RSA-CHACHA20-POLY1305",
+    "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA": "ECDHE-RSA-AES128-SHA",
+    "TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA": "ECDHE-RSA-AES256-SHA",
+}
+
+
+class TLSLimits(NamedTuple):
+    """
+    Limits on versions and ciphers.
+
+    @ivar lowest: a L{TLSVersion}, like C{highest}; None for the default.
+    @ivar ciphers: OpenSSL's names, for TLS 1.2 and below; empty for the default.
+    """
+
+    lowest: Any = None
+    highest: Any = None
+    ciphers: tuple[str, ...] = ()
+
+    def apply(self, context: SSL.Context) -> None:
+        """Limit a context's new connections."""
+        if self.lowest is not None:
+            context.set_min_proto_version(_NUMBERS[self.lowest])
+        if self.highest is not None:
+            context.set_max_proto_version(_NUMBERS[self.highest])
+        if self.ciphers:
+            context.set_cipher_list(":".join(self.ciphers).encode())
+
+
+_NUMBERS = {
+    TLSVersion.TLSv1_0: SSL.TLS1_VERSION,
+    TLSVersion.TLSv1_1: SSL.TLS1_1_VERSION,
+    TLSVersion.TLSv1_2: SSL.TLS1_2_VERSION,
+    TLSVersion.TLSv1_3: SSL.TLS1_3_VERSION,
+}
+UNLIMITED = TLSLimits()
+
+
+def server_options(
+    identity: Identity,
+    *,
+    verify_incoming: bool = False,
+    min_version: str = "",
+    cipher_suites: Sequence[str] = (),
+    protocols: Sequence[bytes] = (b"http/1.1",),
+) -> CertificateOptions:
+    """
+    The TLS options of a listener.
+
+    @param identity: must have a certificate; its authorities are used for C{verify_incoming} only.
+    @param verify_incoming: accept only clients with a certificate of these authorities.
+    @param min_version: a key of L{TLS_VERSIONS}; empty means TLS 1.2.
+    @param cipher_suites: keys of L{CIPHER_SUITES}, for TLS 1.2 and below; empty means Twisted's default.
+    @param protocols: for ALPN.
+    @raise TLSUnusable: something is missing, or a name is unknown.
+    """
+    if not identity.chain:
+        raise TLSUnusable("TLS needs both cert_file and key_file")
+    options = protocol_arguments(min_version, cipher_suites)
+    if verify_incoming:
+        if not identity.trusted:
+            raise TLSUnusable("verify_incoming is set, but neither ca_file nor ca_path names an authority")
+        options["trustRoot"] = trust_root(identity)
+    built = CertificateOptions(**options)
+    context = built.getContext()
+    identity.load_into(context)
+    built.certificate = identity.chain[0]  # only to be read: the context exists already
+    context.set_alpn_select_callback(partial(_chosen, tuple(protocols)))
+    if verify_incoming:
+        context.set_verify(SSL.VERIFY_PEER | SSL.VERIFY_FAIL_IF_NO_PEER_CERT, verify_callback)
+        trust_partial_chains(context)
+    return built
+
+
+def _chosen(ours: Sequence[bytes], connection: SSL.Connection, theirs: Sequence[bytes]) -> Any:
+    """
+    For L{SSL.Context.set_alpn_select_callback}: the first of our protocols that the client offers. Without a common
+    one, the client decides whether to go on.
+    """
+    return next((protocol for protocol in ours if protocol in theirs), SSL.NO_OVERLAPPING_PROTOCOLS)
+
+
+def trust_partial_chains(context: SSL.Context) -> None:
+    """Trust an intermediate authority without its root certificate, as Go does."""
+    store = context.get_cert_store()
+    assert store is not None
+    store.set_flags(crypto.X509StoreFlags.PARTIAL_CHAIN)
+
+
+def trust_root(identity: Identity) -> Any:
+    """The authorities of an identity, for L{CertificateOptions}."""
+    return trustRootFromCertificates([Certificate(certificate) for certificate in identity.trusted])  # type: ignore[no-untyped-call]
+
+
+def protocol_arguments(min_version: str, cipher_suites: Sequence[str]) -> dict[str, Any]:
+    """
+    Versions and ciphers, as arguments of L{CertificateOptions}; see L{server_options}.
+
+    @raise TLSUnusable: a name is unknown.
+    """
+    version = TLS_VERSIONS.get(min_version or "TLS_AUTO")
+    if version is None:
+        raise TLSUnusable(f"tls_min_version {min_version!r} is unknown; known are {', '.join(TLS_VERSIONS)}")
+    # Twisted's own minimum may rise; Consul's default is documented.
+    found = {"raiseMinimumTo" if version is TLSVersion.TLSv1_3 else "insecurelyLowerMinimumTo": version}
+    return {**found, "acceptableCiphers": _ciphers(cipher_suites)} if cipher_suites else found
+
+
+def _ciphers(names: Sequence[str]) -> Any:
+    unknown = [name for name in names if name not in CIPHER_SUITES]
+    if unknown:
+        raise TLSUnusable(f"tls_cipher_suites: unknown {', '.join(unknown)}; known are {', '.join(CIPHER_SUITES)}")
+    spelled = ":".join(CIPHER_SUITES[name] for name in names)
+    return AcceptableCiphers.fromOpenSSLCipherString(spelled)  # type: ignore[no-untyped-call]
+
+
+@implementer(IOpenSSLServerConnectionCreator)
+class RenewableOptions:
+    """
+    The TLS options of a listener, which can be replaced while it listens.
+
+    @ivar options: see L{server_options}; used for new connections.
+    """
+
+    def __init__(self, options: CertificateOptions) -> None:
+        self.options = options
+
+    def serverConnectionForTLS(self, tlsProtocol: Any) -> SSL.Connection:
+        """See L{IOpenSSLServerConnectionCreator}."""
+        return SSL.Connection(self.options.getContext(), None)
+
+
+class _Transport(WithoutFrames, BufferingTLSTransport):
+    """Twisted's transport; see L{WithoutFrames}."""
+
+
+def wrap(options: CertificateOptions | RenewableOptions, factory: Any, clock: Any) -> TLSMemoryBIOFactory:
+    """
+    Wrap a factory in TLS.
+
+    @param options: see L{server_options}.
+    @param clock: an L{IReactorTime}.
+    """
+    secure = TLSMemoryBIOFactory(options, False, factory, clock)
+    secure.protocol = _Transport
+    return secure

@@ -1,0 +1,1 @@
+"""Records of tokens, policies, roles and auth methods."""

@@ -1,0 +1,321 @@
+"""
+Requests and answers of the ACL methods.
+
+Source: docs/internals/wire/rpc.md, section 6.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+from txconsul.records.acl.objects import (
+    ACLAuthMethod,
+    ACLBindingRule,
+    ACLPolicy,
+    ACLRole,
+    ACLTemplatedPolicyVariables,
+    ACLToken,
+)
+from txconsul.records.base import HIDE_JSON, HIDE_WIRE, OMIT_JSON, Record, Time, Uint
+from txconsul.records.query import QueryMeta, ReadRequest, WriteRequest
+from txconsul.records.raft.log import NO_TIME
+
+#: Replaces a secret in answers to users who may not read it.
+HIDDEN = "<hidden>"
+#: The two types of ids in L{ACLTokenGetRequest}.
+BY_ACCESSOR, BY_SECRET = "accessor", "secret"
+
+
+# ---- tokens ----
+
+
+class ACLInitialTokenBootstrapRequest(ReadRequest, frozen=True):
+    """Create the initial management token. @ivar bootstrap_secret: its secret; empty for a random one."""
+
+    bootstrap_secret: str = ""
+
+
+class ACLTokenGetRequest(ReadRequest, frozen=True):
+    """
+    Read a token.
+
+    @ivar expanded: whether to include all linked objects.
+    @ivar token_id_type: the type of C{token_id}: L{BY_ACCESSOR} or L{BY_SECRET}.
+    """
+
+    expanded: bool = False
+    token_id: str = ""
+    token_id_type: str = ""
+
+
+class ACLTokenResponse(QueryMeta, frozen=True):
+    """
+    A token, and if requested, all linked objects.
+
+    @ivar redacted: whether its secret is hidden.
+    """
+
+    agent_acl_default_policy: str = ""
+    agent_acl_down_policy: str = ""
+    expanded_policies: tuple[ACLPolicy, ...] | None = None
+    expanded_roles: tuple[ACLRole, ...] | None = None
+    namespace_default_policy_ids: tuple[str, ...] | None = None
+    namespace_default_role_ids: tuple[str, ...] | None = None
+    redacted: bool = False
+    resolved_by_agent: str = ""
+    source_datacenter: str = ""
+    token: ACLToken | None = None
+
+
+class ACLTokenBatchGetRequest(ReadRequest, frozen=True):
+    """Read several tokens."""
+
+    accessor_ids: tuple[str, ...] | None = None
+
+
+class ACLTokenBatchResponse(QueryMeta, frozen=True):
+    """Several tokens. @ivar removed: whether some were left out, because the user may not read them."""
+
+    redacted: bool = False
+    removed: bool = False
+    tokens: tuple[ACLToken, ...] | None = None
+
+
+class ACLTokenListRequest(ReadRequest, frozen=True):
+    """
+    List the tokens with this policy, role, auth method or service; policies and roles by id. Empty fields match all.
+    """
+
+    auth_method: str = ""
+    include_global: bool = False
+    include_local: bool = False
+    policy: str = ""
+    role: str = ""
+    service_name: str = ""
+
+
+class ACLTokenListStub(ACLToken, frozen=True):
+    """A token in a list."""
+
+    expiration_ttl: Annotated[int, HIDE_JSON, HIDE_WIRE] = 0
+
+
+class ACLTokenSetRequest(WriteRequest, frozen=True):
+    """
+    Write or clone a token.
+
+    @ivar create: whether it is a new one, even if its accessor id is given.
+    """
+
+    acl_token: ACLToken = ACLToken()
+    create: bool = False
+
+
+class ACLTokenDeleteRequest(WriteRequest, frozen=True):
+    """Delete a token. @ivar token_id: the accessor id."""
+
+    token_id: str = ""
+
+
+# ---- policies and roles ----
+
+
+class ACLPolicyGetRequest(ReadRequest, frozen=True):
+    """Read a policy by its id, or by its name if the id is empty."""
+
+    policy_id: str = ""
+    policy_name: str = ""
+
+
+class ACLPolicyBatchGetRequest(ReadRequest, frozen=True):
+    """Read several policies. @ivar token: the secret of the requesting user."""
+
+    policy_ids: tuple[str, ...] | None = None
+    token: str = ""
+
+
+class ACLPolicyListRequest(ReadRequest, frozen=True):
+    """List the policies."""
+
+
+class ACLPolicyListStub(ACLPolicy, frozen=True):
+    """A policy in a list, without its rules."""
+
+    datacenters: tuple[str, ...] | None = None
+    rules: Annotated[str, HIDE_JSON, HIDE_WIRE] = ""
+
+
+class ACLPolicySetRequest(WriteRequest, frozen=True):
+    """Write a policy."""
+
+    policy: ACLPolicy = ACLPolicy()
+
+
+class ACLPolicyDeleteRequest(WriteRequest, frozen=True):
+    """Delete a policy."""
+
+    policy_id: str = ""
+
+
+class ACLRoleGetRequest(ReadRequest, frozen=True):
+    """Read a role by its id, or by its name if the id is empty."""
+
+    role_id: str = ""
+    role_name: str = ""
+
+
+class ACLRoleBatchGetRequest(ReadRequest, frozen=True):
+    """Read several roles. @ivar token: the secret of the requesting user."""
+
+    role_ids: tuple[str, ...] | None = None
+    token: str = ""
+
+
+class ACLRoleListRequest(ReadRequest, frozen=True):
+    """List the roles; if C{policy} is given (an id), only those that link to it."""
+
+    policy: str = ""
+
+
+class ACLRoleSetRequest(WriteRequest, frozen=True):
+    """Write a role."""
+
+    role: ACLRole = ACLRole()
+
+
+class ACLRoleDeleteRequest(WriteRequest, frozen=True):
+    """Delete a role."""
+
+    role_id: str = ""
+
+
+# ---- login ----
+
+
+class ACLBindingRuleGetRequest(ReadRequest, frozen=True):
+    """Read a binding rule."""
+
+    binding_rule_id: str = ""
+
+
+class ACLBindingRuleListRequest(ReadRequest, frozen=True):
+    """List the binding rules of one auth method, or all."""
+
+    auth_method: str = ""
+
+
+class ACLBindingRuleSetRequest(WriteRequest, frozen=True):
+    """Write a binding rule."""
+
+    binding_rule: ACLBindingRule = ACLBindingRule()
+
+
+class ACLBindingRuleDeleteRequest(WriteRequest, frozen=True):
+    """Delete a binding rule."""
+
+    binding_rule_id: str = ""
+
+
+class ACLAuthMethodGetRequest(ReadRequest, frozen=True):
+    """Read an auth method."""
+
+    auth_method_name: str = ""
+
+
+class ACLAuthMethodListRequest(ReadRequest, frozen=True):
+    """List the auth methods."""
+
+
+class ACLAuthMethodListStub(ACLAuthMethod, frozen=True):
+    """An auth method in a list, without its configuration."""
+
+    config: Annotated[dict[str, Any] | None, HIDE_JSON, HIDE_WIRE] = None
+
+
+class ACLAuthMethodSetRequest(WriteRequest, frozen=True):
+    """Write an auth method."""
+
+    auth_method: ACLAuthMethod = ACLAuthMethod()
+
+
+class ACLAuthMethodDeleteRequest(WriteRequest, frozen=True):
+    """Delete an auth method."""
+
+    auth_method_name: str = ""
+
+
+class ACLLoginParams(Record, frozen=True):
+    """
+    The credentials for a login.
+
+    @ivar bearer_token: the credential for the auth method.
+    @ivar meta: metadata for the description of the new token.
+    """
+
+    auth_method: str = ""
+    bearer_token: str = ""
+    meta: Annotated[dict[str, str] | None, OMIT_JSON] = None
+
+
+class ACLLoginRequest(WriteRequest, frozen=True):
+    """Log in."""
+
+    auth: ACLLoginParams | None = None
+
+
+class ACLLogoutRequest(WriteRequest, frozen=True):
+    """Log out: delete a token that was created by a login. @ivar token: its secret."""
+
+
+# ---- authorization and replication ----
+
+
+class ACLAuthorizationRequest(Record, frozen=True):
+    """Check whether an action is allowed. @ivar access: the action; C{segment}: the name of the resource."""
+
+    access: str = ""
+    resource: str = ""
+    segment: Annotated[str, OMIT_JSON] = ""
+
+
+class ACLAuthorizationResponse(Record, frozen=True):
+    """The request, and whether the action is allowed."""
+
+    access: str = ""
+    allow: bool = False
+    resource: str = ""
+    segment: Annotated[str, OMIT_JSON] = ""
+
+
+class RemoteACLAuthorizationRequest(ReadRequest, frozen=True):
+    """Check whether several actions are allowed."""
+
+    requests: tuple[ACLAuthorizationRequest, ...] | None = None
+
+
+class ACLTemplatedPolicyRequest(Record, frozen=True):
+    """Request a template from an agent, or the policy for these variables."""
+
+    datacenter: str = ""
+    name: str = ""
+    variables: ACLTemplatedPolicyVariables | None = None
+
+
+class ACLReplicationStatus(Record, frozen=True):
+    """
+    The status of ACL replication in a secondary datacenter.
+
+    @ivar replicated_index: the replicated index of policies.
+    @ivar replication_type: C{policies}, or C{tokens} if tokens are replicated too.
+    """
+
+    enabled: bool = False
+    last_error: Time = NO_TIME
+    last_error_message: str = ""
+    last_success: Time = NO_TIME
+    replicated_index: Uint = 0
+    replicated_role_index: Uint = 0
+    replicated_token_index: Uint = 0
+    replication_type: str = ""
+    running: bool = False
+    source_datacenter: str = ""

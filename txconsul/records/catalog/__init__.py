@@ -1,0 +1,1 @@
+"""Records of nodes, services, coordinates and prepared queries."""

@@ -1,0 +1,1 @@
+"""Envoy's extensions in config entries."""

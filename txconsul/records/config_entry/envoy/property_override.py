@@ -1,0 +1,181 @@
+"""
+Validates the extension C{builtin/property-override}: each patch is checked against the fields of Envoy's resources.
+
+Source: Consul's documentation of the extension.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from txconsul.language.go.quote import quote
+from txconsul.records.base import Record
+from txconsul.records.config_entry.envoy.fields import RESOURCES, Message, message
+from txconsul.records.weak_decode import go_kind
+
+#: The number of fields that an error lists, unless C{Debug} is set.
+_SHOWN_FIELDS = 10
+
+
+class ServiceName(Record, frozen=True):
+    """The service whose resources are patched."""
+
+    name: str = ""
+
+
+class ResourceFilter(Record, frozen=True):
+    """Which resources are patched."""
+
+    resource_type: str = ""
+    traffic_direction: str = ""
+    services: tuple[ServiceName, ...] = ()
+
+
+class Patch(Record, frozen=True):
+    """One change."""
+
+    resource_filter: ResourceFilter = ResourceFilter()
+    op: str = ""
+    path: str = ""
+    value: Any = None
+
+
+class PropertyOverride(Record, frozen=True):
+    """The extension's arguments."""
+
+    patches: tuple[Patch, ...] = ()
+    debug: bool = False
+    proxy_type: str = ""
+
+
+class _Wrong(Exception):
+    """The patch is invalid."""
+
+
+def override_problems(arguments: PropertyOverride) -> Iterable[str]:
+    """Return the problems of the extension's arguments."""
+    if not arguments.patches:
+        yield "at least one patch is required"
+    for at, patch in enumerate(arguments.patches):
+        try:
+            _try(patch, arguments.debug)
+        except _Wrong as error:
+            yield f"invalid Patches[{at}]: {error}"
+    if arguments.proxy_type not in ("", "connect-proxy"):
+        yield f"invalid ProxyType {quote(arguments.proxy_type)}; supported values: connect-proxy"
+
+
+def _try(patch: Patch, debug: bool) -> None:
+    """@raise _Wrong: the patch is invalid."""
+    chosen = patch.resource_filter
+    if chosen == ResourceFilter():
+        raise _Wrong("field ResourceFilter is required")
+    _known("ResourceType", chosen.resource_type, RESOURCES)
+    _known("TrafficDirection", chosen.traffic_direction, ("inbound", "outbound"))
+    if chosen.services and chosen.traffic_direction != "outbound":
+        raise _Wrong(
+            'patch contains non-empty ResourceFilter.Services but ResourceFilter.TrafficDirection is not "outbound"'
+        )
+    if any(not service.name for service in chosen.services):
+        raise _Wrong("service name is required")
+    _known("Op", patch.op, ("add", "remove"))
+    if patch.value is not None and patch.op == "remove":
+        raise _Wrong("field Value is not supported for remove operation")
+    resource = message(RESOURCES[chosen.resource_type])
+    assert resource is not None
+    if patch.path in ("", "/"):
+        raise _Wrong(f"non-empty, non-root Path is required;\n{_listed(resource, debug)}")
+    field, type_ = _field_at(resource, patch.path, debug)
+    if patch.op == "add":
+        _check_value(type_, patch.value, field, debug)
+
+
+def _known(field: str, value: str, known: Iterable[str]) -> None:
+    if not value:
+        raise _Wrong(f"field {field} is required")
+    if value not in known:
+        raise _Wrong(f"invalid {field} {quote(value)}; supported values: {', '.join(known)}")
+
+
+def _field_at(resource: Message, path: str, debug: bool) -> tuple[str, str]:
+    """Name and type of the field at a path; the type is empty if it is not listed here."""
+    *parents, last = path.lstrip("/").split("/")
+    within: Message | None = resource
+    for name in parents:
+        type_ = _type_of(within, name, debug)
+        if type_.endswith("*"):
+            type_ = "repeated"
+        if type_ in ("repeated", "map"):
+            raise _Wrong(
+                f"path contains member of {type_} field '{name}'; {type_} field member access is not supported"
+            )
+        if type_ in ("string", "enum"):
+            raise _Wrong(
+                f"path contains member of non-message field '{name}' (type '{type_}'); this type does not support"
+                " child fields"
+            )
+        # Google's wrapper types for numbers and booleans are messages with a value
+        within = Message(type_, {"value": type_}) if type_ in _SCALARS else message(type_)
+    return last, _type_of(within, last, debug)
+
+
+_SCALARS = ("string", "number", "bool", "enum")
+
+
+def _type_of(within: Message | None, name: str, debug: bool) -> str:
+    if not name:
+        raise _Wrong("empty field name in path")
+    if within is None:
+        return ""
+    if name not in within.fields:
+        raise _Wrong(f"no match for field '{name}'!\n{_listed(within, debug)}")
+    return within.fields[name]
+
+
+def _listed(holder: Message, debug: bool) -> str:
+    names = list(holder.fields)
+    shown = names if debug else names[:_SHOWN_FIELDS]
+    more = len(names) > len(shown)
+    end = (
+        f"First {_SHOWN_FIELDS} fields for this message included, configure with `Debug = true` to print all."
+        if more
+        else ""
+    )
+    return f"available {holder.name} fields:\n" + "".join(f"{name}\n" for name in shown) + end
+
+
+def _check_value(type_: str, value: Any, field: str, debug: bool) -> None:
+    """@raise _Wrong: the value does not fit the field's type."""
+    if value is None:
+        raise _Wrong(
+            "non-nil Value is required; use an empty map to reset all fields on a message or the 'remove' op to unset"
+            " fields"
+        )
+    if isinstance(value, dict) and type_ != "map":
+        if type_ in _SCALARS:
+            raise _Wrong(f"non-message field type '{type_}' cannot be set via a map")
+        inner = message(type_)
+        for name, item in value.items():
+            of = _type_of(inner, name, debug)
+            if isinstance(item, dict) and of:
+                raise _Wrong(f"unsupported target field type '{of}'")
+            _check_plain(of, item)
+        return
+    _check_plain(type_, value)
+
+
+def _check_plain(type_: str, value: Any) -> None:
+    """Check a value that is not a map against a field's type; an empty type accepts any."""
+    if not type_:
+        return
+    if isinstance(value, list) and not type_.endswith("*"):
+        raise _Wrong(f"patch value type slice could not be applied to target field type '{type_}'")
+    for item in value if isinstance(value, list) else [value]:
+        fitting = {"string": str, "*": str, "bool": bool, "number": int | float, "number*": int | float}
+        fitting |= {"enum": str | int | float, "enum*": str | int | float}
+        wanted = fitting.get(type_)
+        if wanted is None:
+            raise _Wrong(f"unsupported target field type '{type_}'")
+        if not isinstance(item, wanted) or (isinstance(item, bool) and wanted is not bool):
+            raise _Wrong(f"patch value type {go_kind(item)} could not be applied to target field type '{type_}'")

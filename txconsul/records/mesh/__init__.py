@@ -1,0 +1,1 @@
+"""Records of the service mesh, except for config entries."""

@@ -1,0 +1,1 @@
+"""Records for operators: autopilot, keyrings, snapshots and the doctor."""

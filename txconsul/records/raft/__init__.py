@@ -1,0 +1,1 @@
+"""Records of Raft's log and status."""

@@ -1,0 +1,1 @@
+"""Raft's messages on the server port."""

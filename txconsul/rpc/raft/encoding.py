@@ -1,0 +1,192 @@
+"""Encode Raft messages between servers; see L{txconsul.rpc.raft.decoding}."""
+
+from __future__ import annotations
+
+from txconsul.codec import gomsgpack
+from txconsul.raft.messages import (
+    AppendEntries,
+    AppendEntriesReply,
+    InstallSnapshot,
+    InstallSnapshotReply,
+    Message,
+    PreVoteReply,
+    RequestPreVote,
+    RequestVote,
+    TimeoutNow,
+    VoteReply,
+)
+from txconsul.records.raft.log import Entry, Suffrage
+from txconsul.rpc.raft.decoding import Header, Kind
+
+#: Encoded batches of entries that are cached for the other followers.
+_BATCHES_KEPT = 4
+
+
+def _signed(number: int) -> bytes:
+    """Encode a Go int. Above 127, it uses msgpack's signed types, while the shortest form would be unsigned."""
+    if -33 < number < 128:
+        return gomsgpack.pack(number)
+    for tag, size in ((b"\xd1", 2), (b"\xd2", 4)):
+        if -(1 << (8 * size - 1)) <= number < 1 << (8 * size - 1):
+            return tag + number.to_bytes(size, "big", signed=True)
+    return b"\xd3" + number.to_bytes(8, "big", signed=True)
+
+
+def _map(fields: dict[str, bytes]) -> bytes:
+    """Encode a map whose values are encoded already. The keys are sorted here."""
+    pack = gomsgpack.pack
+    return bytes([0x80 | len(fields)]) + b"".join([pack(key) + fields[key] for key in sorted(fields)])
+
+
+def _header(header: Header) -> dict[str, bytes]:
+    return {
+        "Addr": gomsgpack.pack(header.address or None),
+        "ID": gomsgpack.pack(header.id or None),
+        "ProtocolVersion": _signed(header.version),
+    }
+
+
+class RequestEncoder:
+    """Encodes the requests of one server. Entries for several followers are encoded once."""
+
+    def __init__(self, header: Header) -> None:
+        self._header = _header(header)
+        pack = gomsgpack.pack
+        self._before = pack("Addr") + self._header["Addr"]
+        self._after = pack("ID") + self._header["ID"] + pack("Leader")
+        self._middle = pack("ProtocolVersion") + self._header["ProtocolVersion"] + pack("Term")
+        self._batches: list[tuple[Entry, Entry, bytes]] = []
+
+    def encode(self, message: Message) -> bytes:
+        """
+        Encode a request. For a snapshot, the data follows separately.
+
+        @raise TypeError: the message is a response.
+        """
+        pack = gomsgpack.pack
+        match message:
+            case AppendEntries():
+                return self._append(message)
+            case RequestVote():
+                number, fields = (
+                    Kind.REQUEST_VOTE,
+                    {
+                        "Candidate": pack(message.candidate.encode()),
+                        "LastLogIndex": pack(message.last_log_index),
+                        "LastLogTerm": pack(message.last_log_term),
+                        "LeadershipTransfer": pack(message.leadership_transfer),
+                        "Term": pack(message.term),
+                    },
+                )
+            case RequestPreVote():
+                number, fields = (
+                    Kind.REQUEST_PRE_VOTE,
+                    {
+                        "LastLogIndex": pack(message.last_log_index),
+                        "LastLogTerm": pack(message.last_log_term),
+                        "Term": pack(message.term),
+                    },
+                )
+            case InstallSnapshot():
+                servers = message.configuration.servers
+                voters = [server.address for server in servers if server.suffrage == Suffrage.VOTER]
+                number, fields = (
+                    Kind.INSTALL_SNAPSHOT,
+                    {
+                        "Configuration": pack(gomsgpack.encode(message.configuration)),
+                        "ConfigurationIndex": pack(message.configuration_index),
+                        "LastLogIndex": pack(message.last_log_index),
+                        "LastLogTerm": pack(message.last_log_term),
+                        "Leader": pack(message.leader.encode()),
+                        "Peers": pack(pack(voters)),
+                        "Size": _signed(message.size),
+                        "SnapshotVersion": _signed(1),
+                        "Term": pack(message.term),
+                    },
+                )
+            case TimeoutNow():
+                number, fields = Kind.TIMEOUT_NOW, {"Term": pack(message.term)} if message.term else {}
+            case _:
+                raise TypeError(f"{type(message).__name__} is not a request")
+        return bytes([number]) + _map({**self._header, **fields})
+
+    def _append(self, message: AppendEntries) -> bytes:
+        pack = gomsgpack.pack
+        return b"".join(
+            (
+                b"\x00\x8a" if message.committed else b"\x00\x89",
+                self._before,
+                _COMMITTED + pack(message.committed) if message.committed else b"",
+                _ENTRIES,
+                b"\xc0" if message.is_heartbeat else self._entries(message.entries),
+                self._after,
+                pack(message.leader.encode()),
+                _LEADER_COMMIT_INDEX,
+                pack(message.leader_commit_index),
+                _PREV_LOG_ENTRY,
+                pack(message.prev_log_entry),
+                _PREV_LOG_TERM,
+                pack(message.prev_log_term),
+                self._middle,
+                pack(message.term),
+            )
+        )
+
+    def _entries(self, entries: tuple[Entry, ...]) -> bytes:
+        if not entries:
+            return b"\x90"
+        first, last = entries[0], entries[-1]
+        for kept_first, kept_last, written in self._batches:
+            # Entries of a leader are unique objects, and the entries between two of them never change.
+            if kept_first is first and kept_last is last:
+                return written
+        write = gomsgpack.to_wire(Entry)
+        written = gomsgpack.pack([write(entry) for entry in entries])
+        self._batches.append((first, last, written))
+        if len(self._batches) > _BATCHES_KEPT:
+            del self._batches[0]
+        return written
+
+
+_COMMITTED = gomsgpack.pack("Committed")
+_ENTRIES = gomsgpack.pack("Entries")
+_LEADER_COMMIT_INDEX = gomsgpack.pack("LeaderCommitIndex")
+_PREV_LOG_ENTRY = gomsgpack.pack("PrevLogEntry")
+_PREV_LOG_TERM = gomsgpack.pack("PrevLogTerm")
+
+
+def encode_reply(message: Message, header: Header, error: str = "") -> bytes:
+    """
+    Encode a response. For a L{TimeoutNow}, this is the response to it.
+
+    @param header: identifies this server. hashicorp/raft leaves it out for snapshots and TimeoutNow: L{NOBODY}.
+    @param error: the error text, if any.
+    @raise TypeError: the message is not a response.
+    """
+    pack = gomsgpack.pack
+    match message:
+        case AppendEntriesReply():
+            fields = {
+                "LastLog": pack(message.last_log),
+                "NoRetryBackoff": pack(message.no_retry_backoff),
+                "Success": pack(message.success),
+                "Term": pack(message.term),
+            }
+            if message.no_space:
+                fields["NoSpace"] = pack(True)
+        case VoteReply():
+            fields = {"Granted": pack(message.granted), "Peers": b"\xc0", "Term": pack(message.term)}
+        case PreVoteReply():
+            fields = {"Granted": pack(message.granted), "Term": pack(message.term)}
+        case InstallSnapshotReply():
+            fields = {"Success": pack(message.success), "Term": pack(message.term)}
+        case TimeoutNow():
+            fields = {}
+        case _:
+            raise TypeError(f"{type(message).__name__} is not a response")
+    return pack(error) + _map({**_header(header), **fields})
+
+
+def encode_error(text: str) -> bytes:
+    """Encode the response to a request that was refused unread."""
+    return gomsgpack.pack(text) + b"\xc0"

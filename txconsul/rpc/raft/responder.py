@@ -1,0 +1,247 @@
+"""
+The server side of a Raft connection: passes requests to the consensus module, and sends the responses in order.
+
+Several requests of a connection may be pending. A response waits until the earlier ones are sent.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+from msgspec.structs import replace
+from twisted.internet.protocol import Protocol, connectionDone
+from twisted.protocols.policies import TimeoutMixin
+from twisted.python.failure import Failure
+
+from txconsul.interfaces import ISnapshotReceiver
+from txconsul.metrics.instruments import Sample
+from txconsul.net.remote_address import host_of, written
+from txconsul.raft.messages import InstallSnapshot, InstallSnapshotReply, Message, TimeoutNow
+from txconsul.rpc.raft.decoding import (
+    NOBODY,
+    PROTOCOL_VERSION,
+    PROTOCOL_VERSION_MIN,
+    BadRaft,
+    Request,
+    Requests,
+)
+from txconsul.rpc.raft.encoding import encode_error, encode_reply
+
+if TYPE_CHECKING:
+    from txconsul.rpc.raft.transport import RaftTransport
+
+#: Maximum number of pending requests of one connection. Above it, reading is paused. hashicorp/raft's leaders send two.
+PENDING_MAX = 64
+#: Seconds without data in the middle of a request or a snapshot, after which the connection is closed. The senders' own
+#: timeouts are much shorter.
+SILENCE_SECONDS = 60.0
+#: hashicorp/raft's error for a request with an unsupported protocol version.
+UNSUPPORTED_PROTOCOL = "operation not supported with current protocol version"
+
+
+class _Slot(msgspec.Struct, eq=False):
+    """The place of one response in the order of its connection."""
+
+    timers: tuple[Sample, ...] = ()
+    began: float = 0.0
+    data: bytes | None = None
+
+
+class RaftResponder(TimeoutMixin, Protocol):
+    """The protocol of an incoming Raft connection, after its first byte."""
+
+    transport: Any
+
+    def __init__(self, raft: RaftTransport) -> None:
+        self._raft = raft
+        self._requests = Requests()
+        self._slots: deque[_Slot] = deque()
+        self._rounds: set[int] = set()
+        self._receiver: ISnapshotReceiver | None = None
+        self._reading = True
+        self._congested = False
+        self._broken = False
+        self._host = ""
+        self._held = 0
+        self.callLater = raft.clock.callLater  # type: ignore[assignment, method-assign]
+
+    # ---- the connection ----
+
+    def connectionMade(self) -> None:
+        """See L{Protocol}."""
+        self._host = host_of(self.transport.getPeer())
+        self._raft.servings.add(self)
+        # Reading is paused while the other side does not read its responses.
+        self.transport.registerProducer(self, True)
+
+    def dataReceived(self, data: bytes) -> None:
+        """See L{Protocol}."""
+        if self._broken:
+            return
+        try:
+            for event in self._requests.feed(data):
+                if isinstance(event, bytes):
+                    self._snapshot_came(event)
+                else:
+                    self._asked(event)
+                if self._broken:
+                    return
+            self._hold()
+        except BadRaft as error:
+            self._complain(str(error))
+            return
+        self._consider_reading()
+
+    def _hold(self) -> None:
+        """Limit the size and the duration of incomplete requests. @raise BadRaft: a limit is exceeded."""
+        raft, held = self._raft, self._requests.held
+        more, self._held = held - self._held, held
+        if more < 0:
+            raft.held.give(self._host, -more)
+        elif more and not raft.held.take(self._host, more):
+            raise BadRaft("too much data in incomplete requests")
+        self.setTimeout(SILENCE_SECONDS if held or self._requests.snapshot_left else None)
+
+    def timeoutConnection(self) -> None:
+        """See L{TimeoutMixin}. While this side does not read, it does not expect data."""
+        if self._reading:
+            self._complain("no data in time in the middle of a request")
+        else:
+            self.setTimeout(SILENCE_SECONDS)
+
+    def _complain(self, what: str) -> None:
+        """Log a protocol error, and abort the connection."""
+        peer = written(self.transport.getPeer())
+        self._raft.warnings.warn(self._host, "Raft connection from {peer}: {what}", peer=peer, what=what)
+        self.abort()
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:
+        """See L{Protocol}."""
+        self._broken = True
+        self.setTimeout(None)
+        if self._held:
+            self._raft.held.give(self._host, self._held)
+        self._raft.servings.discard(self)
+        self._raft.forget(self._rounds)
+        self._slots.clear()
+        receiver, self._receiver = self._receiver, None
+        if receiver is not None:
+            receiver.lost()
+
+    def abort(self) -> None:
+        """Abort the connection."""
+        self._broken = True
+        self.transport.abortConnection()
+
+    # ---- flow control ----
+
+    def pauseProducing(self) -> None:
+        """The other side does not read its responses."""
+        self._congested = True
+        self._consider_reading()
+
+    def resumeProducing(self) -> None:
+        """The other side reads again."""
+        self._congested = False
+        self._consider_reading()
+
+    def stopProducing(self) -> None:
+        """The connection ends."""
+
+    def _consider_reading(self) -> None:
+        wanted = not self._congested and len(self._slots) < PENDING_MAX
+        if wanted is not self._reading and not self._broken:
+            self._reading = wanted
+            if wanted:
+                self.transport.resumeProducing()
+            else:
+                self.transport.pauseProducing()
+
+    # ---- requests ----
+
+    def _asked(self, request: Request) -> None:
+        consensus = self._raft.consensus
+        if consensus is None or not consensus.is_running:
+            self.abort()  # the consensus module is not running; the other side retries
+            return
+        slot = _Slot()
+        self._slots.append(slot)
+        message, header, legacy = request
+        sender = header.id or header.address
+        if not PROTOCOL_VERSION_MIN <= header.version <= PROTOCOL_VERSION:
+            self._fill(slot, encode_error(UNSUPPORTED_PROTOCOL))
+        elif not sender:
+            raise BadRaft(
+                "requests do not name their sender. This is an older release of Consul; one group needs servers of 1.21"
+            )
+        elif sender == self._raft.id:
+            raise BadRaft("a request from this server itself")
+        elif isinstance(message, TimeoutNow):
+            self._fill(slot, encode_reply(message, NOBODY))
+            consensus.receive(sender, message)
+        elif legacy is not None:
+            refusal = InstallSnapshotReply(consensus.term, False)
+            self._fill(slot, encode_reply(refusal, NOBODY, f"unsupported snapshot version {legacy}"))
+        else:
+            self._ask(slot, sender, message)
+
+    def _ask(self, slot: _Slot, sender: str, message: Message) -> None:
+        consensus = self._raft.consensus
+        assert consensus is not None
+        slot.timers, slot.began = self._raft.timers(message), self._raft.clock.seconds()
+        number = self._raft.expect(self, slot)
+        self._rounds.add(number)
+        message = replace(message, round=number)
+        if isinstance(message, InstallSnapshot):
+            self._receiver = consensus.receive_snapshot(sender, message)
+            if not message.size:
+                self._snapshot_ends()
+        else:
+            consensus.receive(sender, message)
+
+    def _snapshot_came(self, data: bytes) -> None:
+        receiver = self._receiver
+        if receiver is not None:
+            receiver.write(data)
+        if not self._requests.snapshot_left:
+            self._snapshot_ends()
+
+    def _snapshot_ends(self) -> None:
+        receiver, self._receiver = self._receiver, None
+        if receiver is not None:
+            receiver.finished()
+        self._flush()
+
+    # ---- responses ----
+
+    def answer(self, number: int, slot: _Slot, message: Message) -> None:
+        """The consensus module responds to the request with this number."""
+        self._rounds.discard(number)
+        for timer in slot.timers:
+            timer.add((self._raft.clock.seconds() - slot.began) * 1000)
+        header = NOBODY if isinstance(message, InstallSnapshotReply) else self._raft.header
+        self._fill(slot, encode_reply(message, header))
+
+    def _fill(self, slot: _Slot, data: bytes) -> None:
+        slot.data = data
+        if slot is self._slots[0]:
+            self._flush()
+
+    def _flush(self) -> None:
+        """
+        Send the available responses, in order. While a snapshot is being received, nothing is sent, since its sender
+        does not read.
+        """
+        slots = self._slots
+        ready: list[bytes] = []
+        while slots and not self._requests.snapshot_left:
+            data = slots[0].data
+            if data is None:
+                break
+            ready.append(data)
+            slots.popleft()
+        if ready and not self._broken:
+            self.transport.write(b"".join(ready))
+            self._consider_reading()

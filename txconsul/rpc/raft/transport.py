@@ -1,0 +1,296 @@
+"""
+Send Raft messages to other servers over connections. Responses arrive on the connection of their request.
+
+The Raft core sends messages without using connections. The protocol of hashicorp/raft has requests, and responses that
+do not name their request. They are mapped as follows:
+
+  - A request goes to the server's port on one of three persistent connections (L{AppendPipeline}): B{heartbeats},
+    B{appends}, and B{calls} (votes, pre-votes, TimeoutNow). A snapshot has its own connection (L{SnapshotSender}). So a
+    heartbeat does not wait for an append, and a vote waits for neither. The n-th response on a connection belongs to
+    its n-th request, which supplies C{round} and other fields that are not in the protocol.
+  - An incoming request gets a local number as its C{round} (L{RaftResponder}). The core's response repeats the number,
+    which identifies the connection and the place in its order.
+
+If the core never responds to a request, the other side notices it by its timeout.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any, BinaryIO, Protocol
+
+from twisted.internet.defer import Deferred
+from twisted.internet.error import ConnectionAborted
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.protocol import Factory
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+from zope.interface import implementer
+
+from txconsul.interfaces import IRaftTransport, ISnapshotReceiver
+from txconsul.metrics.instruments import Sample
+from txconsul.metrics.metrics import Metrics
+from txconsul.net.fair_quota import FairQuota
+from txconsul.net.throttled_log import ThrottledLog
+from txconsul.raft.messages import AppendEntries, InstallSnapshot, Message, PreVoteReply, RequestPreVote, RequestVote
+from txconsul.rpc.raft.append_pipeline import AppendPipeline, Dial
+from txconsul.rpc.raft.decoding import (
+    REQUEST_BYTES_MAX,
+    Answer,
+    Header,
+)
+from txconsul.rpc.raft.encoding import RequestEncoder
+from txconsul.rpc.raft.responder import RaftResponder
+from txconsul.rpc.raft.snapshot_sender import SnapshotSender
+
+#: For connecting, and for each response, as in hashicorp/raft.
+TIMEOUT_SECONDS = 10.0
+#: Maximum size of the incomplete requests on all incoming connections together. A leader sends one at a time.
+HELD_BYTES_MAX = 2 * REQUEST_BYTES_MAX
+#: Maximum number of pending requests on a connection. The core itself sends at most C{in_flight_max} appends and
+#: occasional probes. This limit matters only for servers that do not respond.
+_IN_FLIGHT_MAX = 32
+_WAITING_MAX = 8
+#: The error of a server that does not support pre-votes. It counts as a granted one.
+_UNEXPECTED_COMMAND = "unexpected command"
+#: Metrics by server.
+_HEARTBEAT = "raft.replication.heartbeat"
+_APPEND = "raft.replication.appendEntries.rpc"
+_APPENDED = "raft.replication.appendEntries.logs"
+
+
+class Receiver(Protocol):
+    """The methods of a L{Consensus<txconsul.consensus.Consensus>} that the transport uses."""
+
+    @property
+    def is_running(self) -> bool:
+        """Whether it accepts messages."""
+
+    @property
+    def term(self) -> int:
+        """The current term."""
+
+    def receive(self, sender: str, message: Any) -> None:
+        """A message was received."""
+
+    def receive_snapshot(self, sender: str, message: InstallSnapshot) -> ISnapshotReceiver:
+        """A snapshot is being received."""
+
+    def unreachable(self, server: str) -> None:
+        """Messages to a server may not have arrived."""
+
+
+class _Peer:
+    """The persistent connections to one server, and the duration of its responses."""
+
+    def __init__(self, transport: RaftTransport, id: str) -> None:
+        lane = partial(transport.lane, id)
+        self.heartbeats: AppendPipeline = lane("heartbeats", transport.heartbeat_timeout, 1, 1)
+        self.appends: AppendPipeline = lane("entries", transport.timeout, _IN_FLIGHT_MAX, _WAITING_MAX)
+        self.calls: AppendPipeline = lane("votes", transport.timeout, _IN_FLIGHT_MAX, _WAITING_MAX)
+        self._heartbeats = transport.metrics.sample(_HEARTBEAT, peer_id=id)
+        self._appends = transport.metrics.sample(_APPEND, peer_id=id)
+        self._entries = transport.metrics.counter(_APPENDED, peer_id=id)
+
+    def answered(self, request: AppendEntries, seconds: float) -> None:
+        """The server has responded after so many seconds."""
+        if request.is_heartbeat:
+            self._heartbeats.add(seconds * 1000)
+        else:
+            self._appends.add(seconds * 1000)
+            self._entries.count += len(request.entries)
+
+    def close(self) -> None:
+        """Close them."""
+        for lane in (self.heartbeats, self.appends, self.calls):
+            lane.close()
+
+
+@implementer(IRaftTransport)
+class RaftTransport:
+    """
+    The Raft transport of one server.
+
+    @ivar id: the server's id.
+    @ivar header: identifies this server in each message.
+    @ivar consensus: gets the received messages. Incoming connections are refused before it is set.
+    @ivar factory: of the protocol for incoming Raft connections, after the first byte.
+    @ivar servings: the incoming connections.
+    @ivar held: the size of their incomplete requests.
+    @ivar warnings: the log for their protocol errors.
+    @ivar clock: monotonic.
+    @ivar metrics: for the metrics of each server.
+    """
+
+    log = Logger("txconsul.raft")
+
+    def __init__(
+        self,
+        id: str,
+        address: str,
+        *,
+        dial: Dial,
+        clock: IReactorTime,
+        timeout: float = TIMEOUT_SECONDS,
+        heartbeat_timeout: float = TIMEOUT_SECONDS,
+        locate: Callable[[str], str] = lambda id: "",
+        metrics: Metrics | None = None,
+    ) -> None:
+        """
+        @param address: the advertised address of this server's port, C{host:port}.
+        @param heartbeat_timeout: seconds for the response to a heartbeat. After a network failure, a new connection
+            works sooner than an old one, where TCP waits longer and longer between retransmissions.
+        @param locate: returns the current address of a server, if it is newer than the one in the configuration.
+        """
+        self.id = id
+        self.header = Header(id, address)
+        self.timeout = timeout
+        self.heartbeat_timeout = heartbeat_timeout
+        self.consensus: Receiver | None = None
+        self.servings: set[RaftResponder] = set()
+        self.held = FairQuota(HELD_BYTES_MAX)
+        self.warnings = ThrottledLog(clock)
+        self.clock = clock
+        self.metrics = metrics = metrics or Metrics()
+        for name in (_HEARTBEAT, _APPEND):
+            metrics.sample(name)  # as in Consul, there is a series without a server from the start
+        metrics.counter(_APPENDED)
+        appends = metrics.sample("raft.rpc.appendEntries")
+        self._heartbeat_timers = (appends, metrics.sample("raft.rpc.processHeartbeat"))
+        self._timers: dict[type, tuple[Sample, ...]] = {
+            AppendEntries: (appends,),
+            InstallSnapshot: (metrics.sample("raft.rpc.installSnapshot"),),
+            RequestVote: (metrics.sample("raft.rpc.requestVote"),),
+        }
+        self.factory: Any = Factory.forProtocol(lambda: RaftResponder(self))  # type: ignore[arg-type]
+        self.factory.noisy = False
+        self._dial = dial
+        self._locate = locate
+        self._encoder = RequestEncoder(self.header)
+        self._peers: dict[str, _Peer] = {}
+        self._sendings: set[SnapshotSender] = set()
+        self._expected: dict[int, tuple[RaftResponder, Any]] = {}
+        self._last_number = 0
+        self._closed = False
+
+    def close(self) -> None:
+        """Close all connections, and open no more."""
+        self._closed = True
+        peers, self._peers = self._peers, {}
+        for peer in peers.values():
+            peer.close()
+        for sending in list(self._sendings):
+            sending.end(Failure(ConnectionAborted()))
+        for serving in list(self.servings):
+            serving.abort()
+
+    # ---- sending ----
+
+    def send(self, to: str, address: str, message: Message) -> None:
+        """See L{IRaftTransport.send}."""
+        if not address:
+            self._answer(message)
+            return
+        if self._closed:
+            return
+        peer = self._peers.get(to)
+        if peer is None:
+            peer = self._peers[to] = _Peer(self, to)
+        if not isinstance(message, AppendEntries):
+            lane = peer.calls
+        elif message.is_heartbeat:
+            lane = peer.heartbeats
+        else:
+            lane = peer.appends
+        lane.send(self._locate(to) or address, message)
+
+    def lane(self, id: str, what: str, timeout: float, in_flight_max: int, waiting_max: int) -> AppendPipeline:
+        """Create a connection to a server, for one kind of request."""
+        return AppendPipeline(
+            f"Raft {what} to {id}",
+            dial=self._dial,
+            clock=self.clock,
+            encode=self._encoder.encode,
+            answered=partial(self._answered, id),
+            lost=partial(self._lost, id) if what == "entries" else _nothing,
+            timeout=timeout,
+            in_flight_max=in_flight_max,
+            waiting_max=waiting_max,
+        )
+
+    def _answered(self, id: str, request: Message, answer: Answer, seconds: float) -> None:
+        peer = self._peers.get(id)
+        if peer is not None and isinstance(request, AppendEntries):
+            peer.answered(request, seconds)
+        consensus = self.consensus
+        if consensus is None:
+            return
+        if answer.error:
+            self._refused(consensus, id, request, answer.error)
+            return
+        reply = answer.reply(request)
+        if reply is not None:
+            consensus.receive(id, reply)
+
+    def _refused(self, consensus: Receiver, id: str, request: Message, error: str) -> None:
+        if isinstance(request, RequestPreVote) and _UNEXPECTED_COMMAND in error:
+            consensus.receive(id, PreVoteReply(request.term, True, request.round))
+            return
+        self.log.warn("{id} refused a message message={name}: {error}", name=type(request).__name__, id=id, error=error)
+        if isinstance(request, AppendEntries):
+            consensus.unreachable(id)
+
+    def _lost(self, id: str) -> None:
+        if self.consensus is not None and not self._closed:
+            self.consensus.unreachable(id)
+
+    def send_snapshot(self, to: str, address: str, message: InstallSnapshot, stream: BinaryIO) -> Deferred[None]:
+        """See L{IRaftTransport.send_snapshot}."""
+
+        def answered(reply: Message) -> None:
+            if self.consensus is not None:
+                self.consensus.receive(to, reply)
+
+        sending = SnapshotSender(
+            message,
+            self._encoder.encode(message),
+            stream,
+            clock=self.clock,
+            timeout=self.timeout,
+            answered=answered,
+            ended=self._sendings.discard,
+        )
+        self._sendings.add(sending)
+        sending.begin(self._dial, self._locate(to) or address)
+        return sending.done
+
+    # ---- responding ----
+
+    def timers(self, request: Message) -> tuple[Sample, ...]:
+        """The samples that measure how long a received request takes."""
+        if isinstance(request, AppendEntries) and request.is_heartbeat:
+            return self._heartbeat_timers
+        return self._timers.get(type(request), ())
+
+    def expect(self, serving: RaftResponder, slot: Any) -> int:
+        """@return: the number that assigns the response of a request to its C{slot}."""
+        self._last_number += 1
+        self._expected[self._last_number] = (serving, slot)
+        return self._last_number
+
+    def forget(self, numbers: Iterable[int]) -> None:
+        """The connection for these responses was lost."""
+        for number in numbers:
+            self._expected.pop(number, None)
+
+    def _answer(self, message: Message) -> None:
+        number = getattr(message, "round", 0)
+        expected = self._expected.pop(number, None)
+        if expected is not None:
+            serving, slot = expected
+            serving.answer(number, slot, message)
+
+
+def _nothing() -> None:
+    """The default for an unused callback."""

@@ -1,0 +1,1 @@
+"""Saving and restoring snapshots through the server port."""

@@ -1,0 +1,208 @@
+"""
+Save a snapshot from another server, or restore one there.
+
+Source: docs/internals/wire/rpc.md, section 7.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, BinaryIO
+
+import msgspec
+from twisted.internet.defer import Deferred
+from twisted.internet.error import ConnectionDone
+from twisted.internet.interfaces import IHalfCloseableProtocol, IReactorTime
+from twisted.internet.protocol import Protocol, connectionDone
+from twisted.protocols.policies import TimeoutMixin
+from twisted.python.failure import Failure
+from zope.interface import implementer
+
+from txconsul.codec import gomsgpack
+from txconsul.errors import CallLost, CallTimedOut, PeerMisbehaved, RemoteError
+from txconsul.language.duration import SECOND
+from txconsul.records.operator.snapshot_requests import SnapshotRequest
+from txconsul.rpc.dialer import Dialer, Peer
+from txconsul.rpc.pieces import Piece, PieceReader, PieceWriter
+from txconsul.rpc.server_port_protocols import FirstByte
+from txconsul.rpc.snapshot.messages import Beginning, Op, SnapshotOptions, SnapshotReply
+
+#: Seconds for the response, after the whole archive was sent.
+ANSWER_TIMEOUT = 600.0
+#: The amount that is read from the archive at once.
+_READ_BYTES = 1 << 16
+
+
+class SavedThere(msgspec.Struct, frozen=True):
+    """
+    The archive of a snapshot while it is being received; an L{txconsul.door.server_context.Saved}.
+
+    @ivar index: the index of the state.
+    @ivar pieces: see L{txconsul.rpc.pieces}. Close it if not all of it is needed.
+    @ivar last_contact: seconds since the server's last contact with the leader.
+    @ivar known_leader: whether the server has a leader.
+    """
+
+    index: int
+    pieces: Iterator[Piece]
+    last_contact: float = 0.0
+    known_leader: bool = True
+
+
+class SnapshotClient:
+    """
+    Saves and restores snapshots at other servers.
+
+    The errors are those of L{txconsul.rpc.pool}: a restore may have been executed although its connection was lost.
+    """
+
+    def __init__(self, clock: IReactorTime, dialer: Dialer) -> None:
+        self._clock = clock
+        self._dialer = dialer
+
+    def save(self, peer: Peer, request: SnapshotRequest, token: str) -> Deferred[SavedThere]:
+        """Save a server's state."""
+        options = SnapshotOptions(request.datacenter, token, request.allow_stale, Op.SAVE)
+        return self._ask(peer, options, None)
+
+    def restore(self, peer: Peer, request: SnapshotRequest, token: str) -> Deferred[None]:
+        """
+        Replace the state of a server's group.
+
+        @return: a Deferred firing when this is done. C{request.archive} is read until then, and not closed.
+        """
+        options = SnapshotOptions(request.datacenter, token, request.allow_stale, Op.RESTORE)
+        return self._ask(peer, options, request.archive).addCallback(lambda _: None)
+
+    def _ask(self, peer: Peer, options: SnapshotOptions, archive: BinaryIO | None) -> Deferred[SavedThere]:
+        operation = _Operation(self._clock, options, archive)
+        connecting = self._dialer.dial(peer, FirstByte.SNAPSHOT, operation)
+        operation.connecting = connecting
+        connecting.addErrback(operation.fail)
+        return operation.answer
+
+
+def _read(archive: BinaryIO) -> Iterator[bytes]:
+    while data := archive.read(_READ_BYTES):
+        yield data
+
+
+@implementer(IHalfCloseableProtocol)
+class _Operation(TimeoutMixin, Protocol):
+    """One connection."""
+
+    transport: Any
+
+    def __init__(self, clock: IReactorTime, options: SnapshotOptions, archive: BinaryIO | None) -> None:
+        self._clock = clock
+        self._options = options
+        self._archive = archive
+        self._beginning: Beginning | None = Beginning()
+        self._incoming: PieceReader | None = None
+        self._pump: PieceWriter | None = None
+        self.callLater = clock.callLater  # type: ignore[assignment, method-assign]
+        self._ended = False
+        self.connecting: Deferred[None] | None = None
+        self.answer: Deferred[SavedThere] = Deferred(self._cancelled)
+
+    # ---- the connection ----
+
+    def connectionMade(self) -> None:
+        """See L{Protocol}."""
+        self.transport.write(gomsgpack.encode(self._options))
+        if self._archive is None:
+            self._asked(None)
+            return
+        self._pump = PieceWriter(self._clock, self.transport, _read(self._archive), self._asked)
+        self._pump.start()
+
+    def _asked(self, failure: Failure | None) -> None:
+        if failure is not None:
+            self._abort()
+            self.fail(failure)
+            return
+        # The protocol has no length field: closing this direction marks the end of the archive.
+        self.transport.loseWriteConnection()
+        if not self.answer.called:
+            self.setTimeout(ANSWER_TIMEOUT)
+
+    def dataReceived(self, data: bytes) -> None:
+        """See L{Protocol}."""
+        if self._incoming is not None:
+            self._incoming.received(data)
+            return
+        if self._beginning is None:
+            return
+        try:
+            found = self._beginning.feed(data, SnapshotReply)
+        except gomsgpack.BadMessage as error:
+            self._abort()
+            self.fail(Failure(PeerMisbehaved(f"a malformed response: {error}")))
+            return
+        if found is None:
+            return
+        self._beginning = None
+        self.setTimeout(None)
+        reply, rest = found
+        if reply.error:
+            self._abort()
+            self.fail(Failure(RemoteError(reply.error)))
+            return
+        incoming = PieceReader(self.transport)
+        if self._options.op == Op.SAVE:
+            self._incoming = incoming
+            incoming.received(rest)
+        else:
+            self._abort()
+        if not self.answer.called:
+            self.answer.callback(SavedThere(reply.index, incoming, reply.last_contact / SECOND, reply.known_leader))
+
+    def readConnectionLost(self) -> None:
+        """See L{IHalfCloseableProtocol}: the other side has sent everything."""
+        self._over(connectionDone)
+        self.transport.loseConnection()
+
+    def writeConnectionLost(self) -> None:
+        """See L{IHalfCloseableProtocol}."""
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:
+        """See L{Protocol}."""
+        self._over(reason)
+
+    def _over(self, reason: Failure) -> None:
+        if self._ended:
+            return
+        self._ended = True
+        self.setTimeout(None)
+        if self._pump is not None:
+            self._pump.stop()
+        if self._incoming is not None:
+            whole = reason.check(ConnectionDone) is not None
+            self._incoming.ended(None if whole else Failure(CallLost("the snapshot is incomplete: EOF")))
+        self.fail(Failure(CallLost()))
+
+    # ---- the response ----
+
+    def fail(self, failure: Failure) -> None:
+        """The operation failed."""
+        if not self.answer.called:
+            self.answer.errback(failure)
+
+    def _cancelled(self, _: Deferred[SavedThere]) -> None:
+        if self.transport is not None:
+            self._abort()
+        elif self.connecting is not None:
+            self.connecting.cancel()
+
+    def timeoutConnection(self) -> None:
+        """See L{TimeoutMixin}."""
+        self._abort()
+        self.fail(Failure(CallTimedOut()))
+
+    def _abort(self) -> None:
+        """Abort the connection, and ignore its later events."""
+        self._ended = True
+        self.setTimeout(None)
+        if self._pump is not None:
+            self._pump.stop()
+        self.transport.abortConnection()

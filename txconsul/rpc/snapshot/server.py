@@ -1,0 +1,254 @@
+"""
+Serve snapshots: byte 5 of the server port.
+
+A connection carries one operation: the request, for a restore the archive up to the half close, the response, for a
+save the archive.
+
+Source: docs/internals/wire/rpc.md, section 7.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from typing import IO, Any
+
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IHalfCloseableProtocol, IReactorTime
+from twisted.internet.protocol import Protocol, connectionDone
+from twisted.logger import Logger
+from twisted.protocols.policies import TimeoutMixin
+from twisted.python.failure import Failure
+from zope.interface import implementer
+
+from txconsul.codec import gomsgpack
+from txconsul.errors import RequestRefused, RetryElsewhere, TooLarge, TxconsulError
+from txconsul.interfaces import ICaller
+from txconsul.language.duration import SECOND
+from txconsul.net.fair_quota import FairQuota
+from txconsul.net.remote_address import host_of, written
+from txconsul.net.throttled_log import ThrottledLog
+from txconsul.records.operator.snapshot_requests import SnapshotRequest
+from txconsul.records.query import Context
+from txconsul.rpc.pieces import PeerStalled, PieceWriter
+from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
+from txconsul.rpc.snapshot.messages import Beginning, Op, SnapshotOptions, SnapshotReply
+
+#: Seconds without expected data after which the connection is closed.
+SILENCE_TIMEOUT = 60.0
+#: Maximum size of an archive. One that is to be restored goes to a temporary file, and a faulty client should not fill
+#: the whole disk.
+ARCHIVE_BYTES_MAX = 64 * 1024**3
+#: Maximum number of concurrent operations. Each keeps an old state in memory, or an archive on the disk.
+OPERATIONS_MAX = 16
+#: Archives up to this size are kept in memory.
+SPOOL_MEMORY_BYTES = 1 << 20
+
+_log = Logger()
+
+
+class SnapshotServer:
+    """Saves and restores snapshots for other agents."""
+
+    def __init__(self, clock: IReactorTime, door: ICaller, complaints: ThrottledLog) -> None:
+        """@param door: handles C{Snapshot.Save} and C{Snapshot.Restore}."""
+        self.clock = clock
+        self.door = door
+        self.warnings = complaints
+        self.operations = FairQuota(OPERATIONS_MAX)
+
+    def register(self, port: ServerPort) -> None:
+        """Serve snapshots on a port."""
+        port.protocols[FirstByte.SNAPSHOT] = self.protocol
+
+    def protocol(self, address: Any) -> Protocol:
+        """Return the protocol for one connection."""
+        return _Operation(self, address)
+
+
+@implementer(IHalfCloseableProtocol)
+class _Operation(TimeoutMixin, Protocol):
+    """One connection."""
+
+    transport: Any
+
+    def __init__(self, server: SnapshotServer, peer: Any) -> None:
+        self._server = server
+        self._peer = peer
+        self._beginning: Beginning | None = Beginning()
+        self._options = SnapshotOptions()
+        self._archive: IO[bytes] | None = None
+        self._archive_bytes = 0
+        self._pump: PieceWriter | None = None
+        self._answer: Deferred[Any] | None = None
+        self.callLater = server.clock.callLater  # type: ignore[assignment, method-assign]
+        self._counted = False
+        self._lost = False
+
+    # ---- the connection ----
+
+    def connectionMade(self) -> None:
+        """See L{Protocol}."""
+        self.setTimeout(SILENCE_TIMEOUT)
+
+    def dataReceived(self, data: bytes) -> None:
+        """See L{Protocol}."""
+        self.resetTimeout()
+        if self._beginning is not None:
+            try:
+                found = self._beginning.feed(data, SnapshotOptions)
+            except gomsgpack.BadMessage as error:
+                self._misbehaves(f"a malformed request: {error}")
+                return
+            if found is None:
+                return
+            self._beginning = None
+            self._options, data = found
+            self._begin()
+        if self._archive is not None and data:
+            self._archived(data)
+
+    def readConnectionLost(self) -> None:
+        """See L{IHalfCloseableProtocol}: the client has sent everything."""
+        if self._beginning is not None:
+            self._misbehaves("it ended in the middle of a request")
+        elif self._archive is not None:
+            archive, self._archive = self._archive, None
+            archive.seek(0)
+            self._restore(archive)
+
+    def writeConnectionLost(self) -> None:
+        """See L{IHalfCloseableProtocol}."""
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:
+        """See L{Protocol}."""
+        self._lost = True
+        self.setTimeout(None)
+        if self._counted:
+            self._server.operations.give(host_of(self._peer), 1)
+        if self._archive is not None:
+            self._archive.close()
+            self._archive = None
+        if self._pump is not None:
+            self._pump.stop()
+        answer, self._answer = self._answer, None
+        if answer is not None and self._options.op == Op.SAVE:
+            # A restore that has begun continues: a partial one would be worse.
+            answer.cancel()
+
+    # ---- the operation ----
+
+    def _begin(self) -> None:
+        self._counted = True
+        if not self._server.operations.take(host_of(self._peer), 1):
+            self.setTimeout(None)
+            self._refused(Failure(RetryElsewhere()))
+        elif self._options.op == Op.SAVE:
+            self.setTimeout(None)
+            self._ask("Snapshot.Save", SnapshotRequest(self._options.datacenter, self._options.allow_stale))
+        elif self._options.op == Op.RESTORE:
+            self._archive = tempfile.SpooledTemporaryFile(SPOOL_MEMORY_BYTES)  # noqa: SIM115
+        else:
+            self.setTimeout(None)
+            self._refused(Failure(RequestRefused(f"unrecognized snapshot op {self._options.op}")))
+
+    def _archived(self, data: bytes) -> None:
+        archive = self._archive
+        assert archive is not None
+        self._archive_bytes += len(data)
+        try:
+            if self._archive_bytes > ARCHIVE_BYTES_MAX:
+                raise TooLarge(f"a snapshot of more than {ARCHIVE_BYTES_MAX} bytes")
+            archive.write(data)
+        except (OSError, TooLarge) as error:
+            self._archive = None
+            archive.close()
+            self.setTimeout(None)
+            reported = error if isinstance(error, TooLarge) else TxconsulError(f"failed to take the snapshot: {error}")
+            self._refused(Failure(reported))
+
+    def _restore(self, archive: IO[bytes]) -> None:
+        self.setTimeout(None)
+        request = SnapshotRequest(self._options.datacenter, self._options.allow_stale, archive)
+
+        def closing(result: Any) -> Any:
+            archive.close()
+            return result
+
+        self._ask("Snapshot.Restore", request, closing)
+
+    def _ask(self, method: str, request: SnapshotRequest, finally_: Any = None) -> None:
+        context = Context(self._options.token, written(self._peer))
+        answer: Any
+        try:
+            answer = self._server.door.call(method, request, context)
+        except Exception:
+            answer = Failure()
+        if isinstance(answer, Deferred):
+            self._answer = answer
+            if finally_ is not None:
+                answer.addBoth(finally_)
+            answer.addCallbacks(self._answered, self._refused)
+            return
+        if finally_ is not None:
+            finally_(None)
+        if isinstance(answer, Failure):
+            self._refused(answer)
+        else:
+            self._answered(answer)
+
+    def _answered(self, answer: Any) -> None:
+        self._answer = None
+        if self._lost:
+            if answer is not None:
+                _close(answer.pieces)
+            return
+        if answer is None:
+            self.transport.write(gomsgpack.encode(SnapshotReply()))
+            self.transport.loseConnection()
+            return
+        self.transport.write(gomsgpack.encode(_reply(answer)))
+        self._pump = PieceWriter(self._server.clock, self.transport, answer.pieces, self._pumped)
+        self._pump.start()
+
+    def _refused(self, failure: Failure) -> None:
+        self._answer = None
+        if self._lost:
+            return
+        error = failure.value
+        if not isinstance(error, TxconsulError):
+            _log.failure("a snapshot failed peer={peer}", failure, peer=written(self._peer))
+            error = TxconsulError()
+        self.transport.write(gomsgpack.encode(SnapshotReply(error=str(error) or TxconsulError.text)))
+        self.transport.loseConnection()
+
+    def _pumped(self, failure: Failure | None) -> None:
+        if failure is None:
+            self.transport.loseConnection()
+            return
+        if failure.check(PeerStalled):
+            self._misbehaves(failure.getErrorMessage())
+            return
+        # The response was sent already, so the connection can only be aborted.
+        _log.failure("a snapshot could not be completed peer={peer}", failure, peer=written(self._peer))
+        self.transport.abortConnection()
+
+    def _misbehaves(self, what: str) -> None:
+        peer = self._peer
+        subject = (host_of(peer), "snapshot")
+        self._server.warnings.warn(subject, "Snapshot RPC with {peer}: {what}", peer=written(peer), what=what)
+        self.transport.abortConnection()
+
+    def timeoutConnection(self) -> None:
+        """See L{TimeoutMixin}."""
+        self._misbehaves("no data in time")
+
+
+def _reply(saved: Any) -> SnapshotReply:
+    contact = int(saved.last_contact * SECOND)
+    return SnapshotReply(index=saved.index, last_contact=contact, known_leader=saved.known_leader)
+
+
+def _close(pieces: Any) -> None:
+    close = getattr(pieces, "close", None)
+    if close is not None:
+        close()

@@ -1,0 +1,361 @@
+"""
+Encode and decode the bodies of RPC messages.
+
+The fields of a request's options and its token are on the same level as its own fields. So are the metadata in most
+replies.
+
+Agents send the same requests again and again, and mostly get the same replies. So the decoded form of short bodies is
+cached by their bytes. This is safe because records are immutable, and lists in replies are shared anyway.
+
+The functions for a record are compiled when they are first used: for all records, this would take a fifth of an agent's
+start.
+
+Source: docs/internals/wire/rpc.md, section 3: QueryOptions, QueryMeta and WriteRequest.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import cached_property, lru_cache
+from itertools import chain
+from typing import Any, Protocol, runtime_checkable
+
+import msgspec
+
+from txconsul.codec.gomsgpack import BadMessage, compiled_map, decoder, encoder, from_wire, pack, unpack
+from txconsul.codec.json_pieces import PIECE_BYTES, weigh
+from txconsul.codec.msgpack_pieces import StepReader, Steps, encode_record, pieces
+from txconsul.door.method_registry import Answer
+from txconsul.language.duration import SECOND
+from txconsul.records.base import Record
+from txconsul.records.field_declarations import Kind, Shape, fields_of
+from txconsul.records.query import DEFAULT, QueryOptions
+from txconsul.rpc.call import Body
+
+#: An empty map.
+EMPTY = b"\x80"
+
+_TEXT = Shape(Kind.SCALAR, str, False)
+#: Cached bodies for each direction, and the maximum size of each: some megabytes in all.
+_REMEMBERED = 1024
+_REMEMBERED_BYTES_MAX = 2048
+
+
+class RequestForm:
+    """
+    The encoding of requests of one record type. Unknown keys are ignored, and missing ones are zero.
+
+    @ivar record: the type of the body. If it has C{options} and a C{token}, they are encoded among its fields.
+    @param outward: C{request -> body's record}, if that is another type than the endpoint's; C{inward}: the opposite
+        conversion.
+    """
+
+    def __init__(
+        self,
+        record: type[Record],
+        outward: Callable[[Any], Record] | None = None,
+        inward: Callable[[Any], Record] | None = None,
+    ) -> None:
+        self.record = record
+        self._outward, self._inward = outward, inward
+
+    @cached_property
+    def _has_options(self) -> bool:
+        return any(field.wire == "Options" for field in fields_of(self.record))
+
+    @cached_property
+    def _map(self) -> Callable[..., dict[str, Any]]:
+        fields = {field.wire: (field.shape, f"r.{field.attribute}") for field in fields_of(self.record)}
+        if self._has_options:
+            del fields["Options"]
+            fields |= {field.wire: (field.shape, f"r.options.{field.attribute}") for field in fields_of(QueryOptions)}
+        if self._has_options or "Token" in fields:
+            fields["Token"] = (_TEXT, "t")
+        return compiled_map(fields, "r, t")
+
+    @cached_property
+    def _read(self) -> Callable[[Any], Any]:
+        return from_wire(self.record)
+
+    def encode(self, request: Any, token: str) -> bytes:
+        """@param token: the token's secret id, which replaces one in the request."""
+        body = request if self._outward is None else self._outward(request)
+        return pack(self._map(body, token or getattr(body, "token", "")))
+
+    def decode(self, body: bytes) -> tuple[Any, str]:
+        """
+        @return: the request, and its token.
+        @raise BadMessage: the body is not a map, or a value does not have the declared type.
+        """
+        return _request(self, body) if self._has_options and len(body) <= _REMEMBERED_BYTES_MAX else self.read(body)
+
+    def read(self, body: bytes) -> tuple[Any, str]:
+        """Decode a body without the cache."""
+        fields = _fields(unpack(body))
+        request: Any = self._read(fields)
+        if self._has_options:
+            options = _read_options(fields)
+            if options != DEFAULT:
+                request = msgspec.structs.replace(request, options=options)
+        if self._inward is not None:
+            request = self._inward(request)
+        token: bytes = fields.get(b"Token") or b""
+        return request, token.decode("utf-8", "surrogateescape") if type(token) is bytes else ""
+
+
+@lru_cache(_REMEMBERED)
+def _request(form: RequestForm, body: bytes) -> tuple[Any, str]:
+    return form.read(body)
+
+
+_read_options = from_wire(QueryOptions)
+
+
+class RawReply(msgspec.Struct, frozen=True):
+    """An encoded reply from another server, which is forwarded unchanged."""
+
+    body: bytes
+
+
+class ReplyForm(Protocol):
+    """The encoding of a method's replies."""
+
+    def encode(self, answer: Any, request: Any) -> Body:
+        """Encode an endpoint's response. A long body is returned in pieces."""
+
+    def decode(self, body: bytes, request: Any) -> Any:
+        """
+        Decode a body to the endpoint's response.
+
+        @raise BadMessage: the body does not have this form.
+        """
+
+
+@runtime_checkable
+class LongReplyForm(ReplyForm, Protocol):
+    """The encoding of replies that may be long."""
+
+    def reading(self, body: bytes) -> Steps:
+        """As L{ReplyForm.decode}, in steps."""
+
+
+class EmptyReply:
+    """A reply without data. @param value: the endpoint's response for it."""
+
+    def __init__(self, value: Any = None) -> None:
+        self._value = value
+
+    def encode(self, answer: Any, request: Any) -> bytes:
+        """An empty map."""
+        return EMPTY
+
+    def decode(self, body: bytes, request: Any) -> Any:
+        """The content is ignored."""
+        return self._value
+
+
+class ValueReply:
+    """
+    A value without metadata: a string, a boolean, or a list of strings or records.
+
+    @param outward: C{(value, request) -> plain values}.
+    @param inward: C{(plain value, request) -> value}, strings as bytes; it raises L{BadMessage}.
+    @param answers: the endpoint returns the value in an L{Answer}.
+    """
+
+    def __init__(
+        self, outward: Callable[[Any, Any], Any], inward: Callable[[Any, Any], Any], answers: bool = False
+    ) -> None:
+        self._outward, self._inward, self._answers = outward, inward, answers
+
+    def encode(self, answer: Any, request: Any) -> bytes:
+        """Only the value."""
+        return pack(self._outward(answer.value if type(answer) is Answer else answer, request))
+
+    def decode(self, body: bytes, request: Any) -> Any:
+        """The value, with an unknown index."""
+        value = self._inward(unpack(body), request)
+        return Answer(1, value) if self._answers else value
+
+
+class RecordReply:
+    """
+    A record. If it has fields for metadata, they are set.
+
+    @param record: its class.
+    """
+
+    def __init__(self, record: type[Record]) -> None:
+        self._record = record
+
+    @cached_property
+    def _knows(self) -> bool:
+        return {field.attribute for field in fields_of(self._record)} >= {"index", "last_contact", "known_leader"}
+
+    @cached_property
+    def _hides(self) -> bool:
+        return any(field.attribute == "results_filtered_by_acls" for field in fields_of(self._record))
+
+    @cached_property
+    def _read(self) -> Callable[[Any], Any]:
+        return from_wire(self._record)
+
+    def encode(self, answer: Any, request: Any) -> Body:
+        """Only the record."""
+        if type(answer) is not Answer:
+            return encode_record(answer)
+        value = answer.value
+        if self._knows:
+            value = msgspec.structs.replace(
+                value,
+                index=answer.index,
+                last_contact=int(answer.last_contact * SECOND),
+                known_leader=answer.known_leader,
+            )
+            if answer.hidden and self._hides:
+                value = msgspec.structs.replace(value, results_filtered_by_acls=True)
+        return encode_record(value)
+
+    def decode(self, body: bytes, request: Any) -> Any:
+        """The record, or an answer if it has metadata."""
+        return self._with_metadata(self._read(unpack(body)))
+
+    def reading(self, body: bytes) -> Steps:
+        """See L{LongReplyForm}."""
+        reader = StepReader(body)
+        value = yield from reader.value(Shape(Kind.RECORD, self._record, False))
+        reader.end()
+        return self._with_metadata(value)
+
+    def _with_metadata(self, value: Any) -> Any:
+        if not self._knows:
+            return value
+        hidden = self._hides and value.results_filtered_by_acls
+        return Answer(value.index, value, value.last_contact / SECOND, value.known_leader, hidden=hidden)
+
+
+#: The metadata of an answer without any.
+_META: dict[str, Any] = {
+    "Backend": 0,
+    "ConsistencyLevel": "",
+    "Index": 0,
+    "KnownLeader": False,
+    "LastContact": 0,
+    "NotModified": False,
+    "ResultsFilteredByACLs": False,
+}
+_TRUE, _FALSE = pack(True), pack(False)
+#: Placeholder for a value that is sent in pieces. No other value here contains these bytes.
+_PLACE = b"\xc1value\xc1"
+
+
+def _unchanged(value: Any) -> Any:
+    return value
+
+
+class IndexedReply:
+    """
+    A value with metadata: the maps whose Consul types begin with Indexed.
+
+    @param field: the value's key.
+    @param shape: of the value on the wire.
+    @param outward: converts the endpoint's value to that shape.
+    @param inward: the opposite conversion.
+    @param beside: other fields, with constant values.
+    @param by_items: both values are lists, or both are maps, and C{inward} can convert their items in several parts.
+    """
+
+    def __init__(
+        self,
+        field: str,
+        shape: Shape,
+        outward: Callable[[Any], Any] = _unchanged,
+        inward: Callable[[Any], Any] = _unchanged,
+        beside: Mapping[str, Any] | None = None,
+        by_items: bool = False,
+    ) -> None:
+        self._field = field.encode()
+        self._shape = shape
+        self._by_items = by_items
+        self._outward, self._inward = outward, inward
+        constant = {**_META, **(beside or {})}
+        places = {field: b"%(value)b", "Index": b"%(index)b", "KnownLeader": b"%(known)b", "LastContact": b"%(last)b"}
+        places |= dict.fromkeys(("ResultsFilteredByACLs", "FilteredByACLs"), b"%(hidden)b")
+        keys = sorted({*constant, field})
+        parts = [bytes([0x80 | len(keys)])]
+        for key in keys:
+            parts += [pack(key), places[key] if key in places else pack(constant[key])]
+        #: The encoded map as a format for the variable parts. The constant parts contain no percent sign.
+        self._layout = b"".join(parts)
+
+    @cached_property
+    def _write(self) -> Callable[[Any], Any]:
+        return encoder(self._shape._replace(optional=True))
+
+    @cached_property
+    def _read(self) -> Callable[[Any], Any]:
+        return decoder(self._shape)
+
+    def encode(self, answer: Answer, request: Any) -> Body:
+        """Encode the map. If the value is cached, its bytes are cached, too."""
+        view = answer.view
+        value = self._written(answer.value) if view is None else view.rendering(self, self._written)
+        if isinstance(value, bytes):
+            return self._around(answer, value)
+        before, _, after = self._around(answer, _PLACE).partition(_PLACE)
+        return chain((before,), value, (after,))
+
+    def _around(self, answer: Answer, value: bytes) -> bytes:
+        return self._layout % {
+            b"value": value,
+            b"index": pack(answer.index),
+            b"known": _TRUE if answer.known_leader else _FALSE,
+            b"last": pack(int(answer.last_contact * SECOND)),
+            b"hidden": _TRUE if answer.hidden else _FALSE,
+        }
+
+    def _written(self, value: Any) -> Body:
+        value = self._outward(value)
+        return pack(self._write(value)) if weigh(value) <= PIECE_BYTES else pieces(self._shape, value)
+
+    def decode(self, body: bytes, request: Any) -> Answer:
+        """Decode the answer with its metadata."""
+        return _indexed(self, body) if len(body) <= _REMEMBERED_BYTES_MAX else self.read(body)
+
+    def read(self, body: bytes) -> Answer:
+        """Decode a body without the cache."""
+        fields = _fields(unpack(body))
+        return self._made(self._inward(self._read(fields.get(self._field))), fields)
+
+    def reading(self, body: bytes) -> Steps:
+        """See L{LongReplyForm}."""
+        reader = StepReader(body)
+        fields, decoded = yield from reader.fields({self._field: self._reading_value})
+        reader.end()
+        return self._made(decoded[self._field] if decoded else self._inward(self._read(None)), fields)
+
+    def _reading_value(self, reader: StepReader) -> Steps:
+        if self._by_items:
+            return (yield from reader.items(self._shape, self._inward))
+        return self._inward((yield from reader.value(self._shape)))
+
+    def _made(self, value: Any, fields: dict[bytes, Any]) -> Answer:
+        contact = _number(fields.get(b"LastContact")) / SECOND
+        known, hidden = (fields.get(name) is True for name in (b"KnownLeader", b"ResultsFilteredByACLs"))
+        return Answer(_number(fields.get(b"Index")), value, contact, known, hidden=hidden)
+
+
+@lru_cache(_REMEMBERED)
+def _indexed(form: IndexedReply, body: bytes) -> Answer:
+    return form.read(body)
+
+
+def _number(value: Any) -> int:
+    return value if type(value) is int else 0
+
+
+def _fields(value: Any) -> dict[bytes, Any]:
+    """@raise BadMessage: the value is not a map."""
+    if type(value) is not dict:
+        raise BadMessage(f"expected a map, found {type(value).__name__}")
+    return value

@@ -1,0 +1,212 @@
+"""
+Configuration entries in RPC bodies. A body is a string that contains several msgpack values, since an entry does not
+contain its kind.
+
+Source: docs/internals/wire/rpc.md, section 3.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice
+from typing import Any
+
+from msgspec.structs import replace
+
+from txconsul.codec.config_entry import packing, read_entry, read_request, request_content, write_entry
+from txconsul.codec.gomsgpack import BadMessage, pack, unpack
+from txconsul.codec.msgpack_pieces import StepReader, Steps, list_header, map_header
+from txconsul.door.method_registry import Answer
+from txconsul.driver import finish
+from txconsul.language.duration import SECOND
+from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.records.field_declarations import Kind
+from txconsul.records.mesh.service_config import ServiceConfigResponse
+from txconsul.rpc.call import Body
+from txconsul.rpc_api.bodies import RecordReply, RequestForm
+
+#: Entries that are encoded in one step.
+_STEP_ENTRIES = 20
+#: The first byte of a string whose length has four bytes.
+_LONG_STRING = b"\xdb"
+
+
+class _Change(RequestForm):
+    """The encoding of requests that change an entry."""
+
+    def encode(self, request: Any, token: str) -> bytes:
+        """See L{RequestForm.encode}."""
+        return pack(request_content(replace(request, token=token or request.token)))
+
+    def decode(self, body: bytes) -> tuple[Any, str]:
+        """See L{RequestForm.decode}."""
+        request = read_request(unpack(body))
+        return request, request.token
+
+
+def _known(answer: Answer) -> dict[str, Any]:
+    """Return the metadata of an answer."""
+    return {
+        "Backend": 0,
+        "ConsistencyLevel": "",
+        "Index": answer.index,
+        "KnownLeader": answer.known_leader,
+        "LastContact": int(answer.last_contact * SECOND),
+        "NotModified": False,
+        "ResultsFilteredByACLs": answer.hidden,
+    }
+
+
+def _answer(value: Any, known: Any) -> Answer:
+    index, contact = (known.get(name) for name in (b"Index", b"LastContact")) if type(known) is dict else (None, None)
+    if type(index) is not int or type(contact) is not int:
+        raise BadMessage("expected the metadata of an answer")
+    hidden = known.get(b"ResultsFilteredByACLs") is True
+    return Answer(index, value, contact / SECOND, known.get(b"KnownLeader") is True, hidden=hidden)
+
+
+def _reader(body: bytes) -> StepReader:
+    """The reader of the values in a string. @raise BadMessage: it is not a string."""
+    content = unpack(body)
+    if type(content) is not bytes:
+        raise BadMessage("expected packed configuration entries")
+    return StepReader(content)
+
+
+class _Entry:
+    """One entry, or none."""
+
+    def encode(self, answer: Any, request: Any) -> bytes:
+        """See L{ReplyForm.encode}."""
+        entry: ConfigEntry | None = answer.value
+        encoded = pack("") if entry is None else pack(entry.KIND) + _packed(entry, entry.KIND)
+        return pack(encoded + pack(_known(answer)))
+
+    def decode(self, body: bytes, request: Any) -> Answer:
+        """See L{ReplyForm.decode}."""
+        reader = _reader(body)
+        kind = reader.plain()
+        entry = None if kind == b"" else read_entry(kind, reader.plain())
+        return _answer(entry, reader.plain())
+
+
+def _in_string(parts: Iterable[bytes], count: int) -> Body:
+    """
+    One string of some parts.
+
+    @param count: the number of entries among them. With many, the result is an iterator.
+    """
+    return pack(b"".join(parts)) if count <= _STEP_ENTRIES else _string_pieces(parts)
+
+
+def _string_pieces(parts: Iterable[bytes]) -> Iterator[bytes]:
+    """A string starts with its length. So the pieces are empty until all parts are made."""
+    rest = iter(parts)
+    ready = []
+    while piece := b"".join(islice(rest, _STEP_ENTRIES)):
+        ready.append(piece)
+        yield b""
+    size = sum(map(len, ready))
+    if size < 1 << 16:
+        yield pack(b"".join(ready))
+    else:
+        yield _LONG_STRING + size.to_bytes(4, "big")
+        yield from ready
+
+
+def _packed(entry: ConfigEntry, kind: str) -> bytes:
+    return packing(kind)(write_entry(entry))
+
+
+class _Entries:
+    """All entries of one kind. Another server cannot read a list with several kinds, as in Consul."""
+
+    def encode(self, answer: Any, request: Any) -> Body:
+        """See L{ReplyForm.encode}."""
+        return _in_string(self._parts(answer), len(answer.value))
+
+    def _parts(self, answer: Answer) -> Iterator[bytes]:
+        entries: list[ConfigEntry] = answer.value
+        kinds = {entry.KIND for entry in entries}
+        kind = kinds.pop() if len(kinds) == 1 else ""
+        fields = {"Entries": None, "Kind": kind, **_known(answer)}
+        yield pack(len(entries)) + pack(kind) + map_header(len(fields))
+        for name, value in sorted(fields.items()):
+            if name == "Entries":
+                yield pack(name) + list_header(len(entries))
+                yield from (_packed(entry, kind) for entry in entries)
+            else:
+                yield pack(name) + pack(value)
+
+    def decode(self, body: bytes, request: Any) -> Answer:
+        """See L{ReplyForm.decode}."""
+        answer: Answer = finish(self.reading(body))
+        return answer
+
+    def reading(self, body: bytes) -> Steps:
+        """See L{LongReplyForm}."""
+        reader = _reader(body)
+        _, kind = reader.plain(), reader.plain()
+
+        def read_entries(reader: StepReader) -> Steps:
+            entries = []
+            for _ in range(reader.length(Kind.LIST)):
+                entries.append(read_entry(kind, reader.plain()))
+                yield
+            return entries
+
+        fields, decoded = yield from reader.fields({b"Entries": read_entries})
+        return _answer(decoded.get(b"Entries", []), fields)
+
+
+class _AllEntries:
+    """Entries of several kinds."""
+
+    def encode(self, answer: Any, request: Any) -> Body:
+        """See L{ReplyForm.encode}."""
+        count = len(answer.value)
+        entries = (pack(entry.KIND) + _packed(entry, entry.KIND) for entry in answer.value)
+        return _in_string(chain([pack(count)], entries, [pack(_known(answer))]), count)
+
+    def decode(self, body: bytes, request: Any) -> Answer:
+        """See L{ReplyForm.decode}."""
+        answer: Answer = finish(self.reading(body))
+        return answer
+
+    def reading(self, body: bytes) -> Steps:
+        """See L{LongReplyForm}."""
+        reader = _reader(body)
+        count = reader.plain()
+        if type(count) is not int:
+            raise BadMessage("expected the number of configuration entries")
+        entries = []
+        for _ in range(count):
+            entries.append(read_entry(reader.plain(), reader.plain()))
+            yield
+        return _answer(entries, reader.plain())
+
+
+class _Resolved:
+    """The resolved configuration of a service: a record that is encoded twice."""
+
+    _form = RecordReply(ServiceConfigResponse)
+
+    def encode(self, answer: Any, request: Any) -> bytes:
+        """See L{ReplyForm.encode}."""
+        body = self._form.encode(answer, request)
+        return pack(body if isinstance(body, bytes) else b"".join(body))
+
+    def decode(self, body: bytes, request: Any) -> Any:
+        """See L{ReplyForm.decode}."""
+        packed = unpack(body)
+        if type(packed) is not bytes:
+            raise BadMessage("expected a packed record")
+        return self._form.decode(packed, request)
+
+
+CHANGE = _Change(ConfigEntryRequest)
+ENTRY = _Entry()
+ENTRIES = _Entries()
+ALL_ENTRIES = _AllEntries()
+RESOLVED = _Resolved()

@@ -1,0 +1,65 @@
+"""Serve RPC requests of other agents."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from twisted.internet.defer import Deferred
+
+from txconsul.codec.gomsgpack import BadMessage
+from txconsul.errors import BadRequest, UnknownMethod, UnknownService
+from txconsul.interfaces import ICaller
+from txconsul.records.query import Relayed
+from txconsul.rpc.call import Body
+from txconsul.rpc_api.bodies import RawReply
+from txconsul.rpc_api.methods import SERVED, Method
+
+#: A longer reply of another server is passed on in pieces of this size.
+_RELAYED_BYTES = 1 << 16
+
+
+class RPCEndpoint:
+    """
+    The RPC methods of one server.
+
+    @param door: handles the requests.
+    @param served: the methods, by their names in Consul's protocol.
+    """
+
+    def __init__(self, door: ICaller, served: Mapping[str, Method] = SERVED) -> None:
+        self._door = door
+        self._served = served
+        self._services = frozenset(name.partition(".")[0] for name in served)
+
+    def serve(self, method: str, body: bytes, source: str = "") -> Body | Deferred[Body]:
+        """
+        Handle one call.
+
+        @param method: its name in Consul's protocol.
+        @param source: the address of the caller, C{host:port}.
+        @return: the reply's body, or a Deferred of it, which may be cancelled when the connection is lost.
+        @raise UnknownMethod: there is no such method. The caller then closes the stream, as Consul's servers do.
+        @raise TxconsulError: as C{door} does, or the Deferred fails with it. Its text is sent to the caller.
+        """
+        row = self._served.get(method)
+        if row is None:
+            raise (UnknownMethod if method.partition(".")[0] in self._services else UnknownService)(method)
+        try:
+            request, token = row.request.decode(body)
+        except BadMessage as error:
+            raise BadRequest(str(error)) from None
+        context = Relayed(token=token, source=source, method=method, body=body)
+        answer: Any = self._door.call(row.name, request, context)
+        if type(answer) is Deferred:
+            return answer.addCallback(_written, row, request)
+        return _written(answer, row, request)
+
+
+def _written(answer: Any, row: Method, request: Any) -> Body:
+    if type(answer) is not RawReply:
+        return row.reply.encode(answer, request)
+    body = answer.body
+    if len(body) <= _RELAYED_BYTES:
+        return body
+    return (bytes(body[start : start + _RELAYED_BYTES]) for start in range(0, len(body), _RELAYED_BYTES))

@@ -1,0 +1,242 @@
+"""
+Forward requests to other servers as RPC calls.
+
+Source: docs/internals/wire/rpc.md, section 4.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from ipaddress import ip_address
+from typing import Any, NoReturn, Protocol
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
+
+from txconsul.codec.gomsgpack import BadMessage
+from txconsul.door.method_registry import Answer
+from txconsul.door.request_routing import Destination
+from txconsul.door.retries import blocking_seconds
+from txconsul.errors import (
+    CallLost,
+    CallTimedOut,
+    LeaderNotTracked,
+    NoLeader,
+    PeerMisbehaved,
+    RemoteError,
+    RetryElsewhere,
+    SenderLeads,
+    Unreachable,
+)
+from txconsul.metrics.metrics import Metrics
+from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
+from txconsul.records.operator.snapshot_requests import SnapshotRequest
+from txconsul.records.query import Context, Relayed
+from txconsul.rpc.router import Router, Server
+from txconsul.rpc_api.bodies import LongReplyForm, RawReply
+from txconsul.rpc_api.methods import ASKED, Method
+from txconsul.rpc_api.remote_errors import HOP, refusal
+
+#: Timeout in seconds for calls that are not blocking queries (Consul's C{rpc_client_timeout}).
+CALL_TIMEOUT = 60.0
+
+#: A longer reply is decoded in steps.
+LONG_BYTES = 1 << 16
+
+_NO_CONNECTION = "rpc error getting client: "
+
+
+class Calls(Protocol):
+    """Sends calls. L{txconsul.rpc.pool.ConnectionPool} implements it."""
+
+    def call(self, peer: Any, method: str, body: bytes, timeout: float) -> Deferred[bytes]:
+        """See L{ConnectionPool<txconsul.rpc.pool.ConnectionPool>}."""
+
+
+class Snapshots(Protocol):
+    """Requests snapshots. L{txconsul.rpc.snapshot.client.SnapshotClient} implements it."""
+
+    def save(self, peer: Any, request: SnapshotRequest, token: str) -> Deferred[Any]:
+        """See L{SnapshotClient<txconsul.rpc.snapshot.client.SnapshotClient>}."""
+
+    def restore(self, peer: Any, request: SnapshotRequest, token: str) -> Deferred[None]:
+        """See L{SnapshotClient<txconsul.rpc.snapshot.client.SnapshotClient>}."""
+
+
+class Forwarder:
+    """
+    Sends an agent's requests to other servers; a L{RequestForwarder<txconsul.door.retries.RequestForwarder>}.
+
+    @ivar call_timeout: timeout in seconds for calls that are not blocking queries; it may be changed.
+    """
+
+    def __init__(
+        self,
+        calls: Calls,
+        router: Router,
+        peer_of: Callable[[Any], Any],
+        *,
+        leader_address: Callable[[], str],
+        snapshots: Snapshots | None = None,
+        hold_timeout: float = 7.0,
+        default_query_time: float = 300.0,
+        max_query_time: float = 600.0,
+        call_timeout: float = CALL_TIMEOUT,
+        do_long: Callable[[Generator[None, None, Any]], Any] | None = None,
+        metrics: Metrics | None = None,
+    ) -> None:
+        """
+        @param peer_of: converts a server of the router for C{calls}.
+        @param leader_address: returns the address of the leader's Raft; empty if there is no leader.
+        @param snapshots: without it, snapshots can be saved and restored at the leader only.
+        @param hold_timeout: seconds for which a server may hold a request while it has no leader.
+        @param do_long: runs long work in steps, as L{Slices.result<txconsul.driver.TimeSlicer.result>}; without it,
+            long replies are decoded at once.
+        """
+        self._calls = calls
+        self._router = router
+        self._peer_of = peer_of
+        self._leader_address = leader_address
+        self._streamed: dict[str, Callable[[Any, SnapshotRequest, str], Deferred[Any]]] = {}
+        if snapshots is not None:
+            self._streamed = {"Snapshot.Save": snapshots.save, "Snapshot.Restore": snapshots.restore}
+        self._hold_timeout = hold_timeout
+        self._default_query_time = default_query_time
+        self._max_query_time = max_query_time
+        self.call_timeout = call_timeout
+        self._do_long = do_long
+        metrics = metrics or Metrics()
+        self._failures = metrics.counter("client.rpc.failed")
+        self._distant = metrics.counters("rpc.cross-dc", "datacenter")
+
+    def send(self, where: Destination, method: str, request: Any, context: Context) -> Deferred[Any]:
+        """
+        See L{RequestForwarder<txconsul.door.retries.RequestForwarder>}. A request that came by RPC is forwarded
+        unchanged, and its reply is returned as an L{RawReply}.
+        """
+        server = self._choose(where, request, context)
+        peer = self._peer_of(server)
+        row = ASKED.get(method)
+        if row is None:
+            streamed = self._streamed.get(method)
+            if streamed is None:
+                raise NoLeader()  # only the leader itself can serve it
+            return streamed(peer, request, context.token).addErrback(self._failed, server)
+        if type(context) is Relayed:
+            name, body = context.method, context.body
+        else:
+            name, body = row.wire_name, row.request.encode(request, context.token)
+        answer: Deferred[Any] = self._calls.call(peer, name, body, self._timeout(request))
+        answer.addCallbacks(
+            _relayed if type(context) is Relayed else self._answered,
+            self._failed,
+            callbackArgs=(row, request),
+            errbackArgs=(server,),
+        )
+        if context.token in ("", ANONYMOUS_SECRET):
+            answer.addCallback(_without_filtered_flag)
+        return answer
+
+    def ask(self, server: Any, method: str, request: Any, token: str = "") -> Deferred[Any]:
+        """
+        Send a request to a given server, without retries.
+
+        @param server: one of the router's.
+        @return: as L{send}, but errors do not name the server.
+        """
+        row = ASKED[method]
+        body = row.request.encode(request, token)
+        answer: Deferred[Any] = self._calls.call(self._peer_of(server), row.wire_name, body, self.call_timeout)
+        return answer.addCallback(self._answered, row, request)
+
+    def _answered(self, body: bytes, row: Method, request: Any) -> Any:
+        """Decode a reply. This returns a Deferred if it takes long."""
+        form = row.reply
+        if self._do_long is not None and len(body) > LONG_BYTES and isinstance(form, LongReplyForm):
+            return self._do_long(_reading(form, body, row))
+        try:
+            return form.decode(body, request)
+        except BadMessage as error:
+            raise _misbehaved(row, error) from None
+
+    def _choose(self, where: Destination, request: Any, context: Context) -> Server:
+        router = self._router
+        if where is Destination.SERVER:
+            return router.local()
+        if where is Destination.DATACENTER:
+            server = router.distant(request.datacenter)
+            self._distant.add(request.datacenter)
+            return server
+        address = self._leader_address()
+        if not address:
+            raise NoLeader()
+        leader = router.at(address)
+        if leader is None:
+            raise LeaderNotTracked()
+        if context.source and _comes_from(context.source, leader, router):
+            raise SenderLeads()
+        return leader
+
+    def _timeout(self, request: Any) -> float:
+        options = getattr(request, "options", None)
+        longest = blocking_seconds(options, self._default_query_time, self._max_query_time)
+        return longest + self._hold_timeout if longest else self.call_timeout
+
+    def _failed(self, failure: Failure, server: Server) -> NoReturn:
+        """A server that does not respond moves to the end of the list."""
+        error = failure.value
+        self._failures.add()
+        if isinstance(error, RemoteError):
+            refused = refusal(HOP + str(error))
+            if isinstance(refused, NoLeader | RetryElsewhere | CallLost):
+                self._router.failed(server)
+            raise refused from None
+        if isinstance(error, Unreachable | CallLost | CallTimedOut):
+            self._router.failed(server)
+            text = str(error)
+            head = _NO_CONNECTION if isinstance(error, Unreachable) else HOP
+            raise type(error)(text if text.startswith(head) else head + text) from None
+        failure.raiseException()
+
+
+def _misbehaved(row: Method, error: Exception) -> PeerMisbehaved:
+    return PeerMisbehaved(f"a reply to {row.wire_name} cannot be read: {error}")
+
+
+def _reading(form: LongReplyForm, body: bytes, row: Method) -> Generator[None, None, Any]:
+    try:
+        return (yield from form.reading(body))
+    except (BadMessage, RecursionError) as error:  # a record may contain one of its own class
+        raise _misbehaved(row, error) from None
+
+
+def _without_filtered_flag(response: Any) -> Any:
+    """The anonymous token never learns that results were filtered, even if the server is one that reports it."""
+    if type(response) is not Answer or not response.hidden:
+        return response
+    value = response.value
+    if getattr(value, "results_filtered_by_acls", False):
+        value = replace(value, results_filtered_by_acls=False)
+    return replace(response, value=value, hidden=False)
+
+
+def _relayed(body: bytes, row: Method, request: Any) -> RawReply:
+    return RawReply(body)
+
+
+def _comes_from(source: str, server: Server, router: Router) -> bool:
+    """
+    Return whether a call came from this server. Only the host is compared, since the port is arbitrary. So servers that
+    share an address cannot be distinguished.
+    """
+    host = _host(source)
+    return host == _host(server.address) and sum(_host(known.address) == host for known in router.locals()) == 1
+
+
+def _host(address: str) -> str:
+    host = address.rpartition(":")[0].strip("[]")
+    try:
+        return str(ip_address(host))
+    except ValueError:
+        return host

@@ -1,0 +1,164 @@
+"""
+The methods that Consul's agents call by gRPC: cluster peerings and exported services.
+
+Source: Consul's C{PeeringService} and C{ConfigEntryService}. The metadata of a response is in its headers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.python.failure import Failure
+
+from txconsul.codec.gomsgpack import BadMessage
+from txconsul.codec.peering import coder
+from txconsul.codec.protobuf import Coder, declared, writer
+from txconsul.door.method_registry import Answer
+from txconsul.errors import BadRequest, Unavailable
+from txconsul.grpc.server import Serve, Stream
+from txconsul.interfaces import ICaller
+from txconsul.language.duration import BadDuration, format_duration, parse_duration
+from txconsul.records.base import Record
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.config_entry.exported_services import ResolvedExportedService
+from txconsul.records.peering import Peering, PeeringEstablishRequest, PeeringGenerateTokenRequest, PeeringQuery
+from txconsul.records.query import Context, QueryOptions
+
+_MESSAGES = declared(
+    "asked",
+    """
+PeeringQuery: 1 Name
+PeeringGenerateTokenRequest: 1 PeerName, 2 Partition, 5 Meta map, 6 ServerExternalAddresses *
+PeeringEstablishRequest: 1 PeerName, 2 PeeringToken, 3 Partition, 4 Meta map
+DCSpecificRequest
+Text: 1 Text
+Encoded: 1 Items bytes*
+Resolved: 1 Services ResolvedExportedService*
+ResolvedExportedService: 1 Service, 3 Consumers Consumers
+Consumers: 1 Peers *
+""",
+)
+
+
+class _Row(NamedTuple):
+    """The endpoint for one gRPC method. @ivar write: encodes the response."""
+
+    method: str
+    request: type[Record]
+    write: Callable[[Any], bytes]
+
+
+def _message(name: str, **fields: Any) -> bytes:
+    return _MESSAGES[name](**fields).SerializeToString()
+
+
+def _peerings(found: list[Peering]) -> bytes:
+    """Responses with one and with several peerings have the same encoding."""
+    return _message("Encoded", Items=[coder(Peering).encode(peering) for peering in found])
+
+
+_write_exported = writer(_MESSAGES["ResolvedExportedService"], ResolvedExportedService)
+
+_PEERING = "/hashicorp.consul.internal.peering.PeeringService/"
+_ROWS = {
+    f"{_PEERING}PeeringList": _Row("Peering.List", PeeringQuery, _peerings),
+    f"{_PEERING}PeeringRead": _Row("Peering.List", PeeringQuery, _peerings),
+    f"{_PEERING}PeeringDelete": _Row("Peering.Delete", PeeringQuery, lambda _: b""),
+    f"{_PEERING}GenerateToken": _Row(
+        "Peering.GenerateToken", PeeringGenerateTokenRequest, lambda token: _message("Text", Text=token)
+    ),
+    f"{_PEERING}Establish": _Row("Peering.Establish", PeeringEstablishRequest, lambda _: b""),
+    "/hashicorp.consul.internal.configentry.ConfigEntryService/GetResolvedExportedServices": _Row(
+        "ConfigEntry.ResolvedExportedServices",
+        DCSpecificRequest,
+        lambda found: _message("Resolved", Services=[_write_exported(service) for service in found]),
+    ),
+}
+_READERS = {row.request: Coder(_MESSAGES[row.request.__name__], row.request) for row in _ROWS.values()}
+
+
+class GRPCMethods:
+    """These methods on one server. @param door: handles the requests."""
+
+    def __init__(self, door: ICaller) -> None:
+        self._door = door
+
+    @property
+    def methods(self) -> dict[str, Serve]:
+        """See L{txconsul.grpc.server.GRPCServer}."""
+        return {path: partial(self._serve, row) for path, row in _ROWS.items()}
+
+    def _serve(self, row: _Row, body: bytes, stream: Stream) -> UnaryAnswer:
+        try:
+            request: Any = _READERS[row.request].decode(body)
+        except BadMessage as error:
+            raise BadRequest(str(error)) from None
+        if hasattr(request, "options"):
+            request = replace(request, options=_options(stream.metadata))
+        context = Context(token=stream.metadata.get("x-consul-token", ""), source="gRPC")
+        answer = maybeDeferred(self._door.call, row.method, request, context)
+        return UnaryAnswer(stream, answer.addCallback(self._encoded, row, stream))
+
+    def _encoded(self, answer: Any, row: _Row, stream: Stream) -> bytes:
+        if isinstance(answer, Answer):
+            stream.headers += _known(answer)
+            answer = answer.value
+        return row.write(answer)
+
+
+def _options(metadata: dict[str, str]) -> QueryOptions:
+    """Return the query options from the headers."""
+    try:
+        return QueryOptions(
+            min_query_index=int(metadata.get("min-query-index") or 0),
+            max_query_time=parse_duration(metadata.get("max-query-time") or "0s"),
+            filter=metadata.get("filter", ""),
+        )
+    except (BadDuration, ValueError) as error:
+        raise BadRequest(str(error)) from None
+
+
+def _known(answer: Answer) -> list[tuple[str, str]]:
+    """Return the metadata of an answer as headers."""
+    return [
+        ("index", str(answer.index)),
+        ("knownleader", str(answer.known_leader).lower()),
+        ("lastcontact", format_duration(int(answer.last_contact * 1e9))),
+        ("backend", "blocking-query"),
+        ("resultsfilteredbyacls", str(answer.hidden).lower()),
+    ]
+
+
+class UnaryAnswer:
+    """A call with one response; see L{txconsul.grpc.server.Answers}."""
+
+    def __init__(self, stream: Stream, answer: Deferred[bytes]) -> None:
+        """@param answer: the response. It is cancelled when the call ends."""
+        self._stream = stream
+        self._answer = answer
+        self._message: bytes | None = None
+        self._is_told = False
+        answer.addCallbacks(self._answered, self._failed)
+
+    def _answered(self, message: bytes) -> None:
+        self._message = message
+        self._stream.wake()
+
+    def _failed(self, reason: Failure) -> None:
+        self._stream.fail(reason.value or Unavailable())
+
+    def next(self) -> bytes | None:
+        """See L{txconsul.grpc.server.Answers}."""
+        if self._is_told:
+            self._stream.end_after_messages()
+        message, self._message = self._message, None
+        self._is_told = message is not None
+        return message
+
+    def stop(self) -> None:
+        """See L{txconsul.grpc.server.Answers}."""
+        self._answer.cancel()

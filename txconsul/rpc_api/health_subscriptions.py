@@ -1,0 +1,232 @@
+"""
+Subscriptions to the health of services, which Consul's client agents use to keep their caches up to date.
+
+All subscribers of a service share one blocking query, which may also be forwarded to another datacenter. Each
+subscriber gets the changes since its last message. A slow subscriber gets fewer messages, and nothing is buffered for
+it.
+
+Source: docs/internals/wire/rpc.md, section 8.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+import msgspec
+from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
+
+from txconsul.codec.gomsgpack import BadMessage
+from txconsul.door.method_registry import Answer
+from txconsul.errors import BadRequest, Unavailable
+from txconsul.grpc.server import Aborted, Serve, Stream
+from txconsul.interfaces import ICaller
+from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.requests import ServiceSpecificRequest
+from txconsul.records.query import Context, QueryOptions
+from txconsul.rpc_api.subscribe_events import TOPICS, changed, decode_request, end_of_snapshot, new_snapshot, registered
+
+#: The supported topics by number, and whether each is about service mesh instances.
+_HEALTH = {
+    TOPICS.values_by_name["ServiceHealth"].number: False,
+    TOPICS.values_by_name["ServiceHealthConnect"].number: True,
+}
+
+Rows = Mapping[tuple[str, str], CheckServiceNode]
+Question = tuple[ServiceSpecificRequest, str]
+
+
+class Reset(Aborted):
+    """The state was restored from a snapshot."""
+
+    text = "subscription closed by server, client must reset state and resubscribe"
+
+
+class HealthSubscriptions:
+    """
+    The subscriptions at one server.
+
+    @param door: handles the queries.
+    """
+
+    def __init__(self, door: ICaller) -> None:
+        self._door = door
+        self._followed: dict[Question, _Followed] = {}
+
+    def __len__(self) -> int:
+        """The number of services with subscribers."""
+        return len(self._followed)
+
+    @property
+    def methods(self) -> dict[str, Serve]:
+        """See L{txconsul.grpc.server.GRPCServer}."""
+        return {"/subscribe.StateChangeSubscription/Subscribe": self.subscribe}
+
+    def subscribe(self, body: bytes, stream: Stream) -> _Subscriber:
+        """
+        Subscribe to a service.
+
+        @raise BadRequest: the request is malformed, or its topic is not supported.
+        """
+        try:
+            wanted = decode_request(body)
+        except BadMessage as error:
+            raise BadRequest(str(error)) from None
+        if wanted.Topic not in _HEALTH:
+            known = TOPICS.values_by_number.get(wanted.Topic)
+            raise BadRequest(f"topic {known.name if known else wanted.Topic} is not served")
+        subject = wanted.NamedSubject if wanted.HasField("NamedSubject") else wanted
+        if not subject.Key:
+            raise BadRequest("the name of a service is missing")
+        request = ServiceSpecificRequest(
+            datacenter=wanted.Datacenter,
+            service_name=subject.Key,
+            peer_name=subject.PeerName,
+            connect=_HEALTH[wanted.Topic],
+        )
+        question = (request, wanted.Token)
+        followed = self._followed.get(question)
+        if followed is not None:
+            return _Subscriber(followed, stream, wanted.Index)
+        followed = self._followed[question] = _Followed(self._door, question, self._followed)
+        subscriber = _Subscriber(followed, stream, wanted.Index)
+        followed.ask()
+        return subscriber
+
+
+class _Followed:
+    """
+    One service and its subscribers.
+
+    @ivar rows: its instances, which are replaced and never changed; None before the first response.
+    @ivar index: the index of these instances.
+    """
+
+    def __init__(self, door: ICaller, question: Question, among: dict[Question, _Followed]) -> None:
+        self.rows: Rows | None = None
+        self.index = 0
+        self.subscribers: set[_Subscriber] = set()
+        self._door = door
+        self._question = question
+        self._among = among
+        self._waiting: Deferred[Answer] | None = None
+        #: The last computed difference, with the earlier rows: most subscribers need the same.
+        self._difference: tuple[Rows | None, list[bytes]] = (None, [])
+
+    def leave(self, subscriber: _Subscriber) -> None:
+        """Remove a subscriber."""
+        self.subscribers.discard(subscriber)
+        if not self.subscribers and self._among.get(self._question) is self:
+            del self._among[self._question]
+            if self._waiting is not None:
+                self._waiting.cancel()
+
+    def since(self, rows: Rows) -> list[bytes]:
+        """Return the events from these instances to the current ones."""
+        if self._difference[0] is not rows:
+            now = self.rows or {}
+            there = [row for key, row in now.items() if rows.get(key) != row]
+            gone = [row for key, row in rows.items() if key not in now]
+            self._difference = (rows, changed(self.index, there, gone))
+        return self._difference[1]
+
+    def ask(self) -> None:
+        """Query the service, and repeat this for each change."""
+        request, token = self._question
+        while self._waiting is None:
+            options = QueryOptions(allow_stale=True, min_query_index=self.index)
+            question = msgspec.structs.replace(request, options=options)
+            try:
+                answer = self._door.call("Health.ServiceNodes", question, Context(token=token, source="subscription"))
+            except Exception as error:
+                self._fail(error)
+                return
+            if isinstance(answer, Deferred):
+                self._waiting = answer
+                answer.addCallbacks(self._answered, self._failed)
+            elif answer.index == self.index:  # the query returned without waiting
+                self._fail(Unavailable("the server stops"))
+                return
+            elif not self._take(answer):
+                return
+
+    def _answered(self, answer: Answer) -> None:
+        self._waiting = None
+        if self._take(answer):
+            self.ask()
+
+    def _take(self, answer: Answer) -> bool:
+        """Handle a response. Return false if this service has no more subscribers."""
+        if answer.index < self.index:
+            self._fail(Reset())
+            return False
+        rows = {_key(row): row for row in answer.value}
+        self.index = answer.index
+        if rows != self.rows:
+            self.rows = rows
+            self._difference = (None, [])
+            for subscriber in list(self.subscribers):
+                subscriber.stream.wake()
+        return self._among.get(self._question) is self
+
+    def _failed(self, reason: Failure) -> None:
+        self._waiting = None
+        self._fail(reason.value or Unavailable())
+
+    def _fail(self, error: BaseException) -> None:
+        """End all subscriptions. The clients will subscribe again, here or at another server."""
+        if self._among.get(self._question) is self:
+            del self._among[self._question]
+        for subscriber in list(self.subscribers):
+            subscriber.stream.fail(error)
+
+
+class _Subscriber:
+    """
+    One subscriber of a service; see L{txconsul.grpc.server.Answers}.
+
+    @param index: the index of the client's data; 0 if it has none.
+    """
+
+    def __init__(self, followed: _Followed, stream: Stream, index: int) -> None:
+        self.stream = stream
+        self._followed = followed
+        self._index = index
+        self._sent: Rows | None = None
+        self._messages: Iterator[bytes] = iter(())
+        followed.subscribers.add(self)
+
+    def next(self) -> bytes | None:
+        """See L{txconsul.grpc.server.Answers}."""
+        message = next(self._messages, None)
+        rows = self._followed.rows
+        if message is None and rows is not None and self._sent is not rows:
+            self._messages = self._news(rows)
+            self._sent = rows
+            message = next(self._messages, None)
+        return message
+
+    def stop(self) -> None:
+        """See L{txconsul.grpc.server.Answers}."""
+        self._followed.leave(self)
+
+    def _news(self, rows: Rows) -> Iterator[bytes]:
+        if self._sent is not None:
+            return iter(self._followed.since(self._sent))
+        if self._index == self._followed.index:
+            return iter(())
+        return _snapshot(rows, self._followed.index, anew=self._index > 0)
+
+
+def _snapshot(rows: Rows, index: int, anew: bool) -> Iterator[bytes]:
+    if anew:
+        yield new_snapshot()
+    for row in rows.values():
+        yield registered(index, row)
+    yield end_of_snapshot(index)
+
+
+def _key(row: CheckServiceNode) -> tuple[str, str]:
+    assert row.node is not None
+    assert row.service is not None
+    return row.node.node, row.service.id

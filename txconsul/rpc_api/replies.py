@@ -1,0 +1,328 @@
+"""
+Replies: what the door answers, method by method, as it stands in a body.
+
+Source: docs/internals/wire/rpc.md, section 6.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from msgspec.structs import replace
+
+from txconsul.codec.gomsgpack import BadMessage, Later, decoder, encoder, from_wire
+from txconsul.codec.msgpack_pieces import StepReader, Steps
+from txconsul.door.method_registry import Answer
+from txconsul.driver import finish
+from txconsul.endpoints.ui import ServiceRows, node_rows, topologies
+from txconsul.records.catalog.nodes import CheckServiceNode, Node, NodeServices
+from txconsul.records.catalog.services import NodeService
+from txconsul.records.catalog.usage import ServiceUsage
+from txconsul.records.config_entry.exported_services import ResolvedExportedService
+from txconsul.records.consul_rpc_bodies import NodeServiceList
+from txconsul.records.field_declarations import Kind, Shape
+from txconsul.records.kv.keys import DirEntry
+from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain
+from txconsul.records.mesh.federation import FederationState
+from txconsul.records.mesh.intentions import Intention
+from txconsul.records.mesh.virtual_ip import ServiceName
+from txconsul.records.operator.raft import AutopilotServer, AutopilotState
+from txconsul.records.txn import TxnReadResponse, TxnResponse
+from txconsul.records.ui import InstanceDump, NodeInfo, ServiceNeighbours
+from txconsul.rpc.call import Body
+from txconsul.rpc_api.bodies import EmptyReply, IndexedReply, RecordReply, ValueReply
+
+# ---- plain values ----
+
+
+def _text(value: Any) -> str:
+    """@raise BadMessage: it is no text."""
+    if type(value) is not bytes:
+        raise BadMessage(f"expected a string, found {type(value).__name__}")
+    return value.decode("utf-8", "surrogateescape")
+
+
+def _list(value: Any) -> list[Any]:
+    """@raise BadMessage: it is no list, and not nil."""
+    if value is not None and type(value) is not list:
+        raise BadMessage(f"expected a list, found {type(value).__name__}")
+    return value or []
+
+
+def _map(value: Any) -> dict[bytes, Any]:
+    """@raise BadMessage: it is no map, and not nil."""
+    if value is not None and type(value) is not dict:
+        raise BadMessage(f"expected a map, found {type(value).__name__}")
+    return value or {}
+
+
+def _texts(value: Any) -> list[str]:
+    return [_text(item) for item in _list(value)]
+
+
+def _as_it_is(value: Any, request: Any = None) -> Any:
+    return value
+
+
+def _optional(record: type[Any]) -> Shape:
+    return Shape(Kind.RECORD, record, True)
+
+
+def _list_of(record: type[Any]) -> Shape:
+    return Shape(Kind.LIST, _optional(record), False)
+
+
+def _map_of(shape: Shape) -> Shape:
+    return Shape(Kind.MAP, shape, False)
+
+
+def _present(rows: Iterable[Any]) -> list[Any]:
+    """The rows that are not nil."""
+    return [row for row in rows if row is not None]
+
+
+def records(record: type[Any]) -> ValueReply:
+    """A list of records without metadata."""
+    shape = _list_of(record)
+    return ValueReply(
+        lambda value, request: encoder(shape)(value), lambda value, request: _present(decoder(shape)(value))
+    )
+
+
+NOTHING = EmptyReply()
+#: The same where the HTTP API shows it.
+NO_FIELDS = EmptyReply({})
+#: A value that there never is.
+NIL = ValueReply(lambda value, request: None, lambda value, request: None)
+TEXT = ValueReply(_as_it_is, lambda value, request: _text(value))
+TEXTS = ValueReply(_as_it_is, lambda value, request: _texts(value))
+ANSWERED_TEXT = ValueReply(_as_it_is, lambda value, request: _text(value), answers=True)
+
+#: Whether it was done.
+DONE = ValueReply(_as_it_is, lambda value, request: value is True)
+#: Changes of keys with a result. As in Consul, the reply to others is false although they were carried out.
+_CONDITIONAL = frozenset({"cas", "delete-cas", "lock", "unlock"})
+CHANGED = ValueReply(
+    lambda value, request: value is True and request.op in _CONDITIONAL,
+    lambda value, request: value is True if request.op in _CONDITIONAL else None,
+)
+#: Settings that are written whatever they were: likewise.
+SETTINGS_WRITTEN = ValueReply(
+    lambda value, request: request.cas and value is True, lambda value, request: value is True or not request.cas
+)
+#: The ID of a session that was created.
+SESSION_WRITTEN = ValueReply(
+    lambda value, request: value if request.op == "create" else "",
+    lambda value, request: _text(value) if request.op == "create" else request.session.id,
+)
+
+
+# ---- values and what is known of them ----
+
+
+def rows(field: str, record: type[Any], none_is_nil: bool = False, **beside: Any) -> IndexedReply:
+    """A list of records. @param none_is_nil: encode an empty list as nil, as Consul does in some replies."""
+    outward = (lambda rows: rows or None) if none_is_nil else _as_it_is
+    return IndexedReply(field, _list_of(record), outward, _present, beside, by_items=True)
+
+
+def row(field: str, record: type[Any]) -> IndexedReply:
+    """A record, or nil where there is none."""
+    return IndexedReply(field, _optional(record))
+
+
+def _row_in_list(field: str, record: type[Any], **beside: Any) -> IndexedReply:
+    """A list with one record, or nil where there is none."""
+    return IndexedReply(
+        field,
+        _list_of(record),
+        lambda row: None if row is None else (row,),
+        lambda rows: rows[0] if rows else None,
+        beside,
+    )
+
+
+ENTRY = _row_in_list("Entries", DirEntry)
+KEYS = IndexedReply("Keys", Shape(Kind.LIST, Shape(Kind.BYTES, bytes, False), False), inward=list, by_items=True)
+SERVICES = IndexedReply(
+    "Services",
+    _map_of(Shape(Kind.LIST, Shape(Kind.SCALAR, str, False), False)),
+    inward=lambda services: {name: list(tags) for name, tags in services.items()},
+    by_items=True,
+)
+SERVICE_NAMES = IndexedReply(
+    "Services",
+    _list_of(ServiceName),
+    lambda services: [ServiceName(name=name) for name in sorted(services)],
+    lambda names: {service.name: [] for service in _present(names)},
+)
+CHAIN = IndexedReply(
+    "Chain", Shape(Kind.RECORD, CompiledDiscoveryChain, False), lambda chains: chains[0], lambda chain: [chain]
+)
+
+NODE_SERVICES = IndexedReply(
+    "NodeServices",
+    _optional(NodeServices),
+    lambda value: None if value is None else NodeServices(node=value[0], services=value[1]),
+    lambda body: None if body is None or body.node is None else (body.node, body.services or {}),
+)
+
+
+def _node_list_out(value: Any) -> NodeServiceList:
+    return NodeServiceList() if value is None else NodeServiceList(node=value[0], services=tuple(value[1].values()))
+
+
+def _node_list_in(body: NodeServiceList | None) -> tuple[Node, dict[str, NodeService]] | None:
+    if body is None or body.node is None:
+        return None
+    return body.node, {service.id: service for service in body.services or ()}
+
+
+NODE_SERVICE_LIST = IndexedReply("NodeServices", _optional(NodeServiceList), _node_list_out, _node_list_in)
+
+NODE_DUMP = IndexedReply(
+    "Dump",
+    _list_of(NodeInfo),
+    lambda rows: _present([row.record for row in rows]),
+    lambda infos: node_rows(_present(infos)),
+    {"ImportedDump": None},
+    by_items=True,
+)
+NODE_INFO = _row_in_list("Dump", NodeInfo, ImportedDump=None)
+
+
+class _UIServices(RecordReply):
+    """All instances that another server returned, as rows of the UI."""
+
+    def decode(self, body: bytes, request: Any) -> Answer:
+        """See L{RecordReply}."""
+        answer: Answer = finish(self.reading(body))
+        return answer
+
+    def reading(self, body: bytes) -> Steps:
+        """The instances are added up as they are decoded, so that they are never all in memory."""
+        summaries = ServiceRows()
+
+        def add_up(instances: Iterable[CheckServiceNode | None]) -> tuple[()]:
+            summaries.add(_present(instances))
+            return ()
+
+        reader = StepReader(body)
+        fields, _ = yield from reader.fields(
+            {b"Nodes": lambda reader: reader.items(_list_of(CheckServiceNode), add_up)}
+        )
+        reader.end()
+        answer = self._with_metadata(self._read(fields))
+        return replace(answer, value=(yield from summaries.rows(answer.value.gateways or ())))
+
+
+SERVICE_DUMP = RecordReply(InstanceDump)
+UI_SERVICES = _UIServices(InstanceDump)
+
+_NEIGHBOURS = Shape(Kind.RECORD, ServiceNeighbours, False)
+_BESIDE_TOPOLOGY = {"FilteredByACLs": False}
+
+SERVICE_TOPOLOGY = IndexedReply("ServiceTopology", _NEIGHBOURS, beside=_BESIDE_TOPOLOGY)
+UI_TOPOLOGY = IndexedReply("ServiceTopology", _NEIGHBOURS, inward=topologies, beside=_BESIDE_TOPOLOGY)
+
+INTENTIONS = rows("Intentions", Intention, DataOrigin="")
+#: The list of all intentions also says that they are config entries.
+ALL_INTENTIONS = rows("Intentions", Intention, DataOrigin="config")
+INTENTION_MATCHES = IndexedReply(
+    "Matches", Shape(Kind.LIST, _list_of(Intention), False), inward=lambda matches: [*map(_present, matches)]
+)
+
+FEDERATION_STATE = row("State", FederationState)
+FEDERATION_STATES = rows("States", FederationState)
+MESH_GATEWAYS = IndexedReply(
+    "DatacenterNodes",
+    _map_of(_list_of(CheckServiceNode)),
+    inward=lambda gateways: {datacenter: _present(instances) for datacenter, instances in gateways.items()},
+)
+EXPORTED_SERVICES = rows("Services", ResolvedExportedService)
+
+
+def _server_out(server: AutopilotServer) -> dict[str, Any]:
+    return {
+        "Health": {"Healthy": server.healthy, "StableSince": server.stable_since},
+        "Server": {
+            "Address": server.address,
+            "Ext": None,
+            "ID": server.id,
+            "IsLeader": server.status == "leader",
+            "Meta": server.meta,
+            "Name": server.name,
+            "NodeStatus": server.node_status,
+            "NodeType": server.node_type,
+            "RaftVersion": 3,
+            "Version": server.version,
+        },
+        "State": server.status,
+        "Stats": {"LastContact": server.last_contact, "LastIndex": server.last_index, "LastTerm": server.last_term},
+    }
+
+
+_read_server = Later(from_wire, AutopilotServer)
+
+
+def _server_in(value: Any) -> AutopilotServer:
+    """A server whose facts stand in several maps."""
+    fields = _map(value)
+    parts = {**_map(fields.get(b"Health")), **_map(fields.get(b"Stats")), **_map(fields.get(b"Server"))}
+    server: AutopilotServer = _read_server({**parts, b"Status": fields.get(b"State")})
+    return server
+
+
+def _autopilot_out(state: AutopilotState, request: Any) -> dict[str, Any]:
+    return {
+        "Ext": None,
+        "FailureTolerance": state.failure_tolerance,
+        "Healthy": state.healthy,
+        "Leader": state.leader,
+        "Servers": {id: _server_out(server) for id, server in state.servers.items()},
+        "Voters": state.voters,
+    }
+
+
+_read_autopilot = Later(from_wire, AutopilotState)
+
+
+def _autopilot_in(value: Any, request: Any) -> AutopilotState:
+    fields = _map(value)
+    state: AutopilotState = _read_autopilot({**fields, b"Servers": None})
+    servers = {_text(id): _server_in(server) for id, server in _map(fields.get(b"Servers")).items()}
+    # Enterprise's servers alone know of more than that
+    return replace(state, servers=servers, optimistic_failure_tolerance=state.failure_tolerance)
+
+
+AUTOPILOT_STATE = ValueReply(_autopilot_out, _autopilot_in)
+
+
+#: How much is registered, by datacenter.
+USAGE = IndexedReply("Usage", _map_of(Shape(Kind.RECORD, ServiceUsage, False)), inward=dict)
+
+
+class TxnRead:
+    """Transactions that read: what they found, whether they were carried out, and what is known of that."""
+
+    _whole = RecordReply(TxnReadResponse)
+
+    def encode(self, answer: Any, request: Any) -> Body:
+        """Of operations that could not be taken, nothing is known."""
+        response, carried_out = answer.value
+        value = TxnReadResponse(errors=response.errors, results=response.results)
+        return self._whole.encode(replace(answer, value=value) if carried_out else value, request)
+
+    def decode(self, body: bytes, request: Any) -> Any:
+        """See L{ReplyForm.decode}."""
+        return self._result(self._whole.decode(body, request))
+
+    def reading(self, body: bytes) -> Steps:
+        """See L{LongReplyForm}."""
+        return self._result((yield from self._whole.reading(body)))
+
+    def _result(self, answer: Answer) -> Answer:
+        """A response always has an index, unless nothing was read."""
+        response = TxnResponse(errors=answer.value.errors, results=answer.value.results)
+        return replace(answer, index=answer.index or 1, value=(response, answer.index > 0))

@@ -1,0 +1,122 @@
+"""
+Requests: what the door is asked, as it stands in a body.
+
+Source: docs/internals/wire/rpc.md, section 6.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from txconsul.records.base import Record
+from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
+from txconsul.records.catalog.usage import OperatorUsageRequest
+from txconsul.records.consul_rpc_bodies import (
+    EXCLUDE_CRITICAL,
+    INCLUDE_ALL,
+    ONLY_PASSING,
+    AssignServiceManualVIPsBody,
+    DatacentersBody,
+    EmptyBody,
+    ServiceDumpBody,
+    ServiceSpecificBody,
+    UsageBody,
+)
+from txconsul.records.mesh.federation import FederationStateOf, FederationStateQuery
+from txconsul.records.mesh.intentions import IntentionMatchEntry, IntentionQueryMatch, IntentionQueryRequest
+from txconsul.records.mesh.virtual_ip import AssignServiceManualVIPsRequest
+from txconsul.rpc_api.bodies import RequestForm
+
+
+def _service_out(request: ServiceSpecificRequest) -> ServiceSpecificBody:
+    wanted = ONLY_PASSING if request.must_be_passing else EXCLUDE_CRITICAL if request.exclude_critical else INCLUDE_ALL
+    return ServiceSpecificBody(
+        connect=request.connect,
+        datacenter=request.datacenter,
+        health_filter_type=wanted,
+        ingress=request.ingress,
+        merge_central_config=request.merge_central_config,
+        node_meta_filters=request.node_meta_filters,
+        peer_name=request.peer_name,
+        service_address=request.service_address,
+        service_kind=request.service_kind,
+        service_name=request.service_name,
+        service_tags=request.service_tags or None,
+        source=request.source,
+        tag_filter=bool(request.service_tags),
+        options=request.options,
+    )
+
+
+def _service_in(body: Any) -> ServiceSpecificRequest:
+    tags: tuple[str, ...] = ()
+    if body.tag_filter:
+        tags = (body.service_tag,) if body.service_tag else body.service_tags or ()
+    return ServiceSpecificRequest(
+        connect=body.connect,
+        datacenter=body.datacenter,
+        exclude_critical=body.health_filter_type == EXCLUDE_CRITICAL,
+        ingress=body.ingress,
+        merge_central_config=body.merge_central_config,
+        must_be_passing=body.health_filter_type == ONLY_PASSING,
+        node_meta_filters=body.node_meta_filters,
+        peer_name=body.peer_name,
+        service_address=body.service_address,
+        service_kind=body.service_kind,
+        service_name=body.service_name,
+        service_tags=tags,
+        source=body.source,
+        options=body.options,
+    )
+
+
+def _destination_out(request: ServiceSpecificRequest) -> IntentionQueryRequest:
+    entry = IntentionMatchEntry(name=request.service_name)
+    return IntentionQueryRequest(
+        datacenter=request.datacenter,
+        match=IntentionQueryMatch(entries=(entry,), type="destination"),
+        options=request.options,
+    )
+
+
+def _destination_in(body: Any) -> ServiceSpecificRequest:
+    entries = body.match.entries if body.match is not None else ()
+    name = entries[0].name if entries else ""
+    return ServiceSpecificRequest(datacenter=body.datacenter, service_name=name, options=body.options)
+
+
+def _converted(record: type[Record], other: Any) -> Any:
+    """Another record, with the fields that both have."""
+    return record(**{name: getattr(other, name) for name in record.__struct_fields__ if hasattr(other, name)})
+
+
+def _same_fields(body: type[Record], request: type[Record]) -> RequestForm:
+    return RequestForm(body, partial(_converted, body), partial(_converted, request))
+
+
+def _state_out(request: FederationStateOf) -> FederationStateQuery:
+    return FederationStateQuery(datacenter=request.name, target_datacenter=request.datacenter, options=request.options)
+
+
+def _state_in(body: Any) -> FederationStateOf:
+    return FederationStateOf(datacenter=body.target_datacenter, name=body.datacenter, options=body.options)
+
+
+#: Records of the door that stand in a body as another record. All others stand there as they are.
+FORMS = {
+    AssignServiceManualVIPsRequest: _same_fields(AssignServiceManualVIPsBody, AssignServiceManualVIPsRequest),
+    FederationStateOf: RequestForm(FederationStateQuery, _state_out, _state_in),
+    OperatorUsageRequest: _same_fields(UsageBody, OperatorUsageRequest),
+    ServiceSpecificRequest: RequestForm(ServiceSpecificBody, _service_out, _service_in),
+}
+NOBODY = RequestForm(EmptyBody, lambda request: EmptyBody(), lambda body: DCSpecificRequest())
+DATACENTERS = RequestForm(
+    DatacentersBody,
+    lambda request: DatacentersBody(options=request.options),
+    lambda body: DCSpecificRequest(options=body.options),
+)
+#: Of what a cluster peer sent, or was given.
+OF_PEER = _same_fields(ServiceDumpBody, DCSpecificRequest)
+#: Intentions about one service.
+DESTINATION = RequestForm(IntentionQueryRequest, _destination_out, _destination_in)

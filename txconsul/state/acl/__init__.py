@@ -1,0 +1,1 @@
+"""Reads and writes of tokens, policies, roles and auth methods."""

@@ -1,0 +1,1 @@
+"""Reads and writes of nodes, services, checks and coordinates."""

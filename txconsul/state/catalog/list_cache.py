@@ -1,0 +1,278 @@
+"""
+Cached lists of all nodes and of all services. After a change, only the affected rows of tens of thousands are built
+again.
+
+The first time, a list is built in steps, so that other requests are not delayed. Some rows may then be newer than the
+index of the answer; a blocking query from that index is answered at once.
+
+Nothing is cached until a list is requested, and an unused list is dropped.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator
+from operator import attrgetter
+from types import GeneratorType
+from typing import Any
+
+from msgspec import Raw
+
+from txconsul.codec import json
+from txconsul.codec.json_pieces import PIECE_BYTES, weigh
+from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.services import NodeService
+from txconsul.records.health import HealthCheck
+from txconsul.records.ui import NodeInfo, ServiceSummary
+from txconsul.state.catalog.reads import Catalog
+from txconsul.state.catalog.service_summaries import Summaries, listed
+from txconsul.state.db.memory_release import clearing
+from txconsul.state.db.watches import Key
+from txconsul.state.schema.tables import Tables, mesh_name
+
+#: A list is dropped after this many rows have changed since its last request. Clients that poll request it far more
+#: often.
+STALE_MAX = 10_000
+
+#: Names processed in one step: a few hundred microseconds of work.
+STEP_NAMES = 100
+
+_VERSION = "consul-version"
+_NAME = attrgetter("name")
+
+
+class Row:
+    """
+    One row of a list, built when it is first needed.
+
+    @ivar name: the sort key.
+    @param make: C{name -> record}, or None if the object no longer exists. If this may take long, a generator that
+        returns the record.
+    """
+
+    __slots__ = ("_json", "_make", "_record", "name")
+
+    def __init__(self, name: str, make: Callable[[str], Any]) -> None:
+        self.name = name
+        self._make: Callable[[str], Any] | None = make
+        self._record: Any = None
+        self._json: Any = None
+
+    @property
+    def is_made(self) -> bool:
+        """Whether the record is built."""
+        return self._make is None
+
+    def making(self) -> Iterator[None]:
+        """Steps that build the record."""
+        if self._make is not None:
+            record = self._make(self.name)
+            if type(record) is GeneratorType:
+                record = yield from record
+            self._record, self._make = record, None
+
+    @property
+    def record(self) -> Any:
+        """The record; None if the object no longer exists."""
+        if self._make is not None:
+            for _ in self.making():
+                pass
+        return self._record
+
+    def shown(self) -> Any:
+        """The row for the JSON encoder, rendered once unless it is long; None if the object no longer exists."""
+        if self._json is None:
+            record = self.record
+            if record is None or weigh(record) > PIECE_BYTES:
+                return record
+            self._json = Raw(json.encode(record))
+        return self._json
+
+
+class Listing:
+    """
+    One list.
+
+    @param kinds: the kinds of watch keys whose names are those of affected rows.
+    @param names: returns all names.
+    @param rows_of: returns the rows of a name; none if it no longer exists. The names of rows are unique, but several
+        may differ only in letter case.
+    """
+
+    def __init__(
+        self,
+        kinds: Collection[str],
+        names: Callable[[], Iterable[str]],
+        rows_of: Callable[[str], list[Row]],
+    ) -> None:
+        self._kinds = frozenset(kinds)
+        self._names = names
+        self._rows_of = rows_of
+        self._by_name: dict[str, list[Row]] = {}
+        self._stale: set[str] = set()
+        self._rows: list[Row] | None = None
+        self._places: list[str] = []
+        #: The steps of the first build, shared by all requests that wait for it.
+        self._beginning: Iterator[None] | None = None
+
+    @property
+    def kept(self) -> bool:
+        """Whether the list is cached, so that changes matter."""
+        return self._rows is not None or self._beginning is not None
+
+    def touched(self, keys: Iterable[Key]) -> list[Iterator[None]]:
+        """Handle touched watch keys. @return: the steps that free the rows, if the list was dropped."""
+        if not self.kept:
+            return []
+        kinds = self._kinds
+        self._stale.update([name for kind, name in keys if kind in kinds])  # type: ignore[misc]
+        if len(self._stale) <= STALE_MAX:
+            return []
+        freeing = clearing([self._by_name])
+        self._by_name, self._stale, self._rows, self._places = {}, set(), None, []
+        self._beginning = None
+        return [freeing]
+
+    def making(self) -> Iterator[None]:
+        """Steps that build L{rows} and all records. Later changes are excepted."""
+        if self._rows is None and self._beginning is None:
+            self._beginning = self._begin()
+        if self._beginning is not None:
+            for _ in self._beginning:
+                yield
+            yield  # its last step has sorted all rows
+        for row in [row for row in self.rows() if not row.is_made]:
+            yield from row.making()
+            yield
+
+    def _begin(self) -> Iterator[None]:
+        by_name: dict[str, list[Row]] = {}
+        mine = self._beginning
+        for name in [*self._names()]:
+            by_name[name] = self._rows_of(name)
+            if len(by_name) % STEP_NAMES == 0:
+                yield
+        if self._beginning is mine:  # the list was not dropped in the meantime
+            self._by_name, self._beginning = by_name, None
+            self._rows = self._sorted()
+
+    def rows(self) -> list[Row]:
+        """All rows in order. The list is shared; do not change it."""
+        while self._rows is None:
+            if self._beginning is None:
+                self._beginning = self._begin()
+            for _ in self._beginning:
+                pass
+        if self._stale:
+            self._rows = self._renewed(self._rows.copy())
+        return self._rows
+
+    def _sorted(self) -> list[Row]:
+        rows = sorted([row for rows in self._by_name.values() for row in rows], key=_NAME)
+        self._places = [row.name for row in rows]
+        return rows
+
+    def _renewed(self, rows: list[Row]) -> list[Row]:
+        """The rows with the outdated ones replaced. If no row was added or removed, the positions are kept."""
+        same = True
+        for name in self._stale:
+            before, after = self._by_name.pop(name, []), self._rows_of(name)
+            if after:
+                self._by_name[name] = after
+            same = same and [*map(_NAME, before)] == [*map(_NAME, after)]
+            if same:
+                for row in after:
+                    rows[bisect_left(self._places, row.name)] = row
+        self._stale.clear()
+        return rows if same else self._sorted()
+
+
+class Listings:
+    """
+    The lists of one store.
+
+    @ivar services: a summary of every service.
+    @ivar nodes: every node with its services and checks.
+    """
+
+    def __init__(self, tables: Tables, catalog: Catalog) -> None:
+        self._tables = tables
+        self._catalog = catalog
+        self.services = Listing(("service", "mesh", "listed"), self._service_names, self._service_rows)
+        self.nodes = Listing(("node",), lambda: tables.nodes.rows, self._node_rows)
+
+    def __bool__(self) -> bool:
+        return self.services.kept or self.nodes.kept
+
+    def touched(self, keys: Collection[Key]) -> list[Iterator[None]]:
+        """Handle the watch keys touched by a batch of commands. @return: cleanup work, each in steps."""
+        return self.services.touched(keys) + self.nodes.touched(keys)
+
+    def instances(self) -> Generator[None, None, list[CheckServiceNode]]:
+        """All instances of all services, sorted by node and id."""
+        tables, catalog = self._tables, self._catalog
+        yield from catalog.gathering([*tables.services.rows])
+        return catalog.instances(tables.services_in_order.keys())
+
+    def node(self, name: str) -> Generator[None, None, NodeInfo | None]:
+        """A node with its services and checks, built in steps."""
+        tables = self._tables
+        key = name.lower()
+        node = tables.nodes.rows.get(key)
+        if node is None:
+            return None
+        on_it, checked = tables.services_in_order.of_node(key), tables.checks_in_order.of_node(key)
+        services: list[NodeService] = []
+        checks: list[HealthCheck] = []
+        for _, some in on_it.parts():
+            services += some
+            yield
+        for _, found in checked.parts():
+            checks += found
+            yield
+        meta = node.meta
+        for version in [(service.meta or {}).get("version") for service in services if service.id == "consul"]:
+            if version and _VERSION not in (meta or {}):
+                meta = {**(meta or {}), _VERSION: version}
+        return NodeInfo(
+            id=node.id,
+            node=node.node,
+            partition=node.partition,
+            peer_name=node.peer_name,
+            address=node.address,
+            tagged_addresses=node.tagged_addresses,
+            meta=meta,
+            services=tuple(services),
+            checks=tuple(checks),
+        )
+
+    def _node_rows(self, name: str) -> list[Row]:
+        return [Row(name, self.node)] if name in self._tables.nodes.rows else []
+
+    def _service_names(self) -> set[str]:
+        tables = self._tables
+        named = (*tables.services_by_name.names(), *tables.services_by_mesh_name.names())
+        return {str(name) for name in named}
+
+    def _service_rows(self, name: str) -> list[Row]:
+        """The services with a name; several may differ in letter case."""
+        tables = self._tables
+        rows = tables.services.rows
+        names = {service.service for _, service in tables.services_in_order.of_name(name)}
+        if name in tables.services_by_mesh_name:
+            names.update([mesh_name(rows[key]) or "" for key in tables.services_by_mesh_name.keys(name)])
+        return [Row(spelling, self._service) for spelling in sorted(names)]
+
+    def _service(self, name: str) -> Generator[None, None, ServiceSummary | None]:
+        """The summary of a service, from its instances, its proxies and its gateways."""
+        tables = self._tables
+        key = name.lower()
+        keys = [pair for pair, _ in tables.services_in_order.of_name(key)]
+        if key in tables.services_by_mesh_name:
+            keys = sorted({*keys, *tables.services_by_mesh_name.keys(key)})
+        gathered = Summaries()
+        yield from gathered.adding(self._catalog.instance(key) for key in keys if key in tables.services.rows)
+        found = gathered.by_name.get(name)
+        if found is None or not tables.gateways_by_service:
+            return None if found is None else listed(found)
+        return listed(found, tables.gateways.is_linked(key), len(tables.gateways.rows(key)))

@@ -1,0 +1,343 @@
+"""
+Reads the catalog. Results are sorted by name, each with its index.
+
+Source: Consul's documentation of the catalog and health HTTP APIs and of blocking queries.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from txconsul.language.ip_addresses import canonical_address
+from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode
+from txconsul.records.catalog.services import NodeService, Weights
+from txconsul.records.health import ANY, HealthCheck
+from txconsul.records.mesh.gateway_service import GatewayService
+from txconsul.state.catalog.instance_cache import Instances
+from txconsul.state.catalog.registrations import (
+    MESH_EXTINCTION,
+    NODE_EXTINCTION,
+    SERVICE_EXTINCTION,
+    kind_indexes,
+    mesh_index,
+    node_index,
+    service_index,
+)
+from txconsul.state.db.sorted_rows import Range
+from txconsul.state.schema.tables import PEER, Pair, Tables
+
+#: A service instance, after its node.
+Placed = tuple[Node, NodeService]
+
+#: The number of instances that are looked up at once.
+FEW_ROWS = 500
+#: A node can be found by the first characters of its id, with this minimum length.
+_ID_CHARACTERS_MIN = 2
+_ID_CHARACTERS_MAX = 36
+_ID_DASHES_MAX = 4
+#: The names of the tables' indexes.
+_NODES, _SERVICES, _CHECKS = PEER + "nodes", PEER + "services", PEER + "checks"
+_WHOLE_BYTES = re.compile(r"([0-9a-f]{2})+")
+
+
+class Catalog:
+    """Reads the catalog. Indexes are never 0."""
+
+    def __init__(self, tables: Tables) -> None:
+        self._tables = tables
+        self._instances = Instances(tables)
+
+    def everything_index(self) -> int:
+        """The index of an answer about the whole catalog."""
+        return self._index(_CHECKS, _SERVICES, _NODES)
+
+    # ---- nodes ----
+
+    def nodes_index(self) -> int:
+        """The index of an answer about all nodes."""
+        return self._index(_NODES)
+
+    def nodes(self) -> tuple[int, list[Node]]:
+        """@return: C{(index, nodes)}: all nodes."""
+        rows = self._tables.nodes.rows
+        return self.nodes_index(), [rows[key] for key in sorted(rows)]
+
+    def node(self, name: str) -> tuple[int, Node | None]:
+        """@return: C{(index, node)}."""
+        return self._index(_NODES), self._tables.nodes.rows.get(name.lower())
+
+    def node_with_address(self, address: str) -> str:
+        """The name of the first node with this address; empty if there is none."""
+        tables = self._tables
+        keys = tables.nodes_by_address.keys(canonical_address(address))
+        return tables.nodes.rows[keys[0]].node if keys else ""
+
+    def node_services(self, name_or_id: str) -> tuple[int, tuple[Node, dict[str, NodeService]] | None]:
+        """L{services_on}, with the services by their ids."""
+        index, found = self.services_on(name_or_id)
+        return index, found and (found[0], {service.id: service for service in found[1]})
+
+    def services_on(self, name_or_id: str) -> tuple[int, tuple[Node, Range[NodeService]] | None]:
+        """
+        A node and its services.
+
+        @param name_or_id: a name, or a unique prefix of an id.
+        @return: C{(index, (node, services))}, or C{(index, None)} if there is no such node.
+        """
+        tables = self._tables
+        node = tables.nodes.rows.get(name_or_id.lower())
+        if node is None:
+            if len(name_or_id) < _ID_CHARACTERS_MIN:
+                return 1, None
+            digits = _digits_of_id(name_or_id)
+            nodes = tables.nodes.rows.values() if digits else ()
+            named = [node for node in nodes if node.id.lower().replace("-", "").startswith(digits)]
+            if len(named) != 1:
+                return (1 if named else tables.index(NODE_EXTINCTION) or 1), None
+            node = named[0]
+        return tables.index(node_index(node.node)) or 1, (node, tables.services_in_order.of_node(node.node.lower()))
+
+    # ---- services ----
+
+    def services_index(self) -> int:
+        """The index of an answer about all services."""
+        return self._index(_SERVICES)
+
+    def making_services(self) -> Iterator[None]:
+        """Steps that prepare L{services}, so that it returns at once."""
+        return self._tables.service_tags.making()
+
+    def services(self) -> tuple[int, dict[str, list[str]]]:
+        """@return: C{(index, {name: tags})}: all services with all tags of their instances."""
+        return self.services_index(), self._tables.service_tags.all()
+
+    def instances_of_kind(self, kind: str) -> list[CheckServiceNode]:
+        """All gateways of a kind, with their nodes and checks."""
+        by_kind: Any = self._tables.services_by_kind_and_name
+        keys = [key for name in by_kind.names() if name[0] == kind for key in by_kind.keys(name)]
+        return self._instances.all(sorted(keys))
+
+    def typical_names(self) -> list[str]:
+        """The names of all services except proxies and gateways."""
+        by_kind: Any = self._tables.services_by_kind_and_name
+        rows = self._tables.services.rows
+        return [rows[by_kind.keys(key)[0]].service for key in by_kind.names() if key[0] == "typical"]
+
+    def service(self, node: str, id: str) -> NodeService | None:
+        """One service of a node, or None."""
+        return self._tables.services.rows.get((node.lower(), id.lower()))
+
+    def instances_index(self, name: str) -> int:
+        """The index of an answer about the instances of a service."""
+        return self._service_index(name, _SERVICES, _NODES)
+
+    def service_nodes(self, name: str, tags: Iterable[str] | None = None) -> tuple[int, list[ServiceNode]]:
+        """
+        The instances of a service, each with its node.
+
+        @param tags: an instance must have all of them, case-insensitively.
+        @return: C{(index, instances)}, sorted by node name.
+        """
+        index, found = self.service_rows(name, tags)
+        return index, [with_node(placed) for placed in found]
+
+    def service_rows(self, name: str, tags: Iterable[str] | None = None) -> tuple[int, Iterable[Placed]]:
+        """The same, for L{with_node}. Long results are read lazily, but show the present state."""
+        found = self._placed(self._tables.services_in_order.of_name(name.lower()))
+        wanted = {tag.lower() for tag in tags or ()}
+        if wanted:
+            found = (placed for placed in found if _has(placed[1], wanted))
+        return self.instances_index(name), found
+
+    def all_service_rows(self) -> Iterable[Placed]:
+        """The same for the instances of all services."""
+        return self._placed(self._tables.services_in_order.all())
+
+    def _placed(self, services: Range[tuple[Pair, NodeService]]) -> Iterable[Placed]:
+        nodes = self._tables.nodes.rows
+        if len(services) <= FEW_ROWS:
+            return [(nodes[key[0]], service) for key, service in services]
+        nodes = nodes.copy()
+        return ((nodes[key[0]], service) for key, service in services)
+
+    def with_address(self, address: str) -> list[ServiceNode]:
+        """The instances with this address, compared as text."""
+        nodes, services = self._tables.nodes.rows, self._tables.services.rows
+        return [with_node((nodes[key[0]], services[key])) for key in self._tables.services_by_address.keys(address)]
+
+    def health_index(self, name: str) -> int:
+        """The index of an answer about the instances of a service and their checks."""
+        return self._service_index(name, _CHECKS, _SERVICES, _NODES)
+
+    def check_service_nodes(self, name: str, tags: Iterable[str] | None = None) -> tuple[int, list[CheckServiceNode]]:
+        """
+        The instances of a service, each with its node and the checks of both.
+
+        @param tags: an instance must have all of them, case-insensitively.
+        @return: C{(index, instances)}, sorted by node name.
+        """
+        services = self._tables.services_in_order.of_name(name.lower())
+        wanted = {tag.lower() for tag in tags or ()}
+        keys = [key for key, service in services if not wanted or _has(service, wanted)]
+        return self.health_index(name), self._instances.all(keys)
+
+    def instance(self, key: Pair) -> CheckServiceNode:
+        """One existing instance, with its node and the checks of both."""
+        return self._instances[key]
+
+    def instances(self, keys: Iterable[Pair]) -> list[CheckServiceNode]:
+        """Several existing instances."""
+        return self._instances.all(keys)
+
+    def gathering(self, keys: Iterable[Pair]) -> Iterator[None]:
+        """Steps that prepare these instances, so that L{instances} returns at once. Later changes are excepted."""
+        return self._instances.gathering(keys)
+
+    def gathering_service(self, name: str, mesh: bool = False) -> Iterator[None]:
+        """
+        The same for all instances of a service.
+
+        @param mesh: whether to prepare the L{mesh_instances} instead.
+        """
+        tables, key = self._tables, name.lower()
+        if mesh:
+            return self.gathering(tables.mesh_keys(key))
+        return self.gathering(pair for pair, _ in tables.services_in_order.of_name(key))
+
+    # ---- the mesh ----
+
+    def mesh_index(self, name: str) -> int:
+        """The index of an answer about the instances through which a service is reachable in the mesh."""
+        tables = self._tables
+        indexes = tables.indexes.rows
+        keys = tables.mesh_keys(name.lower())
+        if not keys:
+            return indexes.get(MESH_EXTINCTION, 1)
+        own = indexes.get(mesh_index(name))
+        if own is not None:
+            return own
+        # restored from a snapshot by Consul, and not changed since
+        services = tables.services.rows
+        return tables.index(*[service_index(services[key].service) for key in keys]) or 1
+
+    def mesh_rows(self, name: str) -> tuple[int, Iterable[Placed]]:
+        """
+        The instances through which a service is reachable in the mesh: its proxies, and its own instances that support
+        the mesh natively.
+
+        @return: C{(index, instances)}, for L{with_node}.
+        """
+        nodes, services = self._tables.nodes.rows, self._tables.services.rows
+        return self.mesh_index(name), [(nodes[key[0]], services[key]) for key in self._tables.mesh_keys(name.lower())]
+
+    def mesh_instances(self, name: str) -> tuple[int, list[CheckServiceNode]]:
+        """The same, with the checks."""
+        keys = self._tables.mesh_keys(name.lower())
+        return self.mesh_index(name), self._instances.all(keys)
+
+    # ---- gateways ----
+
+    def gateway_instances(self, kind: str, name: str) -> tuple[int, list[CheckServiceNode]]:
+        """The C{ingress-gateway}s or C{terminating-gateway}s for a service, with their checks."""
+        tables = self._tables
+        index = tables.index("config-entries", *(kind_indexes(kind) if kind else ()))
+        keys = tables.gateways.instances(kind, name.lower())
+        return max(index, self.mesh_index(name)), self._instances.all(keys)
+
+    def gateway_services(self, name: str) -> tuple[int, list[GatewayService]]:
+        """The services of a gateway."""
+        tables = self._tables
+        index = tables.index(
+            "config-entries", *["kind_service_names." + kind for kind in ("typical", "connect-enabled")]
+        )
+        return index or 1, tables.gateways.rows(name)
+
+    # ---- checks ----
+
+    def check(self, node: str, check_id: str) -> HealthCheck | None:
+        """One check of a node."""
+        return self._tables.checks.rows.get((node.lower(), check_id.lower()))
+
+    def node_checks(self, node: str) -> tuple[int, Range[HealthCheck]]:
+        """@return: C{(index, checks)}: those of a node and of its services."""
+        return self._index(_CHECKS), self._tables.checks_in_order.of_node(node.lower())
+
+    def service_checks(self, name: str) -> tuple[int, list[HealthCheck]]:
+        """@return: C{(index, checks)}: those of a service's instances, without node checks."""
+        tables = self._tables
+        keys = tables.checks_by_service.keys(name.lower())
+        return self._index(_CHECKS), [tables.checks.rows[key] for key in keys]
+
+    def checks_in_state(self, status: str) -> tuple[int, Iterable[HealthCheck]]:
+        """@return: C{(index, checks)}: those with C{status}; all for C{any}."""
+        tables = self._tables
+        if status == ANY:
+            return self._index(_CHECKS), tables.checks_in_order.all()
+        keys = tables.checks_by_status.keys(status.lower())
+        return self._index(_CHECKS), [tables.checks.rows[key] for key in keys]
+
+    # ---- helpers ----
+
+    def _index(self, *names: str) -> int:
+        return self._tables.index(*names) or 1
+
+    def _service_index(self, name: str, *otherwise: str) -> int:
+        """
+        An existing service has its own index. A missing one has the index of the last removal of any service, so that a
+        blocking query for it is not woken by other changes.
+        """
+        rows = self._tables.indexes.rows
+        if SERVICE_EXTINCTION in rows and name.lower() not in self._tables.services_by_name:
+            return rows[SERVICE_EXTINCTION]
+        return rows.get(service_index(name)) or self._index(*otherwise)
+
+
+def with_node(placed: Placed) -> ServiceNode:
+    """An instance with its node, as one record."""
+    node, service = placed
+    return ServiceNode(
+        id=node.id,
+        node=node.node,
+        address=node.address,
+        datacenter=node.datacenter,
+        tagged_addresses=node.tagged_addresses,
+        node_meta=node.meta,
+        service_kind=service.kind,
+        service_id=service.id,
+        service_name=service.service,
+        service_tags=service.tags or (),
+        service_address=service.address,
+        service_tagged_addresses=service.tagged_addresses,
+        service_weights=service.weights or Weights(),
+        service_meta=service.meta or {},
+        service_port=service.port,
+        service_ports=service.ports,
+        service_socket_path=service.socket_path,
+        service_enable_tag_override=service.enable_tag_override,
+        service_proxy=service.proxy,
+        service_connect=service.connect,
+        service_locality=service.locality,
+        peer_name=service.peer_name,
+        create_index=service.create_index,
+        modify_index=service.modify_index,
+    )
+
+
+def _has(service: NodeService, tags: set[str]) -> bool:
+    """Whether a service has all of these tags, which are in lower case."""
+    return tags <= {tag.lower() for tag in service.tags or ()}
+
+
+def _digits_of_id(text: str) -> str:
+    """
+    The hexadecimal digits at the start of an id, or an empty string if the text is not a valid prefix. Dashes may be
+    anywhere. If the number of characters, with dashes, is odd, the last one is ignored; the digits must then be whole
+    bytes.
+    """
+    even = text[: len(text) // 2 * 2]
+    if len(even) > _ID_CHARACTERS_MAX or even.count("-") > _ID_DASHES_MAX:
+        return ""
+    digits = even.replace("-", "").lower()
+    return digits if _WHOLE_BYTES.fullmatch(digits) else ""

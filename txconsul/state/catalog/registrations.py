@@ -1,0 +1,478 @@
+"""
+Writes the catalog: nodes, services and checks, and the effects of each change on the others.
+
+In addition to the index of each table, Consul has one for each node, each service and each kind of service, so that the
+index of an answer about one service does not change with others. For deleted objects it has the index of the last
+deletion. A registration that changes nothing keeps all indexes.
+
+Source: Consul's documentation of the catalog HTTP API and of blocking queries.
+
+Departures: the topology of the mesh and the services of gateways are computed from registrations and config entries
+(L{txconsul.state.mesh.topology}, L{txconsul.state.schema.gateways}), not stored in tables of their own. The instances through which
+a service is reachable in the mesh have an index too. If a check moves to another instance, the index of its previous
+instance changes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from txconsul.errors import InvalidRequest
+from txconsul.language.go.quote import quote
+from txconsul.records.catalog.nodes import Node, RegisterRequest
+from txconsul.records.catalog.services import NodeService, ServiceAddress, Weights, with_default_port
+from txconsul.records.health import CRITICAL, SERF_HEALTH, HealthCheck
+from txconsul.state.catalog.metadata_validation import check_service_metadata
+from txconsul.state.catalog.virtual_ips import TAG, VirtualIPs
+from txconsul.state.kv.sessions import Sessions
+from txconsul.state.schema.gateways import TERMINATING
+from txconsul.state.schema.tables import NAMELESS_CHECK, PEER, Pair, Tables, kinds_and_names, mesh_name
+
+_NODES = ("nodes", PEER + "nodes")
+_SERVICES = ("services", PEER + "services")
+_CHECKS = ("checks", PEER + "checks")
+#: Index of the last deletion of a service's last instance, or of a node.
+SERVICE_EXTINCTION = PEER + "service_last_extinction"
+#: Index of the last change by which a service was no longer reachable in the mesh; specific to txconsul.
+MESH_EXTINCTION = PEER + "mesh_last_extinction"
+NODE_EXTINCTION = PEER + "node_last_extinction"
+
+#: The largest weight for DNS answers: Consul's documented limit, 16 bits.
+_WEIGHT_MAX = 65535
+#: The weights of a service without weights, or with invalid ones.
+_EVEN = Weights(passing=1, warning=1)
+
+_MISSING_NODE = "Missing node registration"
+_MISSING_SERVICE = "Missing service registration"
+
+#: Fields that comparisons ignore: the indexes, and those that Consul ignores.
+_UNCOMPARED_OF_NODE = {"create_index": 0, "modify_index": 0, "locality": None}
+_UNCOMPARED_OF_SERVICE = {"create_index": 0, "modify_index": 0, "locality": None, "socket_path": ""}
+_UNCOMPARED_OF_CHECK = {
+    "create_index": 0,
+    "modify_index": 0,
+    "type": "",
+    "interval": "",
+    "timeout": "",
+    "exposed_port": 0,
+}
+
+
+def service_index(name: str) -> str:
+    """The index table entry of one service."""
+    return f"{PEER}service.{name.lower()}"
+
+
+def node_index(name: str) -> str:
+    """The index table entry of one node."""
+    return f"{PEER}node.{name.lower()}"
+
+
+def mesh_index(name: str) -> str:
+    """
+    The index table entry for the instances through which a service is reachable in the mesh. It is specific to
+    txconsul: Consul uses the highest index of the instances' names, which decreases when one of the names is deleted.
+    """
+    return f"{PEER}mesh.{name.lower()}"
+
+
+def mesh_changed(tables: Tables, index: int, names: Iterable[str]) -> None:
+    """
+    Update the indexes after a change of the instances through which these services (in lower case) are reachable in the
+    mesh.
+    """
+    for name in names:
+        tables.note(("mesh", name), ("mesh-instances", name))
+        if tables.can_reach(name):
+            tables.raise_index(index, mesh_index(name))
+            continue
+        if mesh_index(name) in tables.indexes.rows:
+            tables.indexes.remove(mesh_index(name))
+        tables.raise_index(index, MESH_EXTINCTION)
+
+
+def kind_indexes(kind: str) -> tuple[str, str]:
+    """The index table entries of one kind of service."""
+    name = "service_kind." + (kind.lower() or "typical")
+    return name, PEER + name
+
+
+class Registrations:
+    """Writes the catalog."""
+
+    def __init__(self, tables: Tables, sessions: Sessions, virtual_ips: VirtualIPs) -> None:
+        self._tables = tables
+        self._sessions = sessions
+        self._virtual_ips = virtual_ips
+        sessions.registrations = self
+
+    def register(self, index: int, request: RegisterRequest) -> None:
+        """
+        Register a node and optionally a service and checks.
+
+        @raise InvalidRequest: the node's name or id conflicts with another node, or a check belongs to another node or
+            to an unregistered service. The caller must roll back, because parts may have been written.
+        """
+        service, checks = request.service, request.checks or ()
+        if request.check is not None:
+            checks = (request.check, *checks)
+        _one_peer(request, service, checks)
+        key = request.node.lower()
+        present = self._tables.nodes.rows.get(key)
+        if present is None or (not request.skip_node_update and _changes(request, present)):
+            node = Node(
+                id=request.id,
+                node=request.node,
+                address=request.address,
+                datacenter=request.datacenter,
+                tagged_addresses=request.tagged_addresses,
+                meta=request.node_meta,
+                peer_name=request.peer_name,
+                locality=request.locality,
+            )
+            try:
+                self.ensure_node(index, node)
+            except InvalidRequest as error:
+                raise InvalidRequest(f"failed inserting node: {error}") from None
+        if service is not None:
+            try:
+                self.ensure_service(index, request.node, service)
+            except InvalidRequest as error:
+                raise InvalidRequest(f"failed inserting service: {error}") from None
+        for check in checks:
+            if check.node.lower() != key:
+                raise InvalidRequest(f"check node {quote(check.node)} does not match node {quote(request.node)}")
+            try:
+                self.ensure_check(index, check)
+            except InvalidRequest as error:
+                raise InvalidRequest(f"failed inserting check on node {quote(check.node)}: {error}") from None
+
+    # ---- nodes ----
+
+    def ensure_node(self, index: int, node: Node) -> None:
+        """
+        Insert or update a node. If its id belongs to a node with another name, that node is renamed, and its old
+        registrations are deleted.
+
+        @raise InvalidRequest: the name belongs to a living node with another id.
+        """
+        tables = self._tables
+        present = None
+        if node.id:
+            present = tables.node_by_id(node.id)
+            if present is None:
+                # a node without an id may get one
+                self._check_name(node, f"Error while renaming Node ID: {quote(node.id)}", nameless_may_clash=True)
+            elif present.node.lower() != node.node.lower():
+                renaming = f"Error while renaming Node ID: {quote(node.id)} ({node.address})"
+                self._check_name(node, renaming, nameless_may_clash=False)
+                self.delete_node(index, present.node)
+        if present is None:
+            present = tables.nodes.rows.get(node.node.lower())
+        node = replace(node, partition="")
+        if present is not None:
+            node = replace(node, create_index=present.create_index, modify_index=present.modify_index)
+            if _same_node(node, present):
+                return
+            node = replace(node, modify_index=index)
+        else:
+            node = replace(node, create_index=index, modify_index=index)
+        tables.nodes.put(node.node.lower(), node)
+        tables.raise_index(node.modify_index, *_NODES, node_index(node.node))
+        self._raise_services_of(node.modify_index, node.node)
+
+    def _check_name(self, node: Node, what: str, *, nameless_may_clash: bool) -> None:
+        """@raise InvalidRequest: another node has this name, and its gossip check is not critical."""
+        tables = self._tables
+        key = node.node.lower()
+        other = tables.nodes.rows.get(key)
+        if other is None or other.id == node.id or (nameless_may_clash and not other.id):
+            return
+        health = tables.checks.rows.get((key, SERF_HEALTH.lower()))
+        if health is not None and health.status != CRITICAL:
+            raise InvalidRequest(
+                f"{what}: Node name {node.node} is reserved by node {other.id} with name {other.node} ({other.address})"
+            )
+
+    def delete_node(self, index: int, name: str) -> None:
+        """Delete a node, if it exists, with its services, checks, coordinates and sessions."""
+        tables = self._tables
+        key = name.lower()
+        if key not in tables.nodes.rows:
+            return
+        services = tables.services_by_node.keys(key)
+        # each deletion may change the services that a gateway represents
+        for together in [[service] for service in services] if tables.gateways_by_service else [services]:
+            self._delete_services(index, key, together)
+        for pair in tables.checks_by_node.keys(key):
+            self.delete_check(index, *pair)
+        for pair in tables.coordinates_by_node.keys(key):
+            tables.coordinates.remove(pair)
+            tables.indexes.put("coordinates", index)
+        tables.nodes.remove(key)
+        tables.raise_index(index, *_NODES, NODE_EXTINCTION)
+        if node_index(name) in tables.indexes.rows:
+            tables.indexes.remove(node_index(name))
+        for session in self._sessions.of_node(name)[1]:
+            self._sessions.destroy(index, session.id)
+
+    # ---- services ----
+
+    def ensure_service(self, index: int, node: str, service: NodeService) -> None:
+        """
+        Insert or update a service on a node.
+
+        @raise InvalidRequest: its metadata is invalid, or there is no such node.
+        """
+        tables = self._tables
+        key = (node.lower(), service.id.lower())
+        try:
+            check_service_metadata(service.kind, service.meta)
+        except InvalidRequest as error:
+            raise InvalidRequest(f"Invalid Service Meta for node {node} and serviceID {service.id}: {error}") from None
+        service = self._in_mesh(index, with_default_port(service))
+        if key[0] not in tables.nodes.rows:
+            raise InvalidRequest(_MISSING_NODE)
+        present = tables.services.rows.get(key)
+        service = replace(service, weights=_usable(service.weights), locally_registered_as_sidecar=False)
+        if present is not None and _same_service(service, present):
+            return
+        created = index if present is None else present.create_index
+        service = replace(service, create_index=created, modify_index=index)
+        listed = tables.services_by_kind_and_name
+        new = [name for name in kinds_and_names(service) if name not in listed]
+        tables.services.put(key, service)
+        gone = [name for name in kinds_and_names(present) if name not in listed] if present is not None else []
+        self._raise_kinds(index, new + gone)
+        tables.raise_index(index, *_SERVICES, *_shown_by(tables, service), *_NODES, node_index(node))
+        if present is not None:
+            if present.service.lower() != service.service.lower():
+                self._lost_instance(index, present)
+            self._left_mesh(index, present)
+
+    def _raise_kinds(self, index: int, kinds: Iterable[Pair]) -> None:
+        """Update the indexes after names were added to or removed from the lists of names by kind."""
+        self._tables.raise_index(index, *["kind_service_names." + kind.lower() for kind, _ in kinds])
+
+    def _in_mesh(self, index: int, service: NodeService) -> NodeService:
+        """Add the virtual addresses of the services that an instance makes reachable in the mesh."""
+        if service.kind == TERMINATING and not service.peer_name:
+            behind = self._virtual_ips.behind(index, service.service)
+            if behind is None:
+                return service
+            return replace(service, tagged_addresses={**(service.tagged_addresses or {}), **behind})
+        name = mesh_name(service)
+        if not name or not self._virtual_ips.enabled:
+            return service
+        try:
+            ip = self._virtual_ips.assign(index, name, service.peer_name)
+        except InvalidRequest as error:
+            raise InvalidRequest(f"failed updating virtual IP: {error}") from None
+        address = ServiceAddress(address=ip, port=service.port)
+        return replace(service, tagged_addresses={**(service.tagged_addresses or {}), TAG: address})
+
+    def readdress(self, index: int, gateway: str) -> None:
+        """
+        Update the virtual addresses shown by the instances of a terminating gateway whose services changed. As in
+        Consul, this applies to any service with the gateway's name, because all servers must have the same state.
+        """
+        tables = self._tables
+        behind = self._virtual_ips.behind(index, gateway)
+        if behind is None:
+            return
+        for key in tables.services_by_name.keys(gateway.lower()):
+            service = tables.services.rows[key]
+            given = service.tagged_addresses or {}
+            shown = {tag: address for tag, address in given.items() if not tag.startswith(f"{TAG}:")} | behind
+            if shown != service.tagged_addresses:  # None and an empty map are different
+                # as in Consul, missing tags and metadata become empty ones here
+                changed = replace(service, tagged_addresses=shown, meta=service.meta or {}, tags=service.tags or ())
+                self.ensure_service(index, key[0], changed)
+
+    def delete_service(self, index: int, node: str, id: str) -> None:
+        """Delete a service, if it exists, with its checks."""
+        key = (node.lower(), id.lower())
+        if key in self._tables.services.rows:
+            self._delete_services(index, node, [key])
+
+    def _delete_services(self, index: int, node: str, keys: list[Pair]) -> None:
+        """Delete services of a node, by their sorted keys, with their checks. A node may have thousands of them."""
+        if not keys:
+            return
+        tables = self._tables
+        for key in keys:
+            for pair in tables.checks_by_instance.keys(key):
+                self.delete_check(index, *pair)
+        gone = [tables.services.rows[key] for key in keys]
+        #: By name, in the order in which their last instances are deleted: their addresses are released in this order.
+        names = {service.service.lower(): service for service in reversed(gone)}
+        # a service of a gateway keeps its address
+        reach = self._virtual_ips.reach_gateways
+        behind = {name for name in names if tables.gateways.names(TERMINATING, name)} if reach else ()
+        tables.services.remove_all(keys)
+        tables.raise_index(index, *_CHECKS, *_SERVICES, *_NODES, node_index(node))
+        for kind in dict.fromkeys([service.kind for service in gone]):
+            tables.raise_index(index, *kind_indexes(kind))
+        for name, service in reversed(names.items()):
+            if not self._lost_instance(index, service) and name not in behind:
+                self._virtual_ips.release(index, service.service, service.peer_name)
+        mesh_changed(tables, index, dict.fromkeys([name for service in gone for name in tables.mesh_names(service)]))
+        listed = tables.services_by_kind_and_name
+        listings = dict.fromkeys([name for service in gone for name in kinds_and_names(service)])
+        unlisted = [name for name in listings if name not in listed]
+        if unlisted:
+            self._raise_kinds(index, unlisted)
+
+    def _lost_instance(self, index: int, service: NodeService) -> bool:
+        """An instance was deleted or renamed. @return: whether its service has other instances."""
+        tables = self._tables
+        own = service_index(service.service)
+        if service.service.lower() in tables.services_by_name:
+            tables.raise_index(index, own)
+            return True
+        if own in tables.indexes.rows:
+            tables.indexes.remove(own)
+        tables.raise_index(index, SERVICE_EXTINCTION)
+        return False
+
+    def _left_mesh(self, index: int, service: NodeService) -> None:
+        """An instance was deleted or changed: check whether its service is still reachable in the mesh."""
+        mesh_changed(self._tables, index, self._tables.mesh_names(service))
+
+    def _raise_services_of(self, index: int, node: str) -> None:
+        """Update the index of every service of a node, because answers about them include the node and its checks."""
+        tables = self._tables
+        for key in tables.services_by_node.keys(node.lower()):
+            tables.raise_index(index, *_shown_by(tables, tables.services.rows[key]))
+
+    # ---- checks ----
+
+    def ensure_check(self, index: int, check: HealthCheck, *, preserve: bool = False) -> None:
+        """
+        Insert or update a check. If it is critical, the sessions that depend on it are invalidated.
+
+        @param preserve: keep the present modify index (for a check that follows its session).
+        @raise InvalidRequest: it has no id, or its node or service does not exist. Nothing was written.
+        """
+        tables = self._tables
+        key = (check.node.lower(), check.check_id.lower())
+        if not all(key):
+            raise InvalidRequest(f"failed health check lookup: {NAMELESS_CHECK}")
+        present = tables.checks.rows.get(key)
+        changed: dict[str, object] = {}
+        if present is not None:
+            changed = {"create_index": present.create_index, "modify_index": present.modify_index}
+        elif not preserve:
+            changed = {"create_index": index}
+        if not check.status:
+            changed["status"] = CRITICAL
+        if key[0] not in tables.nodes.rows:
+            raise InvalidRequest(_MISSING_NODE)
+        service = None
+        if check.service_id:
+            service = tables.services.rows.get((key[0], check.service_id.lower()))
+            if service is None:
+                raise InvalidRequest(_MISSING_SERVICE)
+            changed["service_name"] = service.service
+            changed["service_tags"] = service.tags
+        check = replace(check, **changed)
+        modified = present is None or not _same_check(check, present)
+        if modified:
+            if service is None:
+                self._raise_services_of(index, check.node)
+            else:
+                tables.raise_index(index, *_shown_by(tables, service))
+            if present is not None and present.service_id.lower() != check.service_id.lower():
+                self._lost_check(index, present)
+        if check.status == CRITICAL:
+            for session in self._sessions.of_check(*key):
+                self._sessions.destroy(index, session.id)
+        if not modified:
+            return
+        if not preserve:
+            check = replace(check, modify_index=index)
+        tables.checks.put(key, check)
+        tables.raise_index(index, *_CHECKS)
+
+    def _lost_check(self, index: int, check: HealthCheck) -> None:
+        """A check moved to another instance: update the index of its previous instance too. Consul does not."""
+        tables = self._tables
+        if not check.service_id:
+            self._raise_services_of(index, check.node)
+            return
+        service = tables.services.rows.get((check.node.lower(), check.service_id.lower()))
+        if service is not None:
+            tables.raise_index(index, *_shown_by(tables, service))
+
+    def delete_check(self, index: int, node: str, check_id: str) -> None:
+        """Delete a check, if it exists, and invalidate the sessions that depend on it."""
+        tables = self._tables
+        key = (node.lower(), check_id.lower())
+        check = tables.checks.rows.get(key)
+        if check is None:
+            return
+        if check.service_id:
+            tables.raise_index(index, service_index(check.service_name))
+            service = tables.services.rows.get((key[0], check.service_id.lower()))
+            if service is not None:
+                tables.raise_index(index, *_shown_by(tables, service))
+        else:
+            self._raise_services_of(index, check.node)
+            tables.raise_index(index, *_SERVICES)
+        tables.checks.remove(key)
+        tables.raise_index(index, *_CHECKS)
+        for session in self._sessions.of_check(*key):
+            self._sessions.destroy(index, session.id)
+
+
+def _shown_by(tables: Tables, service: NodeService) -> tuple[str, ...]:
+    """The index table entries of answers that include an instance, its node and its checks."""
+    own = (service_index(service.service), *kind_indexes(service.kind))
+    return (*own, *[mesh_index(name) for name in tables.mesh_names(service)])
+
+
+# ---- comparisons ----
+
+
+def _changes(request: RegisterRequest, node: Node) -> bool:
+    return (
+        request.id != node.id
+        or request.address != node.address
+        or request.datacenter != node.datacenter
+        or request.peer_name != node.peer_name
+        or request.tagged_addresses != node.tagged_addresses
+        or request.node_meta != node.meta
+        or request.locality != node.locality
+    )
+
+
+def _same_node(node: Node, other: Node) -> bool:
+    if node.node.lower() != other.node.lower():
+        return False
+    return replace(node, node="", **_UNCOMPARED_OF_NODE) == replace(other, node="", **_UNCOMPARED_OF_NODE)
+
+
+def _same_service(service: NodeService, other: NodeService) -> bool:
+    return replace(service, **_UNCOMPARED_OF_SERVICE) == replace(other, **_UNCOMPARED_OF_SERVICE)
+
+
+def _same_check(check: HealthCheck, other: HealthCheck) -> bool:
+    if check.node.lower() != other.node.lower():
+        return False
+    return replace(check, node="", **_UNCOMPARED_OF_CHECK) == replace(other, node="", **_UNCOMPARED_OF_CHECK)
+
+
+def _usable(weights: Weights | None) -> Weights:
+    if weights is None or not 1 <= weights.passing <= _WEIGHT_MAX or not 0 <= weights.warning <= _WEIGHT_MAX:
+        return _EVEN
+    return weights
+
+
+def _one_peer(request: RegisterRequest, service: NodeService | None, checks: tuple[HealthCheck, ...]) -> None:
+    """@raise InvalidRequest: the parts of a registration have different peers."""
+    own = request.peer_name
+    names = {own, *([service.peer_name or own] if service else []), *[check.peer_name or own for check in checks]}
+    if len(names) > 1:
+        raise InvalidRequest("Cannot register services and checks for multiple peer names in one registration request")

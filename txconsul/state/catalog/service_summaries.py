@@ -1,0 +1,166 @@
+"""
+Summaries of services, computed from their instances.
+
+The checks of a service's proxies count as its own. A service with a proxy is included even if it is not registered
+itself.
+
+Source: Consul's internal UI endpoints.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterable
+
+from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.services import NodeService
+from txconsul.records.health import CRITICAL, PASSING, WARNING
+from txconsul.records.ui import GatewayConfig, ServiceListing, ServiceSummary
+
+#: The key in an instance's metadata for the program that registered it.
+_EXTERNAL_SOURCE = "external-source"
+#: Checks that are added up in one step. An instance counts as ten more.
+STEP_CHECKS = 1000
+
+
+class Gathered:
+    """The collected data of one service."""
+
+    __slots__ = (
+        "_checks",
+        "_datacenter",
+        "_native",
+        "_nodes",
+        "_opaque_proxies",
+        "_sources",
+        "_tags",
+        "count",
+        "has_proxy",
+        "kind",
+        "name",
+        "transparent_proxies",
+    )
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.kind = self._datacenter = ""
+        self.has_proxy = self._native = False
+        self.transparent_proxies = self._opaque_proxies = self.count = 0
+        self._checks: dict[tuple[str, str], str] = {}
+        self._nodes: set[str] = set()
+        self._sources: dict[str, None] = {}
+        self._tags: set[str] = set()
+
+    @property
+    def size(self) -> int:
+        """The number of its checks and nodes."""
+        return len(self._checks) + len(self._nodes)
+
+    def add(self, instance: CheckServiceNode) -> None:
+        """Add an instance."""
+        node, service = instance.node, instance.service
+        assert node is not None and service is not None
+        self.kind = service.kind
+        self._datacenter = node.datacenter
+        self.count += 1
+        self._nodes.add(node.node)
+        self._native = self._native or service.connect.native
+        self._tags.update(service.tags or ())
+        if source := (service.meta or {}).get(_EXTERNAL_SOURCE):
+            self._sources[source] = None
+        self._add_checks(instance)
+
+    def add_proxy(self, instance: CheckServiceNode, service: NodeService) -> None:
+        """Add an instance of its proxy."""
+        self.has_proxy = True
+        if service.proxy.mode == "transparent":
+            self.transparent_proxies += 1
+        else:
+            self._opaque_proxies += 1
+        self._add_checks(instance)
+
+    def _add_checks(self, instance: CheckServiceNode) -> None:
+        assert instance.node is not None
+        node = instance.node.node
+        for check in instance.checks or ():
+            self._checks[node, check.check_id] = check.status
+
+    def summary(self, kind: type[ServiceSummary] = ServiceSummary, **more: object) -> ServiceSummary:
+        """
+        Return the summary.
+
+        @param kind: the record class.
+        @param more: additional fields of that record.
+        """
+        statuses = [*self._checks.values()]
+        return kind(
+            checks_critical=statuses.count(CRITICAL),
+            checks_passing=statuses.count(PASSING),
+            checks_warning=statuses.count(WARNING),
+            connect_native=self._native,
+            datacenter=self._datacenter,
+            external_sources=tuple(self._sources) or None,
+            instance_count=self.count,
+            kind=self.kind,
+            name=self.name,
+            nodes=tuple(sorted(self._nodes)) or None,
+            tags=tuple(sorted(self._tags)) or None,
+            transparent_proxy=bool(self.transparent_proxies and not self._opaque_proxies),
+            **more,  # type: ignore[arg-type]
+        )
+
+
+class Summaries:
+    """
+    Collects the data of services from instances.
+
+    @ivar by_name: the data of each service.
+    """
+
+    def __init__(self) -> None:
+        self.by_name: dict[str, Gathered] = {}
+
+    def add(self, instances: Iterable[CheckServiceNode]) -> None:
+        """Add instances."""
+        for instance in instances:
+            service = instance.service
+            assert service is not None
+            self._of(service.service).add(instance)
+            if service.kind == "connect-proxy":
+                self._of(service.proxy.destination_service_name).add_proxy(instance, service)
+
+    def adding(self, instances: Iterable[CheckServiceNode]) -> Generator[None, None, None]:
+        """L{add} in steps. Each instance has all checks of its node, which may be thousands."""
+        count = 0
+        for instance in instances:
+            self.add((instance,))
+            count += 10 + len(instance.checks or ())
+            if count >= STEP_CHECKS:
+                count = 0
+                yield
+
+    def _of(self, name: str) -> Gathered:
+        there = self.by_name.get(name)
+        if there is None:
+            there = self.by_name[name] = Gathered(name)
+        return there
+
+
+def summarize(instances: Iterable[CheckServiceNode]) -> dict[str, Gathered]:
+    """Collect the data of each service from these instances, by name."""
+    found = Summaries()
+    found.add(instances)
+    return found.by_name
+
+
+def listed(gathered: Gathered, is_linked: bool = False, behind: int = 0) -> ServiceSummary:
+    """
+    A service in the list of all services.
+
+    @param is_linked: whether it has gateways. @param behind: the number of services of this gateway.
+    """
+    return gathered.summary(
+        ServiceListing,
+        connected_with_gateway=is_linked and gathered.count > 0,
+        connected_with_proxy=gathered.has_proxy,
+        gateway_config=GatewayConfig(associated_service_count=behind),
+    )

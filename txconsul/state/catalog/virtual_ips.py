@@ -1,0 +1,160 @@
+"""
+Virtual addresses: each service in the mesh has one from 240.0.0.0/4 while it has instances or config entries.
+
+Released addresses are assigned before new ones. The leader enables this with a system metadata entry when all servers
+support it.
+
+Source: Consul's documentation of transparent proxy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from msgspec.structs import replace
+
+from txconsul.errors import InvalidRequest
+from txconsul.records.catalog.services import ServiceAddress
+from txconsul.records.mesh.virtual_ip import FreeVirtualIP, PeeredServiceName, ServiceName, ServiceVirtualIP
+from txconsul.state.schema.gateways import TERMINATING
+from txconsul.state.schema.tables import Tables
+
+#: The system metadata entry that enables virtual addresses.
+SWITCH = "virtual-ips"
+#: The one that enables them for services of terminating gateways.
+GATEWAY_SWITCH = "virtual-ips-term-gateway"
+#: Kinds of config entries that give their service a virtual address even without instances.
+ADDRESSED_KINDS = ("service-resolver", "service-router", "service-splitter", "service-defaults", "service-intentions")
+#: The tag of an instance's virtual address in its tagged addresses. Terminating gateways have one for each of their
+#: services: a colon and the service's name follow.
+TAG = "consul-virtual"
+
+#: The first address, and the number of addresses (the last one is the broadcast address).
+_BEGIN = 240 << 24
+_COUNT = (16 << 24) - 2
+#: The prefix of IPv4 addresses in Go's 16 bytes.
+_IPV4_IN_16 = bytes(10) + b"\xff\xff"
+
+
+class VirtualIPs:
+    """Assigns virtual addresses."""
+
+    def __init__(self, tables: Tables) -> None:
+        self._tables = tables
+
+    @property
+    def enabled(self) -> bool:
+        """Whether the leader has enabled them."""
+        return self._is_on(SWITCH)
+
+    @property
+    def reach_gateways(self) -> bool:
+        """Whether services of terminating gateways have virtual addresses."""
+        return self._is_on(GATEWAY_SWITCH)
+
+    def _is_on(self, switch: str) -> bool:
+        fact = self._tables.metadata.rows.get(switch)
+        return fact is not None and bool(fact.value)
+
+    def behind(self, index: int, gateway: str) -> dict[str, ServiceAddress] | None:
+        """
+        The virtual addresses of a terminating gateway's services, for its tagged addresses. Missing ones are assigned.
+
+        @return: None if there is no such gateway, or if its services have no virtual addresses.
+        """
+        entry: Any = self._tables.config_entries.rows.get((TERMINATING, gateway.lower()))
+        if entry is None or not self.reach_gateways:
+            return None
+        names = [service.name for service in entry.services or ()]
+        return {f"{TAG}:{name}": ServiceAddress(address=self.assign(index, name)) for name in names}
+
+    def of_service(self, name: str, peer: str = "") -> str:
+        """A service's virtual address; empty if it has none."""
+        row = self._tables.virtual_ips.rows.get((peer.lower(), name.lower()))
+        return "" if row is None else _shown(row.ip)
+
+    def assign(self, index: int, name: str, peer: str = "") -> str:
+        """
+        The virtual address of a service, assigned now if it has none.
+
+        @raise InvalidRequest: there are no free addresses.
+        """
+        tables = self._tables
+        key = (peer.lower(), name.lower())
+        if key in tables.virtual_ips.rows:
+            return self.of_service(name, peer)
+        free = tables.free_virtual_ips
+        back, counter = free.rows.get(False), free.rows.get(True)
+        if back is not None:
+            free.remove(False)
+            ip = back.ip
+        else:
+            number = 1 + (0 if counter is None else _number(counter.ip))
+            if number >= _COUNT:
+                raise InvalidRequest("cannot allocate any more unique service virtual IPs")
+            ip = _IPV4_IN_16 + number.to_bytes(4, "big")
+            free.put(True, FreeVirtualIP(ip=ip, is_counter=True))
+        service = PeeredServiceName(peer=peer, service_name=ServiceName(name=name))
+        row = ServiceVirtualIP(service=service, ip=ip, create_index=index, modify_index=index)
+        tables.virtual_ips.put(key, row)
+        tables.raise_index(index, "service-virtual-ips")
+        return _shown(ip)
+
+    def manual(self, name: str, peer: str = "") -> tuple[str, ...] | None:
+        """The addresses that an operator assigned to a service; None if it has no virtual address at all."""
+        row = self._tables.virtual_ips.rows.get((peer.lower(), name.lower()))
+        return None if row is None else row.manual_ips or ()
+
+    def assign_manual(
+        self, index: int, service: PeeredServiceName, ips: Iterable[str]
+    ) -> tuple[PeeredServiceName, ...]:
+        """
+        Assign an operator's addresses to a service with a virtual address. They replace its previous ones, and are
+        removed from other services.
+
+        @return: the services that lost addresses, sorted by name.
+        """
+        tables = self._tables
+        rows = tables.virtual_ips.rows
+        own = (service.peer.lower(), service.service_name.name.lower())
+        wanted = set(ips)
+        losers = {key for ip in wanted for key in tables.virtual_ips_by_manual.keys(ip)} - {own}
+        changes = {key: set(rows[key].manual_ips or ()) - wanted for key in sorted(losers)}
+        if set(rows[own].manual_ips or ()) != wanted:
+            changes[own] = wanted
+        for key, kept in changes.items():
+            row = replace(rows[key], manual_ips=tuple(sorted(kept)) or None, modify_index=index)
+            tables.virtual_ips.put(key, row)
+            tables.raise_index(index, "service-virtual-ips")
+        return tuple([rows[key].service for key in sorted(losers)])
+
+    def release(self, index: int, name: str, peer: str = "") -> None:
+        """Release the address of a service that has lost an instance or a config entry, if it has no others."""
+        tables = self._tables
+        key = (peer.lower(), name.lower())
+        row = tables.virtual_ips.rows.get(key)
+        if row is None or not self.enabled or self._is_there(*key):
+            return
+        tables.virtual_ips.remove(key)
+        # Consul remembers one released address; the next one replaces it
+        tables.free_virtual_ips.put(False, FreeVirtualIP(ip=row.ip))
+        tables.raise_index(index, "service-virtual-ips")
+
+    def _is_there(self, peer: str, name: str) -> bool:
+        """Whether there are instances or config entries with this name."""
+        tables = self._tables
+        if any((kind, name) in tables.config_entries.rows for kind in ADDRESSED_KINDS):
+            return True
+        if not peer and self.reach_gateways and tables.gateways.names(TERMINATING, name):
+            return True
+        there = tables.imported.get(peer) if peer else tables
+        return there is not None and name in there.services_by_name
+
+
+def _number(ip: bytes | None) -> int:
+    return int.from_bytes((ip or b"")[-4:], "big")
+
+
+def _shown(ip: bytes | None) -> str:
+    return ".".join(map(str, (_BEGIN + _number(ip)).to_bytes(5, "big")[-4:]))

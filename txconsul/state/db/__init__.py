@@ -1,0 +1,1 @@
+"""The database in memory: tables, indexes, sorted rows and watches."""

@@ -1,0 +1,208 @@
+"""
+Tables of immutable rows, with secondary indexes, sorted views and a journal.
+
+A table changes only through L{Table.put} and L{Table.remove}. Each change is appended to the journal that all tables of
+a store share. The journal is used to roll back a refused command and to find the touched watch keys.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable
+from typing import Any, Generic, Protocol, TypeVar
+
+from msgspec.structs import replace
+
+from txconsul.state.db.watches import Key
+
+K = TypeVar("K", bound=Hashable)
+R = TypeVar("R")
+S = TypeVar("S", bound=Any)
+
+#: C{(table, key, before, after)}: rows, or None if there is none. The first item may also be another object with the
+#: methods C{touches} and C{undo}.
+Change = tuple[Any, Any, Any, Any]
+Journal = list[Change]
+
+_NONE: dict[Any, None] = {}
+#: For up to this many names, searching a tuple is faster than creating a set.
+_FEW_NAMES = 8
+
+K_contra = TypeVar("K_contra", contravariant=True)
+R_contra = TypeVar("R_contra", contravariant=True)
+
+
+def written(row: S, index: int, present: S | None) -> S:
+    """A row with its indexes: that of its creation is kept. @param present: the row that it replaces."""
+    return replace(row, create_index=index if present is None else present.create_index, modify_index=index)
+
+
+class Follower(Protocol[K_contra, R_contra]):
+    """Receives each change of a table, like an L{Index}."""
+
+    def move(self, key: K_contra, before: R_contra | None, after: R_contra | None) -> None:
+        """Handle the change of a row."""
+
+
+class FollowerOfMany(Generic[K, R]):
+    """The base of followers that handle many deletions together faster than one by one."""
+
+    __slots__ = ()
+
+    def leave(self, gone: list[tuple[K, R]]) -> None:
+        """Handle the deletion of these rows: their sorted keys with the old rows."""
+        raise NotImplementedError
+
+
+class Index(Generic[K, R]):
+    """
+    A secondary index: name -> rows.
+
+    @param names: C{(key, row) -> names}; none for a row that is not in the index.
+    """
+
+    __slots__ = ("_names", "_rows")
+
+    def __init__(self, names: Callable[[K, R], tuple[Hashable, ...]]) -> None:
+        self._names = names
+        self._rows: dict[Hashable, dict[K, None]] = {}
+
+    def keys(self, name: Hashable) -> list[K]:
+        """The sorted primary keys of the rows with this name."""
+        return sorted(self._rows.get(name, _NONE))
+
+    def unsorted_keys(self, name: Hashable) -> list[K]:
+        """The primary keys of the rows with this name, in an order that differs between servers."""
+        return [*self._rows.get(name, _NONE)]
+
+    def names(self) -> Iterable[Hashable]:
+        """All names."""
+        return self._rows.keys()
+
+    def __len__(self) -> int:
+        """The number of names."""
+        return len(self._rows)
+
+    def __contains__(self, name: Hashable) -> bool:
+        return name in self._rows
+
+    def count(self, name: Hashable) -> int:
+        """The number of rows with this name."""
+        return len(self._rows.get(name, _NONE))
+
+    def drop(self, prefix: bytes) -> dict[Hashable, list[K]]:
+        """
+        Remove all rows whose keys have a prefix. The cost depends on the number of rows with a name.
+
+        @return: their keys, by their names.
+        """
+        gone: dict[Hashable, list[K]] = {}
+        for name, held in [*self._rows.items()]:
+            keys = [key for key in held if key.startswith(prefix)]  # type: ignore[attr-defined]
+            if not keys:
+                continue
+            gone[name] = keys
+            for key in keys:
+                del held[key]
+            if not held:
+                del self._rows[name]
+        return gone
+
+    def put_back(self, gone: dict[Hashable, list[K]]) -> None:
+        """Undo a L{drop}."""
+        for name, keys in gone.items():
+            self._rows.setdefault(name, {}).update(dict.fromkeys(keys))
+
+    def move(self, key: K, before: R | None, after: R | None) -> None:
+        """Handle the change of a row."""
+        rows = self._rows
+        if after is None:
+            for name in self._names(key, before):  # type: ignore[arg-type]
+                held = rows[name]
+                del held[key]
+                if not held:
+                    del rows[name]
+            return
+        old, new = () if before is None else self._names(key, before), self._names(key, after)
+        if old == new:
+            return
+        left, come = (set(old), set(new)) if len(old) + len(new) > _FEW_NAMES else (old, new)
+        for name in old:
+            if name not in come:
+                held = rows[name]
+                del held[key]
+                if not held:
+                    del rows[name]
+        for name in new:
+            if name not in left:
+                rows.setdefault(name, {})[key] = None
+
+
+class Table(Generic[K, R]):
+    """
+    Rows by their primary key.
+
+    @ivar rows: read-only for others.
+    @param touches: returns the watch keys that a change touches.
+    """
+
+    __slots__ = ("_indexes", "_journal", "name", "rows", "touches")
+
+    def __init__(
+        self,
+        name: str,
+        journal: Journal,
+        *,
+        indexes: tuple[Index[K, R], ...] = (),
+        touches: Callable[[K, R | None, R | None], Iterable[Key]] | None = None,
+    ) -> None:
+        self.name = name
+        self.rows: dict[K, R] = {}
+        self.touches = touches
+        self._indexes: tuple[Follower[K, R], ...] = indexes
+        self._journal = journal
+
+    def follow(self, follower: Follower[K, R]) -> None:
+        """Add a follower, which receives each change after the indexes."""
+        self._indexes = (*self._indexes, follower)
+
+    def __len__(self) -> int:
+        return len(self.rows)
+
+    def put(self, key: K, row: R) -> None:
+        """Insert a row, or replace the one of this key."""
+        rows = self.rows
+        before = rows.get(key)
+        rows[key] = row
+        for index in self._indexes:
+            index.move(key, before, row)
+        self._journal.append((self, key, before, row))
+
+    def remove(self, key: K) -> None:
+        """Delete the row of this key, which must exist."""
+        before = self.rows.pop(key)
+        for index in self._indexes:
+            index.move(key, before, None)
+        self._journal.append((self, key, before, None))
+
+    def remove_all(self, keys: list[K]) -> None:
+        """Delete the rows of these sorted keys, which must exist."""
+        if len(keys) == 1:
+            self.remove(keys[0])
+            return
+        gone = [(key, self.rows.pop(key)) for key in keys]
+        for index in self._indexes:
+            if isinstance(index, FollowerOfMany):
+                index.leave(gone)
+            else:
+                for key, before in gone:
+                    index.move(key, before, None)
+        self._journal += [(self, key, before, None) for key, before in gone]
+
+    def undo(self, key: K, before: R | None, after: R | None) -> None:
+        """Undo a change that was removed from the journal."""
+        if before is None:
+            del self.rows[key]
+        else:
+            self.rows[key] = before
+        for index in self._indexes:
+            index.move(key, after, before)

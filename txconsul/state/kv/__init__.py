@@ -1,0 +1,1 @@
+"""Reads and writes of keys and sessions."""

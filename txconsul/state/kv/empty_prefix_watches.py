@@ -1,0 +1,45 @@
+"""
+The watch keys of a blocking query for a prefix without keys.
+
+Consul stores keys in a radix tree, with a node for each key and for each branch. A query for a prefix without keys
+watches the last node on the way to the prefix. This node changes with every key below it, and when the edge to it is
+split or merged. Clients depend on this: those that watch several prefixes in turn notice in time that a similar key was
+written.
+
+So here such a query is woken by every write that wakes it in Consul. At the last branch where some key diverges from
+the prefix, it watches all keys on the way of the prefix, and the nearest key on another way, because the branch may
+disappear with that key.
+
+Source: the documentation of go-immutable-radix.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from txconsul.state.db.sorted_rows import OrderedRows
+from txconsul.state.db.watches import Key, kv_key, kv_prefix
+
+
+def watched_instead(keys: OrderedRows[Any], prefix: bytes) -> tuple[Key, ...]:
+    """The additional watch keys of a prefix without keys; none if it has some."""
+    before, first, after = keys.around(prefix)
+    if first is not None:
+        return ()
+    shared = prefix[: max(_common(prefix, before), _common(prefix, after))]
+    if not shared:
+        return (kv_prefix(b""),)
+    before, _, after = keys.around(shared)
+    branch, nearest = max([(_common(prefix, key), key or b"") for key in (before, after)])
+    same_way = kv_prefix(prefix[: branch + 1])
+    return (same_way, kv_key(nearest)) if branch else (same_way,)
+
+
+def _common(prefix: bytes, key: bytes | None) -> int:
+    """The length of the common prefix."""
+    length = 0
+    for byte, other in zip(prefix, key or b"", strict=False):
+        if byte != other:
+            break
+        length += 1
+    return length

@@ -1,0 +1,349 @@
+"""
+The key-value store.
+
+Indexes: an entry has its own index. A prefix has the highest index of its entries and of the tombstones below it, or,
+if there are none, that of the whole store. So writes elsewhere never change the index of a prefix. A write that changes
+nothing keeps the index and wakes no blocking query.
+
+Expiry: a write sets or removes the time at which the leader deletes the key. That alone does not change the index,
+because Consul's servers, which do not know this time, must compute the same indexes from the same log.
+
+Departure: the deletion of a tree creates one tombstone, which also counts for prefixes within the tree. In Consul it
+does not: there their index decreases, and blocking queries for them are not answered. (A tombstone does not record
+whether it is for a tree, so the deletion of one key also counts for prefixes that start with this key.)
+
+Source: Consul's documentation of the KV store, of blocking queries and of sessions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import islice
+
+from msgspec.structs import replace
+
+from txconsul.errors import InvalidRequest
+from txconsul.language.go.quote import quote
+from txconsul.records.kv.keys import DirEntry
+from txconsul.state.db.sorted_rows import Range, after
+from txconsul.state.schema.tables import Tables
+
+# Defined here, because inside the class C{list} is a method.
+Entries = list[DirEntry] | Range[DirEntry]
+Keys = list[bytes]
+
+#: Up to this many rows are returned as a list; more are read lazily.
+LIST_ROWS_MAX = 500
+#: The most bytes of replaced or deleted values that a long list may keep in memory while it is read.
+REPLACED_BYTES_MAX = 256 << 20
+
+
+class Names:
+    """
+    The names of many keys, computed lazily.
+
+    @param entries: the keys.
+    @param length: of their prefix.
+    @param separator: names are cut after its first occurrence after the prefix; empty for whole names.
+    """
+
+    __slots__ = ("_count", "_length", "_separator", "entries")
+
+    def __init__(self, entries: Range[DirEntry], length: int, separator: bytes) -> None:
+        self.entries = entries
+        self._length = length
+        self._separator = separator
+        self._count = -1 if separator else len(entries)
+
+    def counting(self) -> Iterator[None]:
+        """Steps that count the names."""
+        count = 0
+        if self._count < 0:
+            for _ in self:
+                count += 1
+                if count % LIST_ROWS_MAX == 0:
+                    yield
+            self._count = count
+
+    def __len__(self) -> int:
+        """Only valid after L{counting}."""
+        return self._count
+
+    def __bool__(self) -> bool:
+        return bool(self.entries)
+
+    def __iter__(self) -> Iterator[bytes]:
+        return self.entries.folders(self._length, self._separator) if self._separator else self.entries.keys()
+
+
+def cut(names: Iterable[bytes], length: int, separator: bytes) -> dict[bytes, None]:
+    """Cut names after the first C{separator} that follows their first C{length} bytes, without duplicates."""
+    places = [(name, name.find(separator, length)) for name in names]
+    return dict.fromkeys([name if at < 0 else name[: at + len(separator)] for name, at in places])
+
+
+class KV:
+    """Reads and writes keys."""
+
+    __slots__ = ("_find", "_tables")
+
+    def __init__(self, tables: Tables) -> None:
+        self._tables = tables
+        self._find = tables.kv.get
+
+    # ---- reading ----
+
+    @property
+    def index(self) -> int:
+        """The index of the whole key-value store; never 0."""
+        return self._tables.index("kvs", "tombstones") or 1
+
+    def get(self, key: bytes) -> tuple[int, DirEntry | None]:
+        """
+        Read one key.
+
+        @return: C{(index, entry)}: the entry's own index, or the store's if there is none.
+        """
+        entry = self._find(key)
+        if entry is None:
+            return self.index, None
+        return entry.modify_index, entry
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the index of any prefix can be read at once."""
+        return self._tables.kv.ordered.is_settled and self._tables.tombstones.ordered.is_settled
+
+    def settling(self) -> Iterator[None]:
+        """Steps that make it so."""
+        yield from self._tables.kv.ordered.settling()
+        yield from self._tables.tombstones.ordered.settling()
+
+    def list(self, prefix: bytes) -> tuple[int, Entries]:
+        """
+        All entries with a prefix, sorted by key.
+
+        @return: C{(index, entries)}. Many entries are a L{Range}, which keeps their present state.
+        """
+        found = self._range(prefix)
+        return self._index(prefix, found), found.rows() if len(found) <= LIST_ROWS_MAX else found
+
+    def keys(self, prefix: bytes, separator: bytes = b"") -> tuple[int, Keys | Names]:
+        """
+        All keys with a prefix, sorted, each cut after the first C{separator} that follows the prefix.
+
+        @return: C{(index, keys)}; the index is that of L{list}. Many keys are L{Names}.
+        """
+        found = self._range(prefix)
+        if len(found) <= LIST_ROWS_MAX:
+            whole = found.names()
+            return self._index(prefix, found), [*cut(whole, len(prefix), separator)] if separator else whole
+        names = Names(found, len(prefix), separator)
+        first = [*islice(names, LIST_ROWS_MAX + 1)]
+        return self._index(prefix, found), first if len(first) <= LIST_ROWS_MAX else names
+
+    def under(self, prefix: bytes) -> tuple[int, Range[DirEntry]]:
+        """
+        What L{list} returns, but only for use at once: a later write may change the range. This costs less, since no
+        row is copied.
+        """
+        found = self.between(prefix, after(prefix))
+        return self._index(prefix, found), found
+
+    def between(self, lowest: bytes, above: bytes | None) -> Range[DirEntry]:
+        """The entries from one key up to, but not including, another one, likewise."""
+        return self._tables.kv.ordered.between(lowest, above, keep=False)
+
+    def count(self, spans: Iterable[tuple[bytes, bytes | None]]) -> int:
+        """The number of keys in some ranges, each from one key up to, but not including, another one."""
+        return self._tables.kv.ordered.count(spans)
+
+    def held_by(self, session_id: str) -> Keys:
+        """The keys locked by a session, sorted."""
+        return self._tables.kv_by_session.keys(session_id.lower())
+
+    def _range(self, prefix: bytes) -> Range[DirEntry]:
+        found = self._tables.kv.ordered.range(prefix)
+        found.bytes_replaced_max = REPLACED_BYTES_MAX
+        return found
+
+    def _index(self, prefix: bytes, found: Range[DirEntry]) -> int:
+        """
+        The index of a prefix: the highest of its keys and of the tombstones below it, or, if there are none, that of
+        the whole store. A tombstone for a shorter key, which may be for a tree around the prefix, counts too.
+
+        @param found: the entries with this prefix.
+        """
+        if not prefix:
+            return self.index
+        stones = self._tables.tombstones
+        if not stones:
+            return found.newest() or self.index
+        below, reaped = stones.ordered.range(prefix).newest(), self._tables.reaped
+        if not found and below <= reaped:
+            return self.index
+        buried = max(below, *[stones.get(prefix[:length]) or 0 for length in range(len(prefix))])
+        return max(found.newest(), buried if buried > reaped else 0)
+
+    # ---- writing ----
+
+    def set(self, index: int, entry: DirEntry, *, update_session: bool = False) -> DirEntry:
+        """
+        Write an entry: its flags, its value, its time of expiry, its lock index and, if requested, its session.
+
+        @return: the stored entry; with its old index if nothing changed.
+        """
+        key = entry.key
+        existing = self._find(key)
+        if existing is None:
+            created = index
+            session = entry.session if update_session else ""
+        else:
+            created = existing.create_index
+            session = entry.session if update_session else existing.session
+            if (
+                (existing.value or b"") == (entry.value or b"")
+                and existing.flags == entry.flags
+                and existing.session == session
+                and existing.lock_index == entry.lock_index
+            ):
+                if existing.expires_at != entry.expires_at:
+                    existing = replace(existing, expires_at=entry.expires_at)
+                    self._tables.kv.put(key, existing)
+                return existing
+        entry = DirEntry(
+            create_index=created,
+            flags=entry.flags,
+            key=key,
+            lock_index=entry.lock_index,
+            modify_index=index,
+            session=session,
+            value=entry.value or None,
+            expires_at=entry.expires_at,
+        )
+        tables = self._tables
+        tables.kv.put(key, entry)
+        tables.indexes.put("kvs", index)
+        return entry
+
+    def cas(self, index: int, entry: DirEntry) -> DirEntry | None:
+        """
+        Write an entry if C{entry.modify_index} is that of the existing one, or 0 and there is none.
+
+        @return: the stored entry, or None if the comparison failed.
+        """
+        existing = self._find(entry.key)
+        if entry.modify_index != (0 if existing is None else existing.modify_index) or (
+            existing is not None and entry.modify_index == 0
+        ):
+            return None
+        return self.set(index, entry)
+
+    def lock(self, index: int, entry: DirEntry) -> DirEntry | None:
+        """
+        Write an entry and acquire its lock for C{entry.session}.
+
+        @return: the stored entry, or None if another session has the lock.
+        @raise InvalidRequest: the session is missing or does not exist.
+        """
+        holder = entry.session
+        if not holder:
+            raise InvalidRequest("missing session")
+        if holder.lower() not in self._tables.sessions.rows:
+            raise InvalidRequest(f"invalid session {quote(holder)}")
+        existing = self._find(entry.key)
+        if existing is None:
+            acquired = 1
+        elif existing.session == holder:
+            acquired = existing.lock_index
+        elif existing.session:
+            return None
+        else:
+            acquired = existing.lock_index + 1
+        return self.set(index, _with_lock(entry, acquired, holder), update_session=True)
+
+    def unlock(self, index: int, entry: DirEntry) -> DirEntry | None:
+        """
+        Write an entry and release its lock.
+
+        @return: the stored entry, or None if C{entry.session} does not have the lock.
+        @raise InvalidRequest: the session is missing.
+        """
+        if not entry.session:
+            raise InvalidRequest("missing session")
+        existing = self._find(entry.key)
+        if existing is None or existing.session != entry.session:
+            return None
+        return self.set(index, _with_lock(entry, existing.lock_index, ""), update_session=True)
+
+    def release(self, index: int, keys: Keys) -> None:
+        """Release locked keys, for any session. One session may hold thousands, so this avoids L{set}."""
+        find, put = self._find, self._tables.kv.put
+        for key in keys:
+            existing = find(key)
+            assert existing is not None
+            put(key, replace(existing, session="", modify_index=index, value=existing.value or None))
+        if keys:
+            self._tables.indexes.put("kvs", index)
+
+    def delete(self, index: int, key: bytes) -> None:
+        """Delete one key, if it exists. A tombstone keeps the index of its prefixes."""
+        if self._find(key) is not None:
+            tables = self._tables
+            tables.tombstones.put(key, index)
+            tables.indexes.put("tombstones", index)
+            tables.kv.remove(key)
+            tables.indexes.put("kvs", index)
+
+    def delete_cas(self, index: int, compared: int, key: bytes) -> bool:
+        """
+        Delete one key if its index is C{compared}.
+
+        @return: whether the key does not exist now, even if it did not exist before.
+        """
+        existing = self._find(key)
+        if existing is None:
+            return True
+        if existing.modify_index != compared:
+            return False
+        self.delete(index, key)
+        return True
+
+    def delete_tree(self, index: int, prefix: bytes) -> None:
+        """Delete all keys with a prefix. One tombstone for the prefix represents them."""
+        tables = self._tables
+        if not tables.kv.remove_prefix(prefix):
+            return
+        if prefix:  # without a prefix, the store's own index is used
+            tables.tombstones.put(prefix, index)
+            tables.indexes.put("tombstones", index)
+        tables.indexes.put("kvs", index)
+
+    def reap(self, up_to: int) -> None:
+        """Reap the tombstones with an index of at most C{up_to}: they no longer count, and are removed later."""
+        tables = self._tables
+        up_to = min(up_to, tables.index("tombstones"))  # later ones still count
+        if up_to > tables.reaped:
+            tables.reaped = up_to
+            tables.tombstones.leftovers.append(self._clearing(up_to))
+
+    def _clearing(self, up_to: int) -> Iterator[None]:
+        stones = self._tables.tombstones
+        for keys, indexes in stones.ordered.range().parts():
+            for key in [key for key, index in zip(keys, indexes, strict=True) if index <= up_to]:
+                if (stones.get(key) or up_to + 1) <= up_to:  # unless it was deleted again in the meantime
+                    stones.drop(key)
+            yield
+
+
+def _with_lock(entry: DirEntry, lock_index: int, session: str) -> DirEntry:
+    return DirEntry(
+        create_index=entry.create_index,
+        flags=entry.flags,
+        key=entry.key,
+        lock_index=lock_index,
+        modify_index=entry.modify_index,
+        session=session,
+        value=entry.value,
+        expires_at=entry.expires_at,
+    )

@@ -1,0 +1,141 @@
+"""
+Sessions, which belong to a node and end by request or when a check fails.
+
+A session is invalidated when it is destroyed, when its node or one of its checks is deregistered, and when one of its
+checks becomes critical. Its keys are then released or deleted, according to its behavior, with a lock delay for each.
+Prepared queries bound to it are deleted.
+
+Source: Consul's documentation of sessions.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from txconsul.errors import InvalidRequest
+from txconsul.records.health import CRITICAL, PASSING
+from txconsul.records.kv.sessions import LOCK_DELAY_MAX, Session
+from txconsul.state.kv.keys import KV
+from txconsul.state.prepared_queries import PreparedQueries
+from txconsul.state.schema.tables import NAMELESS_CHECK, SESSION_CHECK, Tables, session_check_ids
+
+if TYPE_CHECKING:
+    from txconsul.state.catalog.registrations import Registrations
+
+#: The behaviors for a session's keys.
+RELEASE = "release"
+DELETE = "delete"
+
+Found = list[Session]
+
+
+class Sessions:
+    """
+    Reads and writes sessions.
+
+    @ivar registrations: set by the store, because sessions and checks change each other.
+    """
+
+    registrations: Registrations
+
+    def __init__(self, tables: Tables, kv: KV, prepared_queries: PreparedQueries) -> None:
+        self._tables = tables
+        self._kv = kv
+        self._prepared_queries = prepared_queries
+
+    # ---- reading ----
+
+    @property
+    def index(self) -> int:
+        """The index of the sessions; never 0."""
+        return self._tables.index("sessions") or 1
+
+    def get(self, id: str) -> tuple[int, Session | None]:
+        """@return: C{(index, session)}."""
+        return self.index, self._tables.sessions.rows.get(id.lower())
+
+    def list(self) -> tuple[int, Found]:
+        """@return: C{(index, sessions)}: all, sorted by id."""
+        rows = self._tables.sessions.rows
+        return self.index, [rows[id] for id in sorted(rows)]
+
+    def of_node(self, node: str) -> tuple[int, Found]:
+        """@return: C{(index, sessions)}: those of one node."""
+        tables = self._tables
+        return self.index, [tables.sessions.rows[id] for id in tables.sessions_by_node.keys(node.lower())]
+
+    def of_check(self, node: str, check_id: str) -> Found:
+        """The sessions that depend on a check."""
+        tables = self._tables
+        keys = tables.sessions_by_check.keys((node.lower(), check_id.lower()))
+        return [tables.sessions.rows[id] for id in keys]
+
+    # ---- writing ----
+
+    def create(self, index: int, session: Session) -> str:
+        """
+        Create a session.
+
+        @return: its id.
+        @raise InvalidRequest: the id is missing, the behavior is unknown, the node or a check does not exist, or a
+            check is critical.
+        """
+        if not session.id:
+            raise InvalidRequest("Missing session ID")
+        behavior = session.behavior or RELEASE
+        if behavior not in (RELEASE, DELETE):
+            raise InvalidRequest(f"Invalid session behavior: {behavior}")
+        tables = self._tables
+        node = session.node.lower()
+        if node not in tables.nodes.rows:
+            raise InvalidRequest("Missing node registration")
+        for id in session_check_ids(session):
+            if not id:
+                raise InvalidRequest(f"failed check lookup: {NAMELESS_CHECK}")
+            check = tables.checks.rows.get((node, id.lower()))
+            if check is None:
+                raise InvalidRequest(f"Missing check '{id}' registration")
+            # a check of the type session is critical until there is a session
+            if check.status == CRITICAL and check.type != SESSION_CHECK:
+                raise InvalidRequest(f"Check '{id}' is in {check.status} state")
+        session = msgspec.structs.replace(session, behavior=behavior, create_index=index, modify_index=index)
+        tables.sessions.put(session.id.lower(), session)
+        tables.indexes.put("sessions", index)
+        self._update_checks(index, session, PASSING, f"Session '{session.id}' in force")
+        return session.id
+
+    def destroy(self, index: int, id: str) -> None:
+        """Destroy a session, if it exists, and release or delete its keys."""
+        session = self._tables.sessions.rows.get(id.lower())
+        if session is None:
+            return
+        self.forget(index, session)
+        if session.behavior not in (RELEASE, DELETE):
+            raise InvalidRequest(f'unknown session behavior "{session.behavior}"')
+        delay = min(session.lock_delay, LOCK_DELAY_MAX)
+        keys = self._kv.held_by(id)
+        if session.behavior == DELETE:
+            for key in keys:
+                self._kv.delete(index, key)
+        else:
+            self._kv.release(index, keys)
+        if delay > 0:
+            self._tables.lock_delays.extend([(key, delay) for key in keys])
+        self._prepared_queries.end_with(index, id)
+        self._update_checks(index, session, CRITICAL, f"Session '{session.id}' is invalid")
+
+    def forget(self, index: int, session: Session) -> None:
+        """Delete only the session (the session verb of a transaction); its keys do not change."""
+        tables = self._tables
+        if session.id.lower() in tables.sessions.rows:
+            tables.sessions.remove(session.id.lower())
+        tables.indexes.put("sessions", index)
+
+    def _update_checks(self, index: int, session: Session, status: str, output: str) -> None:
+        """Update the checks of the type session that have the session's name."""
+        tables = self._tables
+        for key in tables.checks_by_session_name.keys((session.node.lower(), session.name)):
+            changed = msgspec.structs.replace(tables.checks.rows[key], status=status, output=output)
+            self.registrations.ensure_check(index, changed, preserve=True)

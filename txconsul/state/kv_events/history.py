@@ -1,0 +1,165 @@
+"""
+The history of events of the key-value store: what each log entry has changed, up to now.
+
+It is a log of its own (L{ILogStore}), on disk or in memory. Its entries have the indexes of the Raft log, those without
+events are empty. So the history has no gap between its first and its last index.
+
+Each server has its own, made from the entries that it applies. After a snapshot replaced the state, the entries between
+are unknown, and a new history begins.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Sequence
+
+import msgspec
+
+from txconsul.errors import Corrupt, EventsGone
+from txconsul.interfaces import ILogStore
+from txconsul.language.go.time import pack_time, unpack_time
+from txconsul.records.raft.log import Entry
+
+#: Sizes are counted in units of this many bytes.
+SIZE_UNIT = 1 << 16
+#: The most entries, and about the most bytes, of one read. The caller goes on from there. A client that reads nothing
+#: keeps so much in memory.
+READ_ENTRIES_MAX = 4096
+READ_BYTES_MAX = 1 << 17
+#: An estimate of the space of an entry beside its data.
+_ENTRY_BYTES = 32
+
+_NANOSECONDS = 1_000_000_000
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder(list[tuple[bytes, bytes]]).decode
+
+
+class HistoryLimits(msgspec.Struct, frozen=True):
+    """
+    How much to keep. The store deletes whole files, so it may keep more for a while.
+
+    @ivar entries: log entries, also those without events.
+    """
+
+    entries: int = 1_000_000
+    bytes: int = 256 << 20
+    seconds: float = 86400.0
+
+
+class History:
+    """
+    @ivar last: the index up to which it is complete.
+    """
+
+    def __init__(self, log: ILogStore, limits: HistoryLimits, wall_ns: Callable[[], int]) -> None:
+        """
+        @param log: for this history alone. C{Entry.term} is the size of the history when the entry was added, in
+            L{SIZE_UNIT}s, so that the size of any part is known without reading it.
+        @param wall_ns: the time of day, in ns since 1970.
+        """
+        self._log = log
+        self._limits = limits
+        self._wall_ns = wall_ns
+        self.last: int = log.last
+        self._bytes = log.term(log.last) * SIZE_UNIT if log.last else 0
+
+    @property
+    def start(self) -> int:
+        """The events after this index are known."""
+        first: int = self._log.first
+        return first - 1 if first else self.last
+
+    # ---- writing ----
+
+    def begin(self, index: int) -> None:
+        """Forget everything, and begin after this index."""
+        self.last = index
+        self._log.reset(index)
+
+    def add(self, upto: int, events: Sequence[tuple[int, Sequence[tuple[bytes, bytes]]]]) -> None:
+        """
+        Continue up to an index.
+
+        @param events: indexes and their events (keys and JSON), in order. Those of known indexes are ignored.
+        """
+        if upto <= self.last:
+            return
+        time = pack_time(self._wall_ns())
+        entries = []
+        index = self.last + 1
+        for at, found in events:
+            if at < index:
+                continue
+            entries += [self._entry(empty, None, time) for empty in range(index, at)]
+            entries.append(self._entry(at, _encode(found), time))
+            index = at + 1
+        entries += [self._entry(empty, None, time) for empty in range(index, upto + 1)]
+        self._log.append(entries)
+        self.last = upto
+
+    def _entry(self, index: int, data: bytes | None, time: bytes) -> Entry:
+        self._bytes += _ENTRY_BYTES + len(data or b"")
+        return Entry(index=index, term=self._bytes // SIZE_UNIT, data=data, appended_at=time)
+
+    def trim(self) -> None:
+        """Delete what is beyond the limits."""
+        log, limits = self._log, self._limits
+        if not log.last:
+            return
+        keep = max(log.first, log.last - limits.entries + 1)
+        kept = range(keep, log.last + 1)
+        smallest = log.term(log.last) - limits.bytes // SIZE_UNIT
+        if log.term(keep) < smallest:
+            keep = kept[bisect_left(kept, smallest, key=log.term)]
+        oldest = self._wall_ns() - int(limits.seconds * _NANOSECONDS)
+        if self._time(keep) < oldest:
+            kept = range(keep, log.last + 1)
+            keep += bisect_left(kept, oldest, key=self._time)
+        if keep > log.first:
+            log.compact(keep - 1)
+
+    def _time(self, index: int) -> int:
+        return unpack_time(self._log.entry(index).appended_at)
+
+    # ---- reading ----
+
+    def read(self, after: int, prefix: bytes, may_read: Callable[[bytes], bool] | None) -> tuple[int, bytes]:
+        """
+        The events of keys with a prefix.
+
+        @param after: an index between L{start} and L{last}.
+        @param may_read: whether events of a key are visible; None if all are.
+        @return: the index up to which the history was read, and a line of JSON for each index with such events. Long
+            histories are read in parts: if there is no line, there may still be some after that index.
+        @raise EventsGone: the history is damaged. A new one has begun.
+        """
+        lines: list[bytes] = []
+        end = min(self.last, after + READ_ENTRIES_MAX)
+        room = READ_BYTES_MAX
+        try:
+            while after < end and room > 0:
+                for entry in self._log.entries(after + 1, end + 1, room):
+                    after = entry.index
+                    if entry.data is not None:
+                        room -= len(entry.data)
+                        if line := _line(entry, prefix, may_read):
+                            lines.append(line)
+        except Corrupt as error:
+            self.begin(self.last)
+            raise EventsGone(f"{error}: {EventsGone.text}") from None
+        return after, b"".join(lines)
+
+
+def _line(entry: Entry, prefix: bytes, may_read: Callable[[bytes], bool] | None) -> bytes:
+    """The line of one index; empty if nothing of it is visible."""
+    events = [
+        event
+        for key, event in _decode(entry.data or b"")
+        if key.startswith(prefix) and (may_read is None or may_read(key))
+    ]
+    return b'{"Index":%d,"Events":[%b]}\n' % (entry.index, b",".join(events)) if events else b""
+
+
+def quiet_line(index: int) -> bytes:
+    """The line that says only how far the history is known."""
+    return b'{"Index":%d}\n' % index

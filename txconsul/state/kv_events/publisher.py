@@ -1,0 +1,217 @@
+"""
+Passes the events of the key-value store on: from the state machine to the history, and to those that wait for them.
+
+Readers wait by prefix, and those of one prefix form a group. A change looks up its key at each length of prefix that
+a client waits for, so its cost does not depend on the number of readers. A woken group shares what is read for it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+
+from txconsul.errors import DiskFailed, DiskFull, EventsGone, IndexNotReached, Unavailable
+from txconsul.state.db.table import Change
+from txconsul.state.kv_events.changes import TooManyEvents, events_of
+from txconsul.state.kv_events.history import History
+from txconsul.state.store import Store
+
+#: How many readers are called at once.
+WOKEN_AT_ONCE = 50
+
+
+class Group:
+    """
+    Readers that wait for events of one prefix.
+
+    @ivar first: the index of the first such event; 0 before there is one.
+    @ivar is_over: whether its readers are being called.
+    @ivar shared: what was read for one of them, by its rights.
+    """
+
+    __slots__ = ("first", "is_over", "prefix", "readers", "shared")
+
+    def __init__(self, prefix: bytes) -> None:
+        self.prefix = prefix
+        self.readers: dict[Callable[[Group], object], None] = {}
+        self.first = 0
+        self.is_over = False
+        self.shared: dict[object, tuple[int, bytes]] = {}
+
+
+class Feed:
+    """
+    Observes a state machine; see L{txconsul.state.machine.Observer}.
+
+    @ivar history: the events up to now. Call L{last} before it is read.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        history: History,
+        applied_index: Callable[[], int],
+        later: Callable[[Iterator[None]], object],
+        snapshot: int = 0,
+    ) -> None:
+        """
+        @param applied_index: returns the index of the last log entry that is part of the state.
+        @param later: carries out the remaining steps of a long wake-up.
+        @param snapshot: index of the snapshot that the machine will load first; 0 for none. The log entries after it
+            are then applied again. If the history covers this index, it goes on, and ignores those that it has.
+        """
+        self.history = history
+        self._store = store
+        self._applied_index = applied_index
+        self._later = later
+        self._events: list[tuple[int, Sequence[tuple[bytes, bytes]]]] = []
+        self._was_replaced = False
+        self._awaits_snapshot = snapshot > 0
+        if not history.start <= snapshot <= history.last:
+            history.begin(snapshot)
+        self._failure = ""
+        #: length of a prefix -> prefix -> readers
+        self._waiting: dict[int, dict[bytes, Group]] = {}
+
+    # ---- the state machine ----
+
+    def changed(self, index: int, record: object, changes: Sequence[Change]) -> None:
+        """See L{Observer<txconsul.state.machine.Observer>}."""
+        self._follow_state()
+        if index <= self.history.last:
+            return  # the log is repeated after a start
+        try:
+            events = events_of(self._store.tables.kv, index, changes, record)
+        except TooManyEvents:
+            self._begin(index)
+            return
+        if events:
+            self._events.append((index, events))
+
+    def applied(self, index: int) -> None:
+        """See L{Observer<txconsul.state.machine.Observer>}."""
+        self._follow_state()
+        events, self._events = self._events, []
+        if self._failure:
+            return
+        try:
+            self.history.add(index, events)
+        except DiskFull:
+            self._begin(index)
+        except DiskFailed as error:
+            self.fail(str(error))
+        else:
+            self._wake(self._due(events) if self._waiting else [])
+
+    def replaced(self) -> None:
+        """See L{Observer<txconsul.state.machine.Observer>}."""
+        self._was_replaced = not self._awaits_snapshot
+        self._awaits_snapshot = False
+
+    def _follow_state(self) -> None:
+        """After a snapshot has replaced the state of a running server, begin after it."""
+        if self._was_replaced:
+            self._was_replaced = False
+            self._begin(self._applied_index())
+
+    def _begin(self, index: int) -> None:
+        """Begin a new history. Those who wait must read the keys again."""
+        self._events.clear()
+        try:
+            self.history.begin(index)
+        except DiskFailed as error:
+            self._failure = str(error)
+        self.wake_all()
+
+    def fail(self, why: str) -> None:
+        """The history cannot be written any more."""
+        self._failure = why
+        self.wake_all()
+
+    def restart(self) -> None:
+        """The newest events were lost, because the disk is full."""
+        self._begin(self._applied_index())
+
+    # ---- readers ----
+
+    def last(self, after: int = 0) -> int:
+        """
+        The index up to which all events are known.
+
+        @param after: an index from which a client goes on; 0 for none.
+        @raise EventsGone: the events after it are not known any more.
+        @raise IndexNotReached: this server is behind it, or it is of another cluster.
+        @raise Unavailable: the disk failed.
+        """
+        if self._failure:
+            raise Unavailable(f"the events of keys cannot be stored: {self._failure}")
+        self._follow_state()
+        last, start = self.history.last, self.history.start
+        if after > last:
+            raise IndexNotReached(f"this server is at index {last}, not yet at {after}: {EventsGone.text}")
+        if 0 < after < start:
+            raise EventsGone(
+                f"the events after index {after} are gone, only those after {start} are kept: {EventsGone.text}"
+            )
+        return last
+
+    def wait(self, prefix: bytes, woken: Callable[[Group], object]) -> Group:
+        """
+        Call C{woken}, once, when there are further events of keys with a prefix, or when the readers have to look again
+        for another reason. It must not raise.
+
+        @return: for L{cancel}.
+        """
+        prefixes = self._waiting.setdefault(len(prefix), {})
+        group = prefixes.get(prefix)
+        if group is None:
+            group = prefixes[prefix] = Group(prefix)
+        group.readers[woken] = None
+        return group
+
+    def cancel(self, group: Group, woken: Callable[[Group], object]) -> None:
+        """Do not call C{woken}."""
+        group.readers.pop(woken, None)
+        if not group.readers and not group.is_over:
+            self._remove(group)
+
+    def _remove(self, group: Group) -> None:
+        prefixes = self._waiting[len(group.prefix)]
+        del prefixes[group.prefix]
+        if not prefixes:
+            del self._waiting[len(group.prefix)]
+
+    def wake_all(self) -> None:
+        """Call everything that waits."""
+        self._wake([group for prefixes in self._waiting.values() for group in prefixes.values()])
+
+    def _due(self, events: Sequence[tuple[int, Sequence[tuple[bytes, bytes]]]]) -> list[Group]:
+        """The groups that wait for any of these events."""
+        due: dict[Group, None] = {}
+        for index, found in events:
+            for key, _ in found:
+                for length, prefixes in self._waiting.items():
+                    group = prefixes.get(key[:length]) if length <= len(key) else None
+                    if group is not None and group not in due:
+                        due[group] = None
+                        group.first = index
+        return [*due]
+
+    def _wake(self, due: Sequence[Group]) -> None:
+        for group in due:
+            group.is_over = True
+            self._remove(group)
+        steps = self._waking(due)
+        if next(steps, self) is not self:
+            self._later(steps)
+
+    @staticmethod
+    def _waking(due: Sequence[Group]) -> Iterator[None]:
+        count = 0
+        for group in due:
+            while group.readers:
+                woken = next(iter(group.readers))
+                del group.readers[woken]
+                woken(group)
+                count += 1
+                if count % WOKEN_AT_ONCE == 0:
+                    yield

@@ -1,0 +1,1 @@
+"""Reads and writes of config entries, intentions and the certificate authority."""

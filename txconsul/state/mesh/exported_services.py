@@ -1,0 +1,34 @@
+"""The services that are exported to peers."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from txconsul.state.db.watches import Key, config_entries, table
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
+
+_KIND = "exported-services"
+#: The servers' own service is never exported.
+_SERVERS = "consul"
+
+#: The watch keys of the answers.
+EXPORTED: tuple[Key, ...] = (config_entries(_KIND), table("services"))
+
+
+def exported(store: Store) -> dict[str, set[str]]:
+    """The names of the peers that may use each service. An entry for all services is expanded."""
+    entry: Any = store.config_entries.get(_KIND, "default")
+    peers: dict[str, set[str]] = {}
+    for service in (entry and entry.services) or ():
+        names = store.catalog.typical_names() if service.name == "*" else [service.name]
+        for name in names:
+            if name != _SERVERS:
+                peers.setdefault(name, set()).update([consumer.peer_name for consumer in service.consumers or ()])
+    return peers
+
+
+def exported_to(store: Store, peer: str) -> list[str]:
+    """The names of the services that are exported to a peer."""
+    return sorted([name for name, peers in exported(store).items() if peer in peers])

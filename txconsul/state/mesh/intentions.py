@@ -1,0 +1,259 @@
+"""
+Intentions, which allow or deny connections between services. They are read from config entries and changed one at a
+time.
+
+All intentions for a destination are one C{service-intentions} entry, with one source for each. An intention created
+with the legacy API has an id, which is removed when its entry is written with the config entry API.
+
+Source: Consul's documentation of intentions, their precedence and matching. The error texts are Consul's.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from hashlib import blake2b
+from itertools import chain
+from typing import Any
+
+from msgspec.structs import replace
+
+from txconsul.codec.gohash import go_hash
+from txconsul.errors import InvalidRequest
+from txconsul.language.go.quote import quote
+from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
+from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.records.mesh.intentions import ANY, DEFAULT_NAMESPACE, Intention, IntentionMutation
+from txconsul.records.raft.log import NO_TIME
+from txconsul.records.ui import IntentionDecision
+from txconsul.state.db.uuid_keys import digits, uuid_key
+from txconsul.state.mesh.config_entries import ConfigEntries
+from txconsul.state.schema.tables import Tables
+
+KIND = ServiceIntentionsConfigEntry.KIND
+#: The key and value in the system metadata which mean that intentions are config entries.
+FORMAT, FORMAT_OF_ENTRIES = "intention-format", "config-entry"
+
+#: The key in C{Intention.meta} for the program that manages the intention.
+_EXTERNAL_SOURCE = "external-source"
+_LOOKUP = "failed config entry lookup"
+
+
+class Intentions:
+    """Reads and writes intentions."""
+
+    def __init__(self, tables: Tables, entries: ConfigEntries) -> None:
+        self._tables = tables
+        self._entries = entries
+
+    @property
+    def in_entries(self) -> bool:
+        """Whether intentions are config entries. The format used before that is not supported."""
+        fact = self._tables.metadata.rows.get(FORMAT)
+        return fact is not None and fact.value == FORMAT_OF_ENTRIES
+
+    # ---- reading ----
+
+    def each(self) -> Iterator[Intention]:
+        """All intentions, in no order. They are made as they are needed, from the present state."""
+        return chain.from_iterable(map(_of_entry, self._entries.list(KIND)))
+
+    def with_id(self, id: str) -> Intention | None:
+        """
+        An intention with an id, from the legacy API.
+
+        @raise InvalidRequest: the id is not a UUID.
+        """
+        entry = self._with_key(uuid_key(id, _LOOKUP))
+        return (
+            None
+            if entry is None
+            else next(intention for intention in _of_entry(entry) if digits(intention.id) == digits(id))
+        )
+
+    def _with_key(self, id: str) -> ServiceIntentionsConfigEntry | None:
+        keys = self._tables.intentions_by_id.keys(id)
+        found: Any = self._tables.config_entries.rows[keys[0]] if keys else None
+        return found  # type: ignore[no-any-return]
+
+    def of(self, source: str, destination: str, peer: str = "") -> Intention | None:
+        """The intention for exactly these names."""
+        found = _of_entry(self.entry(destination))
+        return next(
+            (intention for intention in found if (intention.source_name, intention.source_peer) == (source, peer)), None
+        )
+
+    def entry(self, destination: str) -> ServiceIntentionsConfigEntry | None:
+        """The entry for exactly this destination."""
+        found: Any = self._entries.get(KIND, destination)
+        return found  # type: ignore[no-any-return]
+
+    def about_destination(self, name: str) -> list[Intention]:
+        """All intentions that match a destination, sorted by precedence."""
+        entries = [self.entry(destination) for destination in dict.fromkeys((name, ANY))]
+        return _ordered(intention for entry in entries for intention in _of_entry(entry))
+
+    def about_source(self, name: str) -> list[Intention]:
+        """All intentions that match a source, sorted by precedence."""
+        keys = {key for source in (name, ANY) for key in self._tables.intentions_by_source.keys(source)}
+        entries: list[Any] = [self._tables.config_entries.rows[key] for key in keys]
+        return _ordered(
+            intention
+            for entry in entries
+            for intention in _of_entry(entry)
+            if intention.source_name in (name, ANY) and not intention.source_peer
+        )
+
+    def decision(self, source: str, destination: str, default: bool) -> IntentionDecision:
+        """
+        Decide whether one service may connect to another.
+
+        If this depends on the content of the requests, the decision says so, and counts as denied.
+
+        @param default: the decision if no intention matches.
+        """
+        sources = (source, ANY)
+        found = next(
+            (
+                intention
+                for intention in self.about_destination(destination)
+                if intention.source_name in sources and not intention.source_peer
+            ),
+            None,
+        )
+        if found is None:
+            return IntentionDecision(allowed=default, default_allow=default)
+        return IntentionDecision(
+            allowed=found.action == "allow" and not found.permissions,
+            default_allow=default,
+            external_source=(found.meta or {}).get(_EXTERNAL_SOURCE, ""),
+            has_exact=ANY not in (found.source_name, found.destination_name),
+            has_permissions=bool(found.permissions),
+        )
+
+    # ---- writing ----
+
+    def change(self, index: int, op: str, change: IntentionMutation) -> None:
+        """
+        Apply a command.
+
+        @param op: C{create}, C{update}, C{upsert} or C{delete}.
+        @raise InvalidRequest: it is refused; nothing has changed.
+        """
+        if not self.in_entries:
+            raise InvalidRequest(
+                "state: IntentionMutation() is not allowed when intentions are not stored in config entries"
+            )
+        value = change.value or SourceIntention()
+        if op == "create":
+            entry = self._entry_of(change.destination.name)
+            _require_ids(entry)
+            self._write(index, entry, [*_sources(entry), value], by_id=True)
+        elif op == "update" or (op == "delete" and change.id):
+            self._change_by_id(index, change.id, None if op == "delete" else value)
+        elif op in ("upsert", "delete"):
+            entry = self._entry_of(change.destination.name)
+            sources = _sources(entry)
+            at = next((at for at, source in enumerate(sources) if source.name == change.source.name), len(sources))
+            if op == "upsert" or at < len(sources):
+                sources[at : at + 1] = [value] if op == "upsert" else []
+                self._write(index, entry, sources, by_id=False)
+        else:
+            raise InvalidRequest(f"Invalid Intention mutation operation '{op}'")
+
+    def _entry_of(self, destination: str) -> ServiceIntentionsConfigEntry:
+        """The entry of a destination, or an empty one."""
+        return self.entry(destination) or ServiceIntentionsConfigEntry(kind=KIND, name=destination)
+
+    def _change_by_id(self, index: int, id: str, value: SourceIntention | None) -> None:
+        """@param value: None to delete it."""
+        entry = self._with_key(digits(id))
+        if entry is None:
+            raise InvalidRequest(f"Cannot {'delete' if value is None else 'modify'} non-existent intention: '{id}'")
+        _require_ids(entry)
+        sources = [value if digits(source.legacy_id) == digits(id) else source for source in _sources(entry)]
+        self._write(index, entry, [source for source in sources if source is not None], by_id=True)
+
+    def _write(
+        self, index: int, entry: ServiceIntentionsConfigEntry, sources: list[SourceIntention], *, by_id: bool
+    ) -> None:
+        """Write an entry with other sources; delete it if there are none."""
+        if not sources:
+            self._entries.change(index, ConfigEntryRequest(op="delete", entry=entry))
+            return
+        changed = replace(entry, sources=tuple(sources)).normalized(by_id)
+        changed.validate(by_id)
+        self._entries.change(index, ConfigEntryRequest(op="upsert", entry=replace(changed, hash=go_hash(changed))))
+
+
+def _sources(entry: ServiceIntentionsConfigEntry) -> list[SourceIntention]:
+    return [source for source in entry.sources or () if source is not None]
+
+
+def _require_ids(entry: ServiceIntentionsConfigEntry) -> None:
+    """@raise InvalidRequest: the entry was written with the config entry API, so the legacy API may not change it."""
+    if not all(source.legacy_id for source in _sources(entry)):
+        raise InvalidRequest(
+            f"cannot use legacy intention API to edit intentions with a destination of {quote(entry.name)}"
+            " after editing them via a service-intentions config entry"
+        )
+
+
+def _of_entry(entry: Any) -> list[Intention]:
+    """The intentions of an entry."""
+    return [] if entry is None else [_intention(entry, source) for source in _sources(entry)]
+
+
+def _intention(entry: ServiceIntentionsConfigEntry, source: SourceIntention) -> Intention:
+    found = Intention(
+        action=source.action,
+        create_index=entry.create_index,
+        created_at=source.legacy_create_time or NO_TIME,
+        description=source.description,
+        destination_name=entry.name,
+        destination_ns=DEFAULT_NAMESPACE,
+        id=source.legacy_id,
+        jwt=entry.jwt,
+        meta=source.legacy_meta if source.legacy_id else entry.meta,
+        modify_index=entry.modify_index,
+        permissions=source.permissions,
+        precedence=source.precedence,
+        source_name=source.name,
+        source_ns=DEFAULT_NAMESPACE,
+        source_peer=source.peer,
+        source_sameness_group=source.sameness_group,
+        source_type=source.type,
+        updated_at=source.legacy_update_time or NO_TIME,
+    )
+    return replace(found, hash=_hash(found)) if found.id else found
+
+
+def _hash(intention: Intention) -> bytes:
+    """
+    The hash of all fields that a user can set in the legacy API. Secondary datacenters before Consul 1.9 detect changes
+    by it.
+    """
+    fields = (
+        *(
+            intention.id,
+            intention.description,
+            intention.source_ns,
+            intention.source_name,
+            intention.destination_ns,
+            intention.destination_name,
+        ),
+        *(intention.source_type, intention.action),
+    )
+    digest = blake2b("".join(fields).encode("utf-8", "surrogateescape"), digest_size=32)
+    digest.update(intention.precedence.to_bytes(8, "little"))
+    for key, value in sorted((intention.meta or {}).items()):
+        digest.update((key + value).encode("utf-8", "surrogateescape"))
+    return digest.digest()
+
+
+def _ordered(found: Iterable[Intention]) -> list[Intention]:
+    return sorted(found, key=precedence_order)
+
+
+def precedence_order(intention: Intention) -> tuple[int, str, str, str]:
+    """The key for sorting by precedence, the highest first, then by names."""
+    return -intention.precedence, intention.source_peer, intention.source_name, intention.destination_name

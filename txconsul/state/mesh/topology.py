@@ -1,0 +1,194 @@
+"""
+The topology of the mesh: the upstreams and downstreams of a service.
+
+A proxy lists the upstreams of its service. Transparent proxies, and services that support the mesh natively, can
+connect to any service that intentions allow. Clients outside the mesh connect through gateways.
+
+Departure: when a proxy is deleted, Consul forgets the upstream even if other proxies still list it; here only the
+registrations count.
+
+Source: Consul's internal UI endpoints and its documentation of transparent proxy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, cast
+
+from txconsul.connect.discovery_chain import HTTP_LIKE
+from txconsul.errors import InvalidRequest
+from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.services import NodeService
+from txconsul.records.ui import IntentionDecision, ServiceNeighbours, ServiceTopology, TopologySummary
+from txconsul.state.catalog.reads import Catalog
+from txconsul.state.catalog.service_summaries import summarize
+from txconsul.state.schema.tables import Tables, mesh_name, reached
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
+
+_REGISTERED = "proxy-registration"
+_BY_DEFAULT, _EXACTLY, _BY_ANY = "default-allow", "specific-intention", "wildcard-intention"
+_API_GATEWAY, _BOUND = "api-gateway", "bound-api-gateway"
+#: Kinds of services in the topology. Proxies are represented by their destination services.
+_SHOWN_KINDS = frozenset({"", "ingress-gateway", "api-gateway"})
+#: The servers' own service is never included.
+_SERVERS = "consul"
+
+
+def service_neighbours(store: Store, name: str, kind: str, default_allow: bool) -> ServiceNeighbours:
+    """
+    The upstreams and downstreams of a service, with their instances.
+
+    @param kind: the service's: empty, C{ingress-gateway} or C{api-gateway}.
+    @param default_allow: whether connections are allowed if no intention matches.
+    @raise InvalidRequest: the API gateway has no config entry.
+    """
+    tables = store.tables
+    own = [] if kind else _mesh_services(tables, name)
+    upstreams = dict.fromkeys(_behind(tables, name, kind) if kind else _upstreams(tables, name), _REGISTERED)
+    downstreams = dict.fromkeys((*_downstreams(tables, name), *_gateways_before(tables, name)), _REGISTERED)
+
+    def decide(source: str, destination: str) -> IntentionDecision:
+        return store.intentions.decision(_spelled(tables, source), _spelled(tables, destination), default_allow)
+
+    if any(_reaches_all(service) for service in own):
+        _add_allowed(upstreams, _reachable(tables), name, lambda other: decide(name, other))
+    _add_allowed(downstreams, _open_ended(tables), name, lambda other: decide(other, name))
+    return ServiceNeighbours(
+        metrics_protocol=_gateway_protocol(tables, name, kind) if kind else tables.gateways.protocol(name),
+        transparent_proxy=bool(own) and all(service.proxy.mode == "transparent" for service in own),
+        upstreams=_instances(store.catalog, upstreams),
+        upstream_sources=upstreams,
+        upstream_decisions={other: decide(name, other) for other in upstreams},
+        downstreams=_instances(store.catalog, downstreams),
+        downstream_sources=downstreams,
+        downstream_decisions={other: decide(other, name) for other in downstreams},
+    )
+
+
+def _spelled(tables: Tables, name: str) -> str:
+    """The registered spelling of a service's name, which intentions use."""
+    keys = tables.services_by_name.keys(name.lower())
+    return tables.services.rows[keys[0]].service if keys else name
+
+
+def _gateway_protocol(tables: Tables, name: str, kind: str) -> str:
+    """The common protocol of a gateway's listeners; C{tcp} if they differ, and empty if there is none."""
+    entry: Any = tables.config_entries.rows.get((kind, name.lower()))
+    if entry is None:
+        return ""
+    listeners = entry.listeners or ()
+    return "http" if listeners and all(listener.protocol in HTTP_LIKE for listener in listeners) else "tcp"
+
+
+def _behind(tables: Tables, name: str, kind: str) -> Iterable[str]:
+    """Names, in lower case, of a gateway's services."""
+    if kind != _API_GATEWAY:
+        return [row.service.name.lower() for row in tables.gateways.rows(name)]
+    entry: Any = tables.config_entries.rows.get((_BOUND, name.lower()))
+    if entry is None:
+        raise InvalidRequest("not an APIGateway")
+    return [service.lower() for service in entry.services or ()]
+
+
+def _gateways_before(tables: Tables, name: str) -> Iterator[str]:
+    """Names, in lower case, of the ingress and API gateways for a service."""
+    yield from tables.gateways.names("ingress-gateway", name.lower())
+    for key in tables.config_entries_by_kind.keys(_BOUND):
+        entry: Any = tables.config_entries.rows[key]
+        if name.lower() in [service.lower() for service in entry.services or ()]:
+            yield key[1]
+
+
+def service_topology(found: ServiceNeighbours) -> ServiceTopology:
+    """The topology as a summary."""
+    return ServiceTopology(
+        protocol=found.metrics_protocol,
+        transparent_proxy=found.transparent_proxy,
+        upstreams=_summaries(found.upstreams, found.upstream_sources, found.upstream_decisions),
+        downstreams=_summaries(found.downstreams, found.downstream_sources, found.downstream_decisions),
+    )
+
+
+def _mesh_services(tables: Tables, name: str) -> list[NodeService]:
+    return [tables.services.rows[key] for key in tables.services_by_mesh_name.keys(name.lower())]
+
+
+def _reaches_all(service: NodeService) -> bool:
+    return service.proxy.mode == "transparent" or service.connect.native
+
+
+def _upstreams(tables: Tables, name: str) -> Iterator[str]:
+    """Names, in lower case, of the upstreams listed by a service's proxies."""
+    for service in _mesh_services(tables, name):
+        yield from reached(service)
+
+
+def _downstreams(tables: Tables, name: str) -> Iterator[str]:
+    """Names, in lower case, of the services whose proxies list this one as upstream."""
+    for key in tables.services_by_upstream.keys(name.lower()):
+        reachable = mesh_name(tables.services.rows[key])
+        if reachable:
+            yield reachable.lower()
+
+
+def _reachable(tables: Tables) -> Iterator[str]:
+    """Names, in lower case, of all services that can receive connections."""
+    for kind, name in cast("Iterable[tuple[str, str]]", tables.services_by_kind_and_name.names()):
+        if kind == "typical":
+            yield name
+    for peer, name in tables.virtual_ips.rows:
+        if not peer:
+            yield name
+
+
+def _open_ended(tables: Tables) -> Iterator[str]:
+    """Names, in lower case, of the services that can connect to any other."""
+    for name in tables.services_by_mesh_name.names():
+        if any(_reaches_all(service) for service in _mesh_services(tables, str(name))):
+            yield str(name)
+
+
+def _add_allowed(
+    neighbours: dict[str, str], names: Iterable[str], own: str, decide: Callable[[str], IntentionDecision]
+) -> None:
+    """Add the services that intentions allow, even if only for some requests."""
+    for name in names:
+        if name in neighbours or name in (own.lower(), _SERVERS):
+            continue
+        decision = decide(name)
+        if decision.allowed or decision.has_permissions:
+            exact = _EXACTLY if decision.has_exact else _BY_ANY
+            neighbours[name] = _BY_DEFAULT if decision.default_allow and not decision.has_exact else exact
+
+
+def _instances(catalog: Catalog, names: Iterable[str]) -> tuple[CheckServiceNode, ...]:
+    """The instances of services and of their proxies."""
+    found: dict[tuple[str, str], CheckServiceNode] = {}
+    for name in names:
+        for instance in (*catalog.check_service_nodes(name)[1], *catalog.mesh_instances(name)[1]):
+            assert instance.node is not None and instance.service is not None
+            found[instance.node.node, instance.service.id] = instance
+    return tuple([found[key] for key in sorted(found)])
+
+
+_UNDECIDED = IntentionDecision()
+
+
+def _summaries(
+    instances: Iterable[CheckServiceNode] | None,
+    sources: Mapping[str, str] | None,
+    decisions: Mapping[str, IntentionDecision] | None,
+) -> tuple[TopologySummary, ...]:
+    """Summaries of services by name, each with the source of the relation. Names are case-insensitive."""
+    known = {name.lower(): source for name, source in (sources or {}).items()}
+    decided = {name.lower(): decision for name, decision in (decisions or {}).items()}
+    shown = [
+        summary.summary(
+            TopologySummary, intention=decided.get(summary.name.lower(), _UNDECIDED), source=known[summary.name.lower()]
+        )
+        for summary in summarize(instances or ()).values()
+        if summary.kind in _SHOWN_KINDS and summary.name.lower() in known
+    ]
+    return tuple(sorted(shown, key=lambda summary: summary.name))  # type: ignore[arg-type]

@@ -1,0 +1,1 @@
+"""The tables of the state, and the indexes that follow their changes."""

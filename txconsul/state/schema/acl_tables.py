@@ -1,0 +1,128 @@
+"""The tables of the ACL system."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+from txconsul.records.acl.builtin_policies import SERVICE_TEMPLATE
+from txconsul.records.acl.objects import ACLAuthMethod, ACLBindingRule, ACLLink, ACLPolicy, ACLRole, ACLToken
+from txconsul.records.raft.log import NO_TIME
+from txconsul.state.db.sorted_rows import OrderedRows
+from txconsul.state.db.table import Index, Journal, Table
+from txconsul.state.db.uuid_keys import digits
+from txconsul.state.db.watches import Key, table
+
+#: The position of the instant in a time's 15 bytes. Sorting these bytes sorts the times.
+_INSTANT = slice(1, 13)
+
+
+class Expiring:
+    """Indexes the tokens that expire by their expiration time, local and global ones separately."""
+
+    def __init__(self) -> None:
+        #: The secrets, by instant and secret.
+        self._ordered: dict[bool, OrderedRows[str]] = {False: OrderedRows(), True: OrderedRows()}
+
+    def move(self, secret: str, before: ACLToken | None, after: ACLToken | None) -> None:
+        """A token changed."""
+        if before is not None and expires(before):
+            self._ordered[before.local].discard(_place(secret, before))
+        if after is not None and expires(after):
+            self._ordered[after.local].put(_place(secret, after), secret)
+
+    def first(self, *, local: bool) -> bytes | None:
+        """The instant at which the next token expires, as 12 of a time's 15 bytes; None if there is none."""
+        key = next(iter(self._ordered[local]), None)
+        return None if key is None else key[: _INSTANT.stop - _INSTANT.start]
+
+    def before(self, instant: bytes, *, local: bool) -> Iterator[str]:
+        """The secrets of tokens that expire before a time (its 15 bytes), the earliest first."""
+        bound = instant[_INSTANT]
+        for key in self._ordered[local]:
+            if key[: len(bound)] >= bound:
+                return
+            yield key[len(bound) :].decode("utf-8", "surrogateescape")
+
+
+def expires(token: ACLToken) -> bool:
+    """Whether the token has an expiration time."""
+    return token.expiration_time not in (None, NO_TIME)
+
+
+def _place(secret: str, token: ACLToken) -> bytes:
+    assert token.expiration_time is not None
+    return token.expiration_time[_INSTANT] + secret.encode("utf-8", "surrogateescape")
+
+
+class ACLTables:
+    """
+    Policies, roles and binding rules are stored by the digits of their ids, tokens by their secrets, auth methods by
+    their names in lower case. Answers about a table have the table's index, so each table has one watch key.
+    """
+
+    def __init__(self, journal: Journal) -> None:
+        self.policies_by_name: Index[str, ACLPolicy] = Index(lambda key, policy: (policy.name.lower(),))
+        self.policies: Table[str, ACLPolicy] = Table(
+            "acl-policies", journal, indexes=(self.policies_by_name,), touches=_touching("acl-policies")
+        )
+        self.roles_by_name: Index[str, ACLRole] = Index(lambda key, role: (role.name.lower(),))
+        self.roles_by_policy: Index[str, ACLRole] = Index(lambda key, role: _linked(role.policies))
+        self.roles: Table[str, ACLRole] = Table(
+            "acl-roles", journal, indexes=(self.roles_by_name, self.roles_by_policy), touches=_touching("acl-roles")
+        )
+        self.tokens_by_accessor: Index[str, ACLToken] = Index(lambda key, token: (digits(token.accessor_id),))
+        self.tokens_by_policy: Index[str, ACLToken] = Index(lambda key, token: _linked(token.policies))
+        self.tokens_by_role: Index[str, ACLToken] = Index(lambda key, token: _linked(token.roles))
+        self.tokens_by_auth_method: Index[str, ACLToken] = Index(
+            lambda key, token: (token.auth_method.lower(),) if token.auth_method else ()
+        )
+        self.tokens_by_service: Index[str, ACLToken] = Index(_services)
+        self.tokens: Table[str, ACLToken] = Table(
+            "acl-tokens",
+            journal,
+            indexes=(
+                self.tokens_by_accessor,
+                self.tokens_by_policy,
+                self.tokens_by_role,
+                self.tokens_by_auth_method,
+                self.tokens_by_service,
+            ),
+            touches=_touching("acl-tokens"),
+        )
+        self.expiring = Expiring()
+        self.tokens.follow(self.expiring)
+        self.auth_methods: Table[str, ACLAuthMethod] = Table(
+            "acl-auth-methods", journal, touches=_touching("acl-auth-methods")
+        )
+        self.binding_rules_by_auth_method: Index[str, ACLBindingRule] = Index(
+            lambda key, rule: (rule.auth_method.lower(),)
+        )
+        self.binding_rules: Table[str, ACLBindingRule] = Table(
+            "acl-binding-rules",
+            journal,
+            indexes=(self.binding_rules_by_auth_method,),
+            touches=_touching("acl-binding-rules"),
+        )
+
+    def all(self) -> tuple[Table[str, Any], ...]:
+        """Every table."""
+        return (self.tokens, self.policies, self.roles, self.binding_rules, self.auth_methods)
+
+
+def _touching(name: str) -> Callable[[str, object, object], tuple[Key, ...]]:
+    touched = (table(name),)
+    return lambda key, before, after: touched
+
+
+def _linked(links: Iterable[ACLLink] | None) -> tuple[str, ...]:
+    return tuple(dict.fromkeys([digits(link.id) for link in links or ()]))
+
+
+def _services(secret: str, token: ACLToken) -> tuple[str, ...]:
+    """The service names of a token, from both kinds of identities."""
+    names = [identity.service_name.lower() for identity in token.service_identities or ()]
+    for policy in token.templated_policies or ():
+        if policy.template_name == SERVICE_TEMPLATE and policy.template_variables is not None:
+            names.append(policy.template_variables.name.lower())
+    return tuple(dict.fromkeys(filter(None, names)))

@@ -1,0 +1,266 @@
+"""
+The relation between gateways and services, from the gateways' config entries and the catalog.
+
+A terminating gateway represents services outside the mesh, so its instances are included in the answers about them. An
+ingress gateway gives clients outside the mesh access to services inside. Both may have a wildcard: all services outside
+the mesh, or all inside.
+
+Source: Consul's documentation of both kinds of gateways and of C{/v1/catalog/gateway-services}. Departure: in Consul's
+table, the services of a gateway can depend on whether they or the gateway's entry were written first; here they do not.
+Only the service kind does, which is derived from the indexes, see L{Gateways._kind}.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from txconsul.connect.discovery_chain import Chain
+from txconsul.errors import InvalidRequest
+from txconsul.records.catalog.services import NodeService
+from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
+from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
+from txconsul.records.config_entry.terminating_gateway import TerminatingGatewayConfigEntry
+from txconsul.records.mesh.gateway_service import GatewayService
+from txconsul.records.mesh.virtual_ip import ServiceName
+
+if TYPE_CHECKING:
+    from txconsul.state.schema.tables import Pair, Tables
+
+INGRESS, TERMINATING = IngressGatewayConfigEntry.KIND, TerminatingGatewayConfigEntry.KIND
+#: The wildcard for all services.
+ANY = "*"
+#: The servers' own service, which gateways never have.
+_CONSUL = "consul"
+
+
+def led_to(entry: ConfigEntry) -> tuple[Pair, ...]:
+    """The gateway's kind and the name, in lower case, of each service in its entry, including L{ANY}."""
+    if isinstance(entry, TerminatingGatewayConfigEntry):
+        names = [service.name for service in entry.services or ()]
+    elif isinstance(entry, IngressGatewayConfigEntry):
+        names = [service.name for listener in entry.listeners or () for service in listener.services or ()]
+    else:
+        return ()
+    return tuple(dict.fromkeys([(entry.KIND, name.lower()) for name in names]))
+
+
+class Gateways:
+    """Computes the relation from the tables; nothing is stored."""
+
+    def __init__(self, tables: Tables) -> None:
+        self._tables = tables
+
+    def names(self, kind: str, service: str) -> list[str]:
+        """
+        The gateways of a kind for a service, by their names in lower case.
+
+        @param service: its name in lower case.
+        """
+        by_service = self._tables.gateways_by_service
+        keys = by_service.keys((kind, service))
+        if (kind, ANY) in by_service and self._is_led_to(kind, service):
+            keys = sorted({*keys, *by_service.keys((kind, ANY))})
+        return [name for _, name in keys]
+
+    def instances(self, kind: str, service: str) -> list[Pair]:
+        """
+        The instances of these gateways, by their keys in the table of services. As in Consul, any service with the name
+        of a gateway's entry counts.
+        """
+        by_name = self._tables.services_by_name
+        return [key for name in self.names(kind, service) for key in by_name.keys(name)]
+
+    def services(self, gateway: str) -> Iterable[str]:
+        """The services of the terminating gateways with a name, by their names in lower case."""
+        return self.stood_for(self._tables.config_entries.rows.get((TERMINATING, gateway.lower())))
+
+    def stood_for(self, entry: Any) -> Iterable[str]:
+        """
+        The services, in lower case, that terminating gateways represent because of an entry: those of the gateway
+        itself or, if a gateway has a wildcard, a service that is not in the catalog.
+        """
+        if isinstance(entry, TerminatingGatewayConfigEntry):
+            named = {name for _, name in led_to(entry)}
+            return named | self._all(TERMINATING).keys() if ANY in named else named
+        if isinstance(entry, ServiceConfigEntry) and entry.destination is not None:
+            return (entry.name.lower(),) if (TERMINATING, ANY) in self._tables.gateways_by_service else ()
+        return ()
+
+    def is_linked(self, service: str) -> bool:
+        """Whether any running gateway has a service, by its name in lower case."""
+        return any(self.instances(kind, service) for kind in (INGRESS, TERMINATING))
+
+    def shown_with(self, entry: Any) -> Iterator[str]:
+        """The gateways and services, in lower case, whose lists change with an entry."""
+        if isinstance(entry, (IngressGatewayConfigEntry, TerminatingGatewayConfigEntry)):
+            yield entry.name.lower()
+            named = {name for _, name in led_to(entry)}
+            yield from named | self._all(entry.KIND).keys() if ANY in named else named
+        elif isinstance(entry, (ServiceConfigEntry, ProxyConfigEntry)):
+            yield from self._open()
+
+    def changed_by(self, service: NodeService) -> Iterator[str]:
+        """The same for an instance that is added or removed."""
+        for kind in (INGRESS, TERMINATING):
+            yield from self.shown_with(self._tables.config_entries.rows.get((kind, service.service.lower())))
+        yield from self._open()
+
+    def _open(self) -> list[str]:
+        """Gateways with a wildcard."""
+        by_service = self._tables.gateways_by_service
+        return [name for kind in (INGRESS, TERMINATING) for _, name in by_service.keys((kind, ANY))]
+
+    def rows(self, gateway: str) -> list[GatewayService]:
+        """The services of a gateway; none without an entry."""
+        for kind in (INGRESS, TERMINATING):
+            entry = self._tables.config_entries.rows.get((kind, gateway.lower()))
+            if entry is not None:
+                return list(self._rows(entry, kind))
+        return []
+
+    def all_rows(self) -> list[GatewayService]:
+        """The services of all gateways."""
+        if not self._tables.gateways_by_service:
+            return []
+        names = [name for kind, name in self._tables.config_entries.rows if kind in (INGRESS, TERMINATING)]
+        return [row for name in sorted(names) for row in self.rows(name)]
+
+    def _rows(self, entry: Any, kind: str) -> Iterator[GatewayService]:
+        """For a service that is listed by name, its own settings count, not those of the wildcard."""
+        given = list(_ways(entry))
+        named = {(row.service.name.lower(), row.port) for row in given}
+        for row in given:
+            if row.service.name != ANY:
+                name = row.service.name.lower()
+                yield replace(
+                    row, service_kind=self._kind(row, name), modify_index=max(row.modify_index, self._since(name))
+                )
+                continue
+            for name, spelling in self._all(kind).items():
+                if (name, row.port) in named or (kind == INGRESS and self.protocol(spelling) != row.protocol):
+                    continue
+                index = max(row.modify_index, self._since(name))
+                expanded = replace(row, service=ServiceName(name=spelling), from_wildcard=True)
+                yield replace(expanded, service_kind=self._kind(expanded, name), create_index=index, modify_index=index)
+
+    def protocol(self, service: str) -> str:
+        """The protocol of a service; empty if its entries are inconsistent."""
+        rows = self._tables.config_entries.rows
+        try:
+            return Chain(service, lambda kind, name: rows.get((kind, name.lower()))).protocol
+        except InvalidRequest:
+            return ""
+
+    def _all(self, kind: str) -> dict[str, str]:
+        """The services that a wildcard of this kind of gateway includes: name in lower case -> original name."""
+        tables = self._tables
+        listed = "typical" if kind == TERMINATING else "connect-enabled"
+        found = {}
+        by_kind: Any = tables.services_by_kind_and_name
+        for key in by_kind.names():
+            if key[0] == listed and self._is_led_to(kind, key[1]):
+                service = tables.services.rows[by_kind.keys(key)[0]]
+                proxied = service.kind == "connect-proxy"
+                found[key[1]] = service.proxy.destination_service_name if proxied else service.service
+        if kind == TERMINATING:
+            for key in tables.config_entries_by_kind.keys("service-defaults"):
+                entry: Any = tables.config_entries.rows[key]
+                if entry.destination is not None:
+                    found.setdefault(key[1], entry.name)
+        return dict(sorted(found.items()))
+
+    def _is_led_to(self, kind: str, service: str) -> bool:
+        """Whether a wildcard includes this service."""
+        tables = self._tables
+        if service == _CONSUL:
+            return False
+        if kind == INGRESS:
+            return service in tables.services_by_mesh_name
+        rows = tables.services.rows
+        for key in tables.services_by_name.keys(service):
+            if not rows[key].kind and not rows[key].connect.native:
+                return True
+        return self._is_destination(service)
+
+    def _is_destination(self, service: str) -> bool:
+        entry: Any = self._tables.config_entries.rows.get(("service-defaults", service))
+        return entry is not None and entry.destination is not None
+
+    def _kind(self, row: GatewayService, service: str) -> str:
+        """
+        The service kind in Consul's table: C{service}, C{destination} or empty. Consul determines it when the service
+        or its entry is written, and, if a terminating gateway lists the service by name, when the gateway's entry is
+        written. A later registration of the service only updates the first gateway that lists it. For a wildcard,
+        sidecar proxies count as their service.
+        """
+        tables = self._tables
+        rows, entry = tables.services.rows, row.modify_index
+        own = [rows[key] for key in tables.services_by_name.keys(service)]
+        written = []
+        if row.from_wildcard or self._is_first(row, service):
+            written = [instance.modify_index for instance in own if not instance.kind]
+        if row.from_wildcard:
+            written += [rows[key].modify_index for key in tables.services_by_mesh_name.keys(service)]
+        names_it = row.gateway_kind == TERMINATING and not row.from_wildcard
+        if any(index > entry for index in written) or (
+            names_it and any(instance.create_index < entry for instance in own)
+        ):
+            return "service"
+        if self._is_destination(service):
+            defaults = tables.config_entries.rows["service-defaults", service]
+            return "destination" if row.gateway_kind == TERMINATING or defaults.modify_index > entry else ""
+        return ""
+
+    def _is_first(self, row: GatewayService, service: str) -> bool:
+        """Whether a row is the first one of its service, sorted by gateway name and port."""
+        own = row.gateway.name.lower()
+        if min([*self.names(INGRESS, service), *self.names(TERMINATING, service)], default=own) != own:
+            return False
+        entry = self._tables.config_entries.rows[row.gateway_kind, own]
+        return row.port == min([way.port for way in _ways(entry) if way.service.name.lower() in (service, ANY)])
+
+    def _since(self, service: str) -> int:
+        """The index at which a service was first registered; 0 if it is not registered."""
+        tables = self._tables
+        keys = tables.services_by_name.keys(service)
+        if keys:
+            return min([tables.services.rows[key].create_index for key in keys])
+        return (
+            tables.config_entries.rows["service-defaults", service].modify_index if self._is_destination(service) else 0
+        )
+
+
+def _ways(entry: Any) -> Iterator[GatewayService]:
+    """The services of an entry, one row each."""
+    common = {
+        "gateway": ServiceName(name=entry.name),
+        "gateway_kind": entry.KIND,
+        "create_index": entry.modify_index,
+        "modify_index": entry.modify_index,
+    }
+    if isinstance(entry, TerminatingGatewayConfigEntry):
+        for service in entry.services or ():
+            yield GatewayService(
+                service=ServiceName(name=service.name),
+                auto_host_rewrite=not service.disable_auto_host_rewrite,
+                ca_file=service.ca_file,
+                cert_file=service.cert_file,
+                key_file=service.key_file,
+                sni=service.sni,
+                **common,
+            )
+        return
+    for listener in entry.listeners or ():
+        for service in listener.services or ():
+            yield GatewayService(
+                service=ServiceName(name=service.name),
+                hosts=service.hosts,
+                port=listener.port,
+                protocol=listener.protocol,
+                **common,
+            )

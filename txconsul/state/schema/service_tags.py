@@ -1,0 +1,89 @@
+"""
+All services with the tags of their instances, as in the catalog's list of services.
+
+The list is long, and blocking queries request it after each change, although a change affects one name. So the tags of
+each name are cached until one of its instances changes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from txconsul.records.catalog.services import NodeService
+from txconsul.state.schema.catalog_order import Services
+
+Pair = tuple[str, str]
+
+#: Instances whose tags are read in one step: a few hundred microseconds of work.
+STEP_ROWS = 1000
+
+
+class ServiceTags:
+    """Follows the table of services."""
+
+    __slots__ = ("_changed", "_names", "_services", "_shown", "_spellings")
+
+    def __init__(self, services: Services) -> None:
+        self._services = services
+        self._shown: dict[str, list[str]] = {}
+        #: The sorted names; None if they must be sorted again.
+        self._names: list[str] | None = []
+        #: Name in lower case -> the spellings of its instances.
+        self._spellings: dict[str, list[str]] = {}
+        self._changed: set[str] = set()
+
+    def move(self, key: Pair, before: NodeService | None, after: NodeService | None) -> None:
+        """A service changed."""
+        if before is not None and after is not None and (before.service, before.tags) == (after.service, after.tags):
+            return
+        for service in (before, after):
+            if service is not None:
+                self._changed.add(service.service.lower())
+
+    def making(self) -> Iterator[None]:
+        """Steps that prepare L{all}, so that it returns at once. Later changes are excepted."""
+        for name in [*self._changed]:
+            yield from self._renewing(name)
+            yield
+        if self._names is None:
+            self._names = sorted(self._shown)
+            yield
+
+    def all(self) -> dict[str, list[str]]:
+        """C{name -> tags}, sorted by name; the tags without duplicates, in the order of the instances."""
+        for name in [*self._changed]:
+            self._renew(name)
+        shown = self._shown
+        if self._names is None:
+            self._names = sorted(shown)
+        return {name: shown[name] for name in self._names}
+
+    def _renew(self, name: str) -> None:
+        for _ in self._renewing(name):
+            pass
+
+    def _renewing(self, name: str) -> Iterator[None]:
+        """
+        Compute the tags of a name again if it has changed, in steps. If it changes meanwhile, it stays marked as
+        changed.
+        """
+        if name not in self._changed:
+            return
+        self._changed.remove(name)
+        tags: dict[str, dict[str, None]] = {}
+        for place, (_, service) in enumerate(self._services.of_name(name), 1):
+            found = tags.get(service.service)
+            if found is None:
+                found = tags[service.service] = {}
+            if service.tags:
+                found.update(dict.fromkeys(service.tags))
+            if place % STEP_ROWS == 0:
+                yield
+        before, shown = self._spellings.pop(name, []), self._shown
+        for spelling in before:
+            del shown[spelling]
+        if tags:
+            self._spellings[name] = list(tags)
+            shown.update((spelling, list(found)) for spelling, found in tags.items())
+        if before != list(tags):
+            self._names = None

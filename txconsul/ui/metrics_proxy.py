@@ -1,0 +1,68 @@
+"""
+C{/v1/internal/ui/metrics-proxy/}: the web UI reads the metrics of services from another server, such as Prometheus.
+
+The agent sends the requests itself, and only to the configured address and paths.
+
+Source: Consul's documentation of C{ui_config.metrics_proxy}.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from posixpath import normpath
+from urllib.parse import quote, unquote, urlsplit
+
+from twisted.internet.defer import Deferred
+from twisted.logger import Logger
+
+from txconsul.api.request_dispatch import API
+from txconsul.api.route_definition import IGNORED, Action, Call, Route, done
+from txconsul.errors import BadRequest, NotFound
+from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.records.catalog.requests import DCSpecificRequest
+
+#: Sends a GET to a URL. The result is the status, the content type and the body.
+Fetch = Callable[[str], Deferred[tuple[int, str, bytes]]]
+
+_PATH = b"/v1/internal/ui/metrics-proxy/"
+
+_log = Logger("txconsul.http")
+
+
+def _not_configured(api: API, call: Call, request: Request) -> Response:
+    raise NotFound("Metrics proxy is not enabled")
+
+
+#: Where the UI is enabled without a server of metrics.
+NO_METRICS = Route(_PATH, {"GET": Action(_not_configured, tenancy=IGNORED)})
+
+
+def metrics_route(base_url: str, paths: Collection[str], fetch: Fetch) -> Route:
+    """
+    The route of the proxy.
+
+    @param base_url: where the metrics are.
+    @param paths: those that may be requested; empty for all below the base URL.
+    """
+    base = urlsplit(base_url)
+
+    def forward(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+        path = normpath(f"{base.path}/{call.path_suffix.decode('utf-8', 'replace')}").replace("//", "/")
+        if paths and path not in paths:
+            _log.error("metrics proxy: path is not allowed: path={path} path_allowlist={paths}", path=path, paths=paths)
+            return Response(403, api.settings.common_head)
+        if not f"{path}/".startswith(f"{base.path.rstrip('/')}/"):
+            raise BadRequest("Invalid path.")
+        given = request.target.partition(b"?")[2].decode("latin-1").split("&")
+        query = "&".join(part for part in given if unquote(part.partition("=")[0]) != "token")  # it is for the agent
+        url = base._replace(path=quote(path), query=query).geturl()
+        allowed = api.door.call("UI.MayReadMetrics", DCSpecificRequest(), call.context)
+        return done(api, allowed, call, lambda api, call, _: fetch(url).addCallback(answer, api))  # type: ignore[arg-type, return-value]
+
+    def answer(fetched: tuple[int, str, bytes], api: API) -> Response:
+        status, kind, body = fetched
+        head = b"X-Content-Type-Options: nosniff\r\nContent-Type: %b\r\n" % kind.encode("latin-1", "replace")
+        return Response(status, api.settings.common_head + head, body)
+
+    return Route(_PATH, {"GET": Action(forward, tenancy=IGNORED)})

@@ -1,0 +1,1 @@
+"""Many streams in one connection, by the yamux protocol."""

@@ -1,0 +1,283 @@
+"""
+A yamux session on a connection.
+
+As with other cores (L{txconsul.driver}), its outputs are handled at the end of the turn, so that all data of a turn is
+sent together. After received data, they are handled immediately, since nothing else in that turn can affect them.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import Any, Protocol
+
+from twisted.internet.interfaces import IDelayedCall, IPushProducer, IReactorTime
+from twisted.internet.protocol import Protocol as BaseProtocol
+from twisted.internet.protocol import connectionDone
+from twisted.logger import Logger
+from twisted.protocols.policies import TimeoutMixin
+from twisted.python.failure import Failure
+from zope.interface import implementer
+
+from txconsul.driver import Alarm
+from txconsul.yamux.session import Broken, Closed, Ended, Flushed, GoneAway, Opened, Received, Send, Session
+from txconsul.yamux.stream import Stream
+
+#: Seconds after which a connection is closed if no data could be sent, as in yamux (ConnectionWriteTimeout).
+WRITE_TIMEOUT = 10.0
+#: Maximum size of one write to the transport. Each completed write shows that the connection works.
+_PIECE_BYTES = 1 << 18
+#: Maximum size of unsent frames. Above it, reading is paused, so that responses to the other side do not accumulate.
+#: Data that waits for a stream's window does not count.
+UNSENT_BYTES_MAX = 16 << 20
+
+_log = Logger()
+
+
+class Receiver(Protocol):
+    """Handles the events of a stream."""
+
+    def received(self, data: bytes) -> None:
+        """Data was received. L{Multiplex.consumed} must be called for it, to open the window again."""
+
+    def ended(self) -> None:
+        """The other side has ended its direction."""
+
+    def flushed(self) -> None:
+        """The unsent data has been sent."""
+
+    def broken(self, why: str) -> None:
+        """The stream was lost. No other method is called after this."""
+
+
+def _refuse(stream: Stream) -> Receiver | None:
+    return None
+
+
+def _ignore(*_: object) -> None:
+    """The default for unused callbacks."""
+
+
+@implementer(IPushProducer)
+class Multiplex(TimeoutMixin, BaseProtocol):
+    """
+    One side of a multiplexed connection.
+
+    @ivar session: the core. After direct calls to it, L{schedule_drain} must be called.
+    @ivar held_up: the connection has unsent data. Callers that can wait should not write more now.
+    """
+
+    transport: Any
+    session: Session
+
+    def __init__(
+        self,
+        clock: IReactorTime,
+        client: bool,
+        *,
+        accept: Callable[[Stream], Receiver | None] = _refuse,
+        gone_away: Callable[[], object] = _ignore,
+        closed: Callable[[str], object] = _ignore,
+    ) -> None:
+        """
+        @param client: this side opened the connection.
+        @param accept: returns the receiver for a stream that the other side opened; None refuses it.
+        @param gone_away: called when the other side accepts no new streams.
+        @param closed: called once with the reason when the session has ended.
+        """
+        self.held_up = False
+        self._clock = clock
+        self._client = client
+        self._accept = accept
+        self._gone_away = gone_away
+        self._closed = closed
+        self._alarm = Alarm(clock, self._rung)
+        self._soon: IDelayedCall | None = None
+        self._draining = False
+        self._unsent: deque[bytes] = deque()
+        self._unsent_bytes = 0
+        self._reading = True
+        self.callLater = clock.callLater  # type: ignore[assignment, method-assign]
+        self._closing = False
+        self._lost = False
+
+    # ---- streams ----
+
+    def open(self, receiver: Receiver) -> Stream:
+        """Open a stream. @raise SessionOver: this is not possible any more."""
+        stream = self.session.open(self._clock.seconds())
+        stream.receiver = receiver
+        self.schedule_drain()
+        return stream
+
+    def write(self, stream: Stream, data: bytes) -> None:
+        """Send data on a stream; see L{Session.write}."""
+        self.session.write(stream, data)
+        self.schedule_drain()
+
+    def consumed(self, stream: Stream, size: int) -> None:
+        """This many received bytes were handled, for flow control."""
+        self.session.consumed(stream, size)
+        self.schedule_drain()
+
+    def end(self, stream: Stream) -> None:
+        """End this side's direction of a stream."""
+        self.session.end(stream, self._clock.seconds())
+        self.schedule_drain()
+
+    def reset(self, stream: Stream) -> None:
+        """Abort a stream. Its receiver gets no more calls."""
+        stream.receiver = None
+        self.session.reset(stream, self._clock.seconds())
+        self.schedule_drain()
+
+    def close(self, why: str = "") -> None:
+        """Close the session."""
+        self.session.close(why)
+        self.schedule_drain()
+
+    def schedule_drain(self) -> None:
+        """The core had input: handle its outputs at the end of this turn."""
+        if self._soon is None and not self._draining and not self._lost:
+            self._soon = self._clock.callLater(0, self._turn_ends)
+
+    # ---- the connection ----
+
+    def connectionMade(self) -> None:
+        """See L{BaseProtocol}."""
+        self.session = Session(self._client, self._clock.seconds())
+        self.transport.registerProducer(self, True)
+        self._alarm.set(self.session.next_deadline())
+
+    def dataReceived(self, data: bytes) -> None:
+        """See L{BaseProtocol}."""
+        self.session.receive(data, self._clock.seconds())
+        self._drain()
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:
+        """See L{BaseProtocol}."""
+        self._closing = self._lost = True
+        self.setTimeout(None)
+        self._unsent.clear()
+        self.session.lost()
+        self._drain()
+        if self._soon is not None:
+            self._soon.cancel()
+            self._soon = None
+
+    def pauseProducing(self) -> None:
+        """See L{IPushProducer}: the connection's send buffer is full."""
+        self.held_up = True
+        if not self._closing:
+            self.setTimeout(WRITE_TIMEOUT)
+
+    def resumeProducing(self) -> None:
+        """See L{IPushProducer}: the send buffer has space again."""
+        self.held_up = False
+        self.setTimeout(None)
+        self._send_unsent()
+        if self.held_up or self._closing:
+            return
+        for stream in list(self.session.streams.values()):
+            if stream.receiver is not None:
+                stream.receiver.flushed()
+        self.schedule_drain()
+
+    def stopProducing(self) -> None:
+        """See L{IPushProducer}: the connection ends, and L{connectionLost} follows."""
+
+    # ---- outputs ----
+
+    def _turn_ends(self) -> None:
+        self._soon = None
+        self._drain()
+
+    def _rung(self) -> None:
+        self.session.wake(self._clock.seconds())
+        self._drain()
+
+    def _drain(self) -> None:
+        if self._draining:
+            return
+        self._draining = True
+        try:
+            while output := self.session.take_output():
+                for item in output:
+                    self._carry_out(item)
+            self._alarm.set(self.session.next_deadline())
+        except Exception:
+            _log.failure("a multiplexed connection failed")
+            self.transport.abortConnection()
+        finally:
+            self._draining = False
+
+    def _carry_out(self, output: Any) -> None:
+        kind = type(output)
+        if kind is Received:
+            receiver = output.stream.receiver
+            if receiver is not None:
+                receiver.received(output.data)
+        elif kind is Send:
+            self._send(output.data)
+        elif kind is Opened:
+            receiver = self._accept(output.stream)
+            if receiver is None:
+                self.session.reset(output.stream, self._clock.seconds())
+            else:
+                output.stream.receiver = receiver
+                self.session.accept(output.stream)
+        elif kind is Ended:
+            if output.stream.receiver is not None:
+                output.stream.receiver.ended()
+        elif kind is Flushed:
+            if output.stream.receiver is not None:
+                output.stream.receiver.flushed()
+        elif kind is Broken:
+            receiver, output.stream.receiver = output.stream.receiver, None
+            if receiver is not None:
+                receiver.broken(output.why)
+        elif kind is GoneAway:
+            self._gone_away()
+        elif kind is Closed:
+            self._close(output.why)
+
+    def _send(self, data: bytes) -> None:
+        if not self._unsent and not self.held_up and len(data) <= _PIECE_BYTES:
+            self.transport.write(data)
+            return
+        for begin in range(0, len(data), _PIECE_BYTES):
+            self._unsent.append(data[begin : begin + _PIECE_BYTES])
+        self._unsent_bytes += len(data)
+        self._send_unsent()
+
+    def _send_unsent(self) -> None:
+        unsent = self._unsent
+        while unsent and not self.held_up:
+            data = unsent.popleft()
+            self._unsent_bytes -= len(data)
+            self.transport.write(data)
+        reading = self._unsent_bytes < UNSENT_BYTES_MAX
+        if reading is not self._reading and not self._closing:
+            self._reading = reading
+            if reading:
+                self.transport.resumeProducing()
+            else:
+                self.transport.pauseProducing()
+
+    def _close(self, why: str) -> None:
+        """The session has ended. Close the connection when all data is sent, or after a timeout."""
+        self._alarm.cancel()
+        if not self._closing:
+            self._closing = True
+            self.transport.unregisterProducer()
+            if self._unsent:
+                self.transport.abortConnection()
+            else:
+                self.transport.loseConnection()
+                if not self.held_up:
+                    self.setTimeout(WRITE_TIMEOUT)
+        self._closed(why)
+
+    def timeoutConnection(self) -> None:
+        """See L{TimeoutMixin}: the other side does not read."""
+        self.transport.abortConnection()
