@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ast
 import sys
+from collections import Counter
 from collections.abc import Iterator
 from functools import cache
 from graphlib import CycleError, TopologicalSorter
@@ -18,95 +19,40 @@ from twisted.trial.unittest import SynchronousTestCase
 
 PACKAGE = Path(__file__).resolve().parent.parent / "txconsul"
 
-#: Module (or package) of ours -> its layer. The longest name that fits counts.
-LAYERS = {
-    "txconsul": 0,  # the version
-    "txconsul.records": 0,
-    "txconsul.codec": 0,
-    "txconsul.language": 0,
-    "txconsul.interfaces": 0,
-    "txconsul.metrics": 0,
-    "txconsul.errors": 0,
-    "txconsul.raft": 1,
-    "txconsul.serf": 1,
-    "txconsul.swim": 1,
-    "txconsul.state": 1,
-    "txconsul.acl": 1,
-    "txconsul.caching": 1,
-    "txconsul.watches": 1,
-    "txconsul.connect": 1,
-    "txconsul.xds": 1,
-    "txconsul.http.body_reader": 1,
-    "txconsul.http.parser": 1,
-    "txconsul.http.request": 1,
-    "txconsul.dns.message": 1,
-    "txconsul.rpc.raft.decoding": 1,
-    "txconsul.rpc.raft.encoding": 1,
-    "txconsul.yamux.stream": 1,
-    "txconsul.rpc.router": 1,
-    "txconsul.yamux.session": 1,
-    "txconsul.rpc.call": 1,
-    "txconsul.net": 2,
-    "txconsul.children": 2,
-    "txconsul.storage": 2,
-    "txconsul.process": 3,
-    "txconsul.driver": 3,
-    "txconsul.consensus": 3,
-    "txconsul.gossip": 3,
-    "txconsul.rpc": 3,
-    "txconsul.endpoints": 4,
-    "txconsul.http": 5,
-    "txconsul.dns": 5,
-    "txconsul.rpc_api.grpc_methods": 5,
-    "txconsul.rpc_api.bodies": 5,
-    "txconsul.rpc_api.config_entry_bodies": 5,
-    "txconsul.rpc_api.forwarder": 5,
-    "txconsul.rpc_api.methods": 5,
-    "txconsul.rpc_api.endpoint": 5,
-    "txconsul.rpc_api.remote_errors": 5,
-    "txconsul.rpc_api.replies": 5,
-    "txconsul.rpc_api.requests": 5,
-    "txconsul.rpc_api.health_subscriptions": 5,
-    "txconsul.agent": 6,
-    "txconsul.leader": 6,
-    "txconsul.providers": 6,
-    "txconsul.proxy": 6,
-    "txconsul.simulation": 6,
-    "txconsul.testing": 6,
-    "txconsul.cli": 6,
-    "txconsul.client": 6,
-    "txconsul.tap": 6,
-    "txconsul.__main__": 6,
-    "txconsul.gossip.tap": 6,
+#: The packages of each layer. A module outside of packages counts as one.
+PACKAGES = {
+    0: ["records", "codec", "language", "interfaces", "metrics", "errors"],
+    1: ["raft", "serf", "swim", "state", "acl", "caching", "watches", "connect", "xds"],
+    2: ["net", "children", "storage"],
+    3: ["process", "driver", "consensus", "gossip", "rpc", "yamux", "grpc", "http"],
+    4: ["door", "endpoints"],
+    5: ["api", "ui", "dns", "rpc_api"],
+    6: ["agent", "leader", "providers", "proxy", "simulation", "testing", "cli", "client", "tap", "__main__"],
 }
+LAYERS = {name: number for number, names in PACKAGES.items() for name in names}
 
-#: Packages of ours that a layer may import, beside itself.
-MAY = {
-    0: {0},
-    1: {0},
-    2: {0},
-    3: {0, 1, 2, 3},
-    4: {0, 4},
-    5: {0, 4, 5},
-    6: {0, 1, 2, 3, 4, 5, 6},
-}
+#: The layers that a layer may import.
+MAY = {0: {0}, 1: {0}, 2: {0}, 3: {0, 1, 2, 3}, 4: {0, 4}, 5: {0, 4, 5}, 6: {0, 1, 2, 3, 4, 5, 6}}
 
-#: What a module may import beyond its layer's rule.
+#: What a package may import beyond its layer's rule.
 BEYOND = {
-    "txconsul.xds": {"txconsul.connect"},
-    "txconsul.serf": {"txconsul.swim"},
-    "txconsul.state": {"txconsul.connect"},
-    "txconsul.rpc.raft.decoding": {"txconsul.raft"},
-    "txconsul.rpc.raft.encoding": {"txconsul.raft"},
-    "txconsul.endpoints": {
-        *("txconsul.acl", "txconsul.caching.entry", "txconsul.connect", "txconsul.driver"),
-        *("txconsul.serf.coordinate", "txconsul.state"),
-    },
-    "txconsul.http": {"txconsul.driver", "txconsul.http.parser", "txconsul.http.request"},
-    "txconsul.rpc_api.config_entry_bodies": {"txconsul.driver"},
-    "txconsul.rpc_api.replies": {"txconsul.driver"},
-    "txconsul.dns": {"txconsul.dns.message"},
+    "serf": ["swim"],
+    "state": ["connect"],
+    "xds": ["connect"],
+    "door": ["acl", "connect", "driver", "serf", "state"],
+    "endpoints": ["acl", "caching", "connect", "serf", "state"],
+    "api": ["driver", "http"],
+    "ui": ["http"],
+    "rpc_api": ["driver", "grpc", "rpc"],
 }
+
+#: The cores of protocols in higher layers. They are as pure as layer 1.
+CORES = {
+    *("dns.message", "http.body_reader", "http.parser", "http.request", "yamux.session", "yamux.stream"),
+    *("rpc.call", "rpc.router", "rpc.raft.decoding", "rpc.raft.encoding"),
+}
+#: The most modules in one folder.
+MODULES_MAX = 25
 
 #: Nothing that could do I/O, read the clock or use randomness.
 IMPURE = {"time", "os", "socket", "asyncio", "select", "subprocess", "threading", "tempfile", "pathlib", "io"}
@@ -127,20 +73,22 @@ def modules() -> dict[str, Path]:
 
 
 def package(module: str) -> str:
-    """The package below C{txconsul} that a module is in; a module that is in none is its own."""
-    return ".".join(module.split(".")[:2])
+    """The package below C{txconsul} that a module is in; empty for C{txconsul} itself."""
+    return module.partition(".")[2].partition(".")[0]
 
 
 def layer(module: str) -> int:
     """The layer of a module of ours."""
-    name = module
-    while name not in LAYERS:
-        name = name.rpartition(".")[0]
-        if not name:
-            raise AssertionError(f"{module} has no layer")
-    if name == "txconsul" and module != "txconsul":
-        raise AssertionError(f"{module} is in no room of the architecture: give it a layer")
-    return LAYERS[name]
+    return LAYERS[package(module)] if package(module) else 0
+
+
+def own_imports() -> Iterator[tuple[str, str, int]]:
+    """Each import of ours: the importing module, the imported one, and the line."""
+    known = modules()
+    for module, path in known.items():
+        for name, line in imports(path):
+            if name.partition(".")[0] == "txconsul":
+                yield module, name if name in known else name.rpartition(".")[0], line
 
 
 def _runs(node: ast.AST) -> Iterator[ast.AST]:
@@ -168,51 +116,47 @@ def imports(path: Path) -> list[tuple[str, int]]:
 class LayerTests(SynchronousTestCase):
     """The import rules of the architecture."""
 
-    def test_everyModuleHasALayer(self) -> None:
-        """Every module belongs to a layer."""
-        for module in modules():
-            layer(module)
+    def test_everyPackageHasALayer(self) -> None:
+        """The table lists exactly the packages that exist."""
+        self.assertEqual({package(module) for module in modules()} - {""}, set(LAYERS))
 
     def test_layersLookDown(self) -> None:
         """A module imports from its own package and from the layers that its layer may see, nothing else of ours."""
-        known = modules()
-        wrong = []
-        for module, path in known.items():
-            mine = layer(module)
-            own = package(module)
-            beyond = BEYOND.get(own, set()) | BEYOND.get(module, set())
-            for name, line in imports(path):
-                if not name.startswith("txconsul"):
-                    continue
-                target = name if name in known else name.rpartition(".")[0]
-                if target == own or target.startswith(own + "."):
-                    continue
-                if layer(target) in MAY[mine] or any(target == one or target.startswith(one + ".") for one in beyond):
-                    continue
-                wrong.append(f"{path.name}:{line}: {module} (layer {mine}) imports {target} (layer {layer(target)})")
+        wrong = [
+            f"{module}:{line} (layer {layer(module)}) imports {target} (layer {layer(target)})"
+            for module, target, line in own_imports()
+            if layer(target) not in MAY[layer(module)]
+            and package(target) not in (package(module), *BEYOND.get(package(module), ()))
+        ]
         self.assertEqual(wrong, [])
 
-    def test_noCirclesBetweenPackages(self) -> None:
-        """There are no import cycles between packages. A module outside of packages counts as one."""
-        known = modules()
+    def test_noCycles(self) -> None:
+        """The modules and subpackages of a folder do not import each other in a cycle, also not inside functions."""
         imported: dict[str, dict[str, str]] = {}
-        for module, path in known.items():
-            own = package(module)
-            for name, line in imports(path):
-                target = package(name if name in known else name.rpartition(".")[0])
-                if target.startswith("txconsul.") and target != own:
-                    imported.setdefault(own, {})[target] = f"{module}:{line} imports {name}"
+        for module, target, line in own_imports():
+            own, other = module.split("."), target.split(".")
+            for depth, names in enumerate(zip(own, other, strict=False), 1):
+                if names[0] != names[1]:
+                    edges = imported.setdefault(".".join(own[:depth]), {})
+                    edges[".".join(other[:depth])] = f"{module}:{line} imports {target}"
+                    break
         try:
             TopologicalSorter(imported).prepare()
         except CycleError as error:
-            circle = error.args[1][::-1]  # each package imports the one after it
-            self.fail("\n".join(imported[one][other] for one, other in pairwise(circle)))
+            cycle = error.args[1][::-1]  # each imports the one after it
+            self.fail("\n".join(imported[first][second] for first, second in pairwise(cycle)))
+
+    def test_foldersAreSmall(self) -> None:
+        """A folder with more modules gets subpackages."""
+        sizes = Counter(path.parent for path in modules().values() if path.name != "__init__.py")
+        self.assertEqual([folder for folder, size in sizes.items() if size > MODULES_MAX], [])
 
     def test_pureModulesArePure(self) -> None:
-        """Layers 0 and 1 use no I/O, no clock and no randomness. They get these as arguments."""
+        """Layers 0 and 1, and the cores, use no I/O, no clock and no randomness. They get these as arguments."""
         wrong = []
+        self.assertLessEqual({f"txconsul.{core}" for core in CORES}, set(modules()))
         for module, path in modules().items():
-            mine = layer(module)
+            mine = 1 if module.removeprefix("txconsul.") in CORES else layer(module)
             if mine > 1:
                 continue
             for name, line in imports(path):
@@ -256,9 +200,9 @@ class LayerTests(SynchronousTestCase):
         users = {
             package(module)
             for module, path in modules().items()
-            if any(package(name) == "txconsul.client" for name, _ in imports(path))
+            if any(name.startswith("txconsul.client.") for name, _ in imports(path))
         }
-        self.assertEqual(users, {"txconsul.client"})
+        self.assertEqual(users, {"client"})
 
     def test_noShapelessNames(self) -> None:
         """No module has a name that fits everything."""
@@ -274,12 +218,11 @@ class LayerTests(SynchronousTestCase):
 
 def table() -> str:
     """The layers as a table for the documentation."""
-    rows = ["| layer | modules | may import |", "|---|---|---|"]
-    for number in sorted(MAY):
-        names = [name.removeprefix("txconsul.") for name, one in LAYERS.items() if one == number and name != "txconsul"]
-        below = ", ".join(str(one) for one in sorted(MAY[number]) if one != number) or "-"
-        beyond = dict.fromkeys(", ".join(sorted(more)) for own, more in BEYOND.items() if LAYERS[own] == number)
-        rows.append(f"| {number} | {', '.join(names)} | {below}{''.join('; ' + one for one in beyond)} |")
+    rows = ["| layer | packages | may import |", "|---|---|---|"]
+    for number, names in PACKAGES.items():
+        layers = ", ".join(map(str, sorted(MAY[number])))
+        beyond = "".join(f"; {name} also {', '.join(BEYOND[name])}" for name in names if name in BEYOND)
+        rows.append(f"| {number} | {', '.join(names)} | {layers}{beyond} |")
     return "\n".join(rows)
 
 

@@ -118,8 +118,8 @@ class ILogStore(Interface):
         """
         Append entries after the newest one. They are durable when L{sync} has fired.
 
-        @param entries: a list of L{txconsul.records.raft.log.Entry}, kept by reference. The first entry of an empty log may
-            have any index.
+        @param entries: a list of L{txconsul.records.raft.log.Entry}, kept by reference. The first entry of an empty log
+            may have any index.
         @raise GapInLog: the first index is not the newest plus one. Nothing was appended.
         @raise DiskFull: there is no space. Nothing was appended; the caller may retry later.
         @raise DiskFailed: an earlier write or sync failed; the store refuses all further work.
@@ -217,7 +217,8 @@ class ISnapshotSink(Interface):
         """
         Make the snapshot durable. It becomes the newest, and surplus old ones are deleted.
 
-        @return: a Deferred firing with its L{txconsul.records.operator.snapshot.SnapshotMeta}; the sync runs in a thread.
+        @return: a Deferred firing with its L{txconsul.records.operator.snapshot.SnapshotMeta}; the sync runs in a
+            thread.
         """
 
     def abort():
@@ -235,7 +236,9 @@ class ISnapshotStore(Interface):
         """
 
     def list():
-        """@return: a list of L{txconsul.records.operator.snapshot.SnapshotMeta}, newest first, without incomplete ones."""
+        """
+        @return: a list of L{txconsul.records.operator.snapshot.SnapshotMeta}, newest first, without incomplete ones.
+        """
 
     def open(id):
         """

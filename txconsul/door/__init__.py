@@ -1,1 +1,1 @@
-"""The door, through which every request passes: tokens, routing, blocking queries, cached reads and rate limits."""
+"""What every request passes: tokens, routing, blocking queries, cached reads and rate limits (layer 4)."""

@@ -1,1 +1,1 @@
-"""What can be asked, and the one door through which it is asked (layer 4)."""
+"""The methods that requests call, by feature (layer 4)."""

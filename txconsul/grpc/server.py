@@ -81,7 +81,7 @@ DEFAULT_KEEPALIVE = Keepalive()
 _PRINTABLE = " !\"#$&'()*+,/:;<=>?@[\\]^`{|}"
 _HEADERS = [(":status", "200"), ("content-type", "application/grpc")]
 
-_log = Logger()
+_log = Logger("txconsul.rpc")
 
 
 class Status(IntEnum):

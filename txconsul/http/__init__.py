@@ -1,1 +1,1 @@
-"""The HTTP API (layer 5): translates HTTP requests into RPC requests, and their results into HTTP responses."""
+"""An HTTP/1.1 server, which knows nothing of Consul (layer 3)."""

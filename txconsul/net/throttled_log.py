@@ -12,7 +12,7 @@ INTERVAL = 60.0
 #: Maximum number of subjects. When it is reached, new subjects are not logged until old ones expire.
 SUBJECTS_MAX = 1024
 
-_log = Logger()
+_log = Logger("txconsul.rpc")
 
 
 class ThrottledLog:

@@ -1,5 +1,1 @@
-"""
-The server port: RPC between agents, with many calls on one connection.
-
-L{yamux} and L{call} do no I/O; the other modules connect them to an L{INetwork<txconsul.interfaces.INetwork>}.
-"""
+"""The server port: calls between agents, Raft and snapshots (layer 3)."""

@@ -31,7 +31,7 @@ _PIECE_BYTES = 1 << 18
 #: Data that waits for a stream's window does not count.
 UNSENT_BYTES_MAX = 16 << 20
 
-_log = Logger()
+_log = Logger("txconsul.rpc")
 
 
 class Receiver(Protocol):

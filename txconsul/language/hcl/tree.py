@@ -1,8 +1,8 @@
 """
 Parse HCL 1 to a tree of items with keys and values.
 
-L{txconsul.language.hcl.values} makes plain values from it. The tree also has positions, the notation of numbers, and which
-keys are labels.
+L{txconsul.language.hcl.values} makes plain values from it. The tree also has positions, the notation of numbers, and
+which keys are labels.
 
 Source: the HCL 1 syntax specification (github.com/hashicorp/hcl).
 """

@@ -2,8 +2,8 @@
 Parse Go's regular expressions.
 
 The syntax is RE2's: no back references and no look-around, so that matching takes time proportional to the length of
-the text. L{txconsul.language.regexp.matching} finds whether there is a match, L{txconsul.language.regexp.groups} the text of
-its groups.
+the text. L{txconsul.language.regexp.matching} finds whether there is a match, L{txconsul.language.regexp.groups} the
+text of its groups.
 
 Departures: of Unicode's classes, only general categories (C{\\p{L}}, C{\\pN}, C{\\p{Any}}) are supported, not scripts.
 Patterns may nest C{DEPTH_MAX} groups instead of a thousand.

@@ -3,7 +3,8 @@ Keeps the catalog and the Raft servers consistent with the gossip pool.
 
 It checks all members when leadership is gained and then every minute, and a single member when gossip reports a change.
 
-Source: Consul's documentation of its architecture; see L{txconsul.leader.catalog.member_registration} for the registrations.
+Source: Consul's documentation of its architecture; see L{txconsul.leader.catalog.member_registration} for the
+registrations.
 """
 
 from __future__ import annotations

@@ -8,9 +8,9 @@ deletion. A registration that changes nothing keeps all indexes.
 Source: Consul's documentation of the catalog HTTP API and of blocking queries.
 
 Departures: the topology of the mesh and the services of gateways are computed from registrations and config entries
-(L{txconsul.state.mesh.topology}, L{txconsul.state.schema.gateways}), not stored in tables of their own. The instances through which
-a service is reachable in the mesh have an index too. If a check moves to another instance, the index of its previous
-instance changes.
+(L{txconsul.state.mesh.topology}, L{txconsul.state.schema.gateways}), not stored in tables of their own. The instances
+through which a service is reachable in the mesh have an index too. If a check moves to another instance, the index of
+its previous instance changes.
 """
 
 from __future__ import annotations
