@@ -2,7 +2,7 @@
 Connects a core without I/O to the reactor: it collects the core's outputs at the end of each reactor turn, carries them
 out in order, and sets one timer.
 
-A core has C{wake(now)}, C{next_deadline()} and C{take_output()} (docs, architecture). All inputs of one reactor turn
+A core has C{wake(now)}, C{next_deadline()} and C{take_output()}. All inputs of one reactor turn
 are handled together at its end. This gives batches (group commit, several messages in one packet) without extra code.
 """
 

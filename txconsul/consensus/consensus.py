@@ -294,8 +294,9 @@ class Consensus(Status):
 
     def receive_snapshot(self, sender: str, message: raft.InstallSnapshot) -> ISnapshotReceiver:
         """
-        A snapshot from the server C{sender} starts to arrive. @return: the receiver for its bytes, even if the snapshot
-        is not needed.
+        A snapshot from the server C{sender} starts to arrive.
+
+        @return: the receiver for its bytes, even if the snapshot is not needed.
         """
         if self._driver is None or self._stopped:
             return DiscardedSnapshot()

@@ -30,7 +30,6 @@ class LeadershipTransfer:
         self._term = 0
 
     def begin(self, to: str | None) -> Deferred[None]:
-        """See L{Consensus.transfer_leadership<txconsul.consensus.Consensus.transfer_leadership>}."""
         if self._wanted is not None:
             return fail(Unavailable("a leadership transfer is in progress"))
         try:

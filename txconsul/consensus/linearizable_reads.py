@@ -25,8 +25,9 @@ class ReadBarriers:
 
     def add(self, ticket: int) -> Deferred[None]:
         """
-        Add a read with its ticket from the core. @return: a Deferred firing when it may be served, or failing with
-        L{NoLeader}.
+        Add a read with its ticket from the core.
+
+        @return: a Deferred firing when it may be served, or failing with L{NoLeader}.
         """
         waiting: Deferred[None] = Deferred()
         self._asked[ticket] = waiting

@@ -96,7 +96,6 @@ class SnapshotTransfer:
             self.take().addErrback(lambda failure: self.log.warn("Cannot write a snapshot: {why}", why=failure.value))
 
     def take(self) -> Deferred[SnapshotMeta]:
-        """See L{Consensus.snapshot<txconsul.consensus.Consensus.snapshot>}."""
         index = self._applying.applied
         if self._stopped or self._replacing is not None or self._applying.keeps_state:
             return fail(Unavailable("the state is being replaced"))

@@ -234,7 +234,6 @@ class IncomingSnapshot:
         self._over = False
 
     def write(self, data: bytes) -> None:
-        """See L{ISnapshotReceiver.write}."""
         if self._over:
             return
         self._size += len(data)
@@ -247,7 +246,6 @@ class IncomingSnapshot:
             self.lost()
 
     def finished(self) -> None:
-        """See L{ISnapshotReceiver.finished}."""
         if self._over:
             return
         if self._size != self.message.size:
@@ -267,7 +265,6 @@ class IncomingSnapshot:
         self._whole(self, sink)
 
     def lost(self) -> None:
-        """See L{ISnapshotReceiver.lost}."""
         if self._over:
             return
         self._over = True

@@ -35,7 +35,11 @@ class Recovery(Protocol):
 
 
 class Stored(NamedTuple):
-    """The stored state of a server. @ivar meta: of its newest snapshot; index 0 if there is none."""
+    """
+    The stored state of a server.
+
+    @ivar meta: of its newest snapshot; index 0 if there is none.
+    """
 
     term: int
     vote: str
@@ -80,7 +84,6 @@ class Startup:
         self._wall = wall
 
     async def run(self, bootstrap: Configuration | None, recovery: Recovery | None) -> Stored:
-        """See L{Consensus.start<txconsul.consensus.Consensus.start>}."""
         term, vote = self._stable_store.load()
         meta = self._snapshots.newest()
         if meta is not None:

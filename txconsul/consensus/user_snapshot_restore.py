@@ -25,7 +25,11 @@ class UserRestore:
         self.holds_writes = False
 
     def write(self, data: bytes, record: object) -> Deferred[Any]:
-        """Propose a write later. @return: as C{Consensus.propose}."""
+        """
+        Propose a write later.
+
+        @return: as C{Consensus.propose}.
+        """
         waiting: Deferred[Any] = Deferred()
         self._writes.append((data, record, waiting))
         return waiting

@@ -65,7 +65,11 @@ class SnapshotFile:
         self._append(self.state.receive(event))
 
     def tick(self, l_times: tuple[int, int, int]) -> None:
-        """Write the Lamport clocks, if they have changed. @param l_times: those of C{SerfNode.l_times}."""
+        """
+        Write the Lamport clocks, if they have changed.
+
+        @param l_times: those of C{SerfNode.l_times}.
+        """
         lines = self.state.tick(l_times[0] - 1, l_times[2] - 1)
         if lines:
             self._append(lines)

@@ -34,7 +34,6 @@ class KeyQueries:
         self._running: dict[tuple[int, int], tuple[KeyResults, Deferred[KeyResults]]] = {}
 
     def start(self, operation: str, key: bytes, relay_factor: int) -> Deferred[KeyResults]:
-        """See L{GossipPool.change_keys<txconsul.gossip.pool.GossipPool.change_keys>}."""
         query, parameters = _QUERIES[operation], QueryParameters(relay_factor=relay_factor)
 
         def begin(node: SerfNode, now: float) -> Deferred[KeyResults]:
@@ -51,7 +50,11 @@ class KeyQueries:
         return started
 
     def add_response(self, answer: QueryAnswer) -> bool:
-        """A member has responded to a query. @return: whether it is a key query."""
+        """
+        A member has responded to a query.
+
+        @return: whether it is a key query.
+        """
         running = self._running.get(answer.key)
         if running is None:
             return False
@@ -63,7 +66,11 @@ class KeyQueries:
         return True
 
     def finish(self, ended: QueryEnded) -> bool:
-        """The time for responses is over. @return: whether it is a key query that still waited."""
+        """
+        The time for responses is over.
+
+        @return: whether it is a key query that still waited.
+        """
         running = self._running.pop(ended.key, None)
         if running is None:
             return False

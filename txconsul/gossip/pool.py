@@ -264,7 +264,11 @@ class GossipPool(Service):
         return joined
 
     def leave(self) -> Deferred[None]:
-        """Leave the pool gracefully. @return: a Deferred that fires when the service can be stopped."""
+        """
+        Leave the pool gracefully.
+
+        @return: a Deferred that fires when the service can be stopped.
+        """
         left: Deferred[None] = Deferred()
         self._left.append(left)
         self.do(lambda node, now: node.leave(now))
@@ -302,7 +306,11 @@ class GossipPool(Service):
             self.schedule_drain()
 
     def change_tags(self, tags: Mapping[str, str]) -> None:
-        """Replace this node's tags. @raise TagsTooLong: see L{txconsul.serf.tags.TagsTooLong}."""
+        """
+        Replace this node's tags.
+
+        @raise TagsTooLong: see L{txconsul.serf.tags.TagsTooLong}.
+        """
         self.do(lambda node, now: node.change_tags(tags, now))
 
     def fire(self, name: str, payload: bytes, *, coalesce: bool = True) -> None:

@@ -101,7 +101,11 @@ class GossipProtocol(DatagramProtocol):
 
     @inlineCallbacks
     def listen(self, host: str, wanted: int) -> Any:
-        """Listen on one port with TCP and UDP. @return: a Deferred of the port."""
+        """
+        Listen on one port with TCP and UDP.
+
+        @return: a Deferred of the port.
+        """
         quoted = host.replace(":", r"\:")
         for tries_left in reversed(range(_PORT_TRIES if wanted == 0 else 1)):
             streams = yield self._network.listen(f"tcp:{wanted}:interface={quoted}", StreamFactory(self))
@@ -118,7 +122,11 @@ class GossipProtocol(DatagramProtocol):
 
     @inlineCallbacks
     def close(self) -> Any:
-        """Close the ports, and abort the streams. @return: a Deferred that fires when nothing is received any more."""
+        """
+        Close the ports, and abort the streams.
+
+        @return: a Deferred that fires when nothing is received any more.
+        """
         for stream in list(self.streams):
             stream.abandon()
         for work in list(self._running):
@@ -134,7 +142,6 @@ class GossipProtocol(DatagramProtocol):
     # ---- packets ----
 
     def datagramReceived(self, datagram: bytes, addr: Any) -> None:
-        """See L{DatagramProtocol}."""
         node, (host, port) = self._pool.node, addr[:2]
         if node is None:
             return
@@ -203,7 +210,11 @@ class GossipProtocol(DatagramProtocol):
         return data
 
     def serve(self, request: StreamMessage) -> StreamMessage | None:
-        """A request was received on a stream. @return: the response, if there is one."""
+        """
+        A request was received on a stream.
+
+        @return: the response, if there is one.
+        """
         response: StreamMessage | None = self._pool.do(lambda node, now: node.serve(request, now))
         return response
 
@@ -250,16 +261,17 @@ class Stream(TimeoutMixin, Protocol):
         self.setTimeout(seconds)
 
     def connectionMade(self) -> None:
-        """See L{Protocol}."""
         self._owner.streams.add(self)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{Protocol}."""
         self._owner.streams.discard(self)
         self.setTimeout(None)
 
     def read(self, data: bytes) -> Steps[StreamMessage | None]:
-        """@return: the message, when it is complete. @raise BadGossip: see L{StreamReader.feed}."""
+        """
+        @return: the message, when it is complete.
+        @raise BadGossip: see L{StreamReader.feed}.
+        """
         self._received += len(data)
         self._is_reading = True
         try:
@@ -271,7 +283,6 @@ class Stream(TimeoutMixin, Protocol):
         return message
 
     def timeoutConnection(self) -> None:
-        """See L{TimeoutMixin}."""
         self.abandon()
 
     def abandon(self) -> None:
@@ -286,7 +297,6 @@ class IncomingStream(Stream):
     _is_served = False
 
     def dataReceived(self, data: bytes) -> None:
-        """See L{Protocol}."""
         if not self._is_served and not self._is_reading:
             self._owner.run(self._serve(data))
 
@@ -320,7 +330,6 @@ class StreamFactory(Factory):
         self._owner = owner
 
     def buildProtocol(self, addr: Any) -> Protocol | None:
-        """See L{Factory}."""
         if len(self._owner.streams) >= STREAMS_MAX:
             _log.warn("too many gossip streams: one from {peer} is refused", peer=addr)
             return None
@@ -337,7 +346,6 @@ class OutgoingStream(Stream):
         self._ended = False
 
     def connectionMade(self) -> None:
-        """See L{Protocol}."""
         super().connectionMade()
         if self._ended:
             self.transport.abortConnection()
@@ -352,7 +360,6 @@ class OutgoingStream(Stream):
             self.transport.loseConnection()
 
     def dataReceived(self, data: bytes) -> None:
-        """See L{Protocol}."""
         if not self._ended and not self._is_reading:
             self._owner.run(self._read_response(data))
 
@@ -368,7 +375,6 @@ class OutgoingStream(Stream):
             self.transport.loseConnection()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{Protocol}."""
         super().connectionLost(reason)
         if not self._is_reading:
             self._fail("EOF" if reason.check(ConnectionDone) else reason.getErrorMessage())
@@ -383,7 +389,6 @@ class OutgoingStream(Stream):
         return f"tcp [{host}]:{port}" if host.version == 6 else f"tcp {host}:{port}"
 
     def timeoutConnection(self) -> None:
-        """See L{TimeoutMixin}."""
         what = "dial" if self.transport is None else "read"
         self._fail(f"{what} {self._target()}: i/o timeout")
         self.abandon()

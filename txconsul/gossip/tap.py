@@ -82,7 +82,11 @@ class Options(UsageOptions):
     opt_j, opt_T = opt_join, opt_tag
 
     def postOptions(self) -> None:
-        """See L{UsageOptions}. @raise UsageError: an option is invalid."""
+        """
+        See L{UsageOptions}.
+
+        @raise UsageError: an option is invalid.
+        """
         host, port = _address(self["bind"])
         advertise = None if self["advertise"] is None else _address(self["advertise"])
         if advertise is None and ip_address(host).is_unspecified:
@@ -146,7 +150,6 @@ class PoolService(Service):
         self._retry = Alarm(network.clock, self._join)
 
     def startService(self) -> None:
-        """See L{Service}."""
         super().startService()
         opening = self.pool.open()
         opening.addCallbacks(lambda _: self._opened(), self._not_opened)
@@ -154,7 +157,11 @@ class PoolService(Service):
 
     @inlineCallbacks
     def stopService(self) -> Any:
-        """See L{Service}. @return: a Deferred that fires when the node has left."""
+        """
+        See L{Service}.
+
+        @return: a Deferred that fires when the node has left.
+        """
         super().stopService()
         self._retry.cancel()
         if self.pool.node is not None:
@@ -203,7 +210,6 @@ def _described(member: Member) -> str:
 
 
 def makeService(options: Options) -> IService:
-    """See L{twisted.application.service.IServiceMaker}."""
     from twisted.internet import reactor
 
     monotonic(reactor)

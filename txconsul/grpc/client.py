@@ -25,7 +25,11 @@ from txconsul.net.http.http2_state import GoingAway
 
 
 class CallFailed(TxconsulError):
-    """The server ended a call with an error. @ivar status: the gRPC status code."""
+    """
+    The server ended a call with an error.
+
+    @ivar status: the gRPC status code.
+    """
 
     def __init__(self, status: int, text: str) -> None:
         super().__init__(text)
@@ -76,7 +80,6 @@ class Call(HTTP2Connection):
     # ---- the connection ----
 
     def connectionMade(self) -> None:
-        """See L{HTTP2Connection}."""
         self.transport.registerProducer(self, True)
         super().connectionMade()
         self._number = self.http.get_next_available_stream_id()
@@ -97,19 +100,15 @@ class Call(HTTP2Connection):
         self.wake()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{HTTP2Connection}."""
         self._finish(CallLost(f"the connection was lost: {reason.getErrorMessage()}"))
 
     def failed(self, error: Exception | Failure) -> None:
-        """See L{HTTP2Connection}."""
         self._finish(CallLost(str(error)))
 
     def pauseProducing(self) -> None:
-        """See L{IPushProducer}."""
         self._is_paused = True
 
     def resumeProducing(self) -> None:
-        """See L{IPushProducer}."""
         self._is_paused = False
         self.wake()
 
@@ -124,7 +123,6 @@ class Call(HTTP2Connection):
     # ---- receiving ----
 
     def eventReceived(self, event: Any) -> None:
-        """See L{HTTP2Connection}."""
         match event:
             case DataReceived():
                 self._incoming.feed(event.data, event.flow_controlled_length)
@@ -209,12 +207,10 @@ class Question:
         return self
 
     def next(self) -> bytes | None:
-        """See L{Conversation}."""
         message, self._message = self._message, None
         return message
 
     def received(self, message: bytes) -> None:
-        """See L{Conversation}."""
         self.answer = message
 
     def finished(self) -> None:

@@ -167,7 +167,11 @@ class GRPCServer:
         port.protocols[FirstByte.GRPC] = self.protocol
 
     def protocol(self, address: Any) -> BaseProtocol:
-        """Return the protocol for a connection. @param address: of the client."""
+        """
+        Return the protocol for a connection.
+
+        @param address: of the client.
+        """
         return _Connection(self, address)
 
     def close(self) -> None:
@@ -255,7 +259,6 @@ class _Connection(TimeoutMixin, BaseProtocol):
     # ---- the connection ----
 
     def connectionMade(self) -> None:
-        """See L{BaseProtocol}."""
         self._server.connections.add(self)
         self._server.metrics.connected()
         self.transport.registerProducer(self, True)
@@ -264,7 +267,6 @@ class _Connection(TimeoutMixin, BaseProtocol):
         self.setTimeout(self._server.keepalive.interval)
 
     def dataReceived(self, data: bytes) -> None:
-        """See L{BaseProtocol}."""
         self._ping_sent = False
         if not self._held_up:
             self.setTimeout(self._server.keepalive.interval)
@@ -284,7 +286,6 @@ class _Connection(TimeoutMixin, BaseProtocol):
             self.close()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{BaseProtocol}."""
         self._server.connections.discard(self)
         self._server.metrics.connections.value -= 1
         self.setTimeout(None)
@@ -301,7 +302,6 @@ class _Connection(TimeoutMixin, BaseProtocol):
         self.setTimeout(WRITE_TIMEOUT)
 
     def resumeProducing(self) -> None:
-        """See L{IPushProducer}."""
         self._held_up = False
         self.transport.resumeProducing()
         self.setTimeout(self._server.keepalive.interval)

@@ -116,7 +116,6 @@ class HTTPConnection:
     # ---- transport events ----
 
     def makeConnection(self, transport: Any) -> None:
-        """See L{IProtocol}."""
         self.transport = transport
         self.factory.connected(self)
         transport.registerProducer(self, True)
@@ -127,7 +126,6 @@ class HTTPConnection:
         """See L{IProtocol}. L{makeConnection} does all of it."""
 
     def dataReceived(self, data: bytes) -> None:
-        """See L{IProtocol}."""
         if self._closing:
             self._lingered += len(data)
             if self._lingered > LINGER_BYTES_MAX:

@@ -51,17 +51,14 @@ class _Limited(HTTPConnection):
         self._responding: object = None
 
     def makeConnection(self, transport: Any) -> None:
-        """See L{HTTPConnection}."""
         super().makeConnection(transport)
         self._choose()
 
     def dataReceived(self, data: bytes) -> None:
-        """See L{HTTPConnection}."""
         super().dataReceived(data)
         self._choose()
 
     def connectionLost(self, reason: Failure = DONE) -> None:
-        """See L{HTTPConnection}."""
         super().connectionLost(reason)
         self._limit.stop(self)
 

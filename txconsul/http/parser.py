@@ -70,7 +70,11 @@ class _Block(Struct, gc=False):
     lines: int = 0
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        """Add a line. @raise RequestUnreadable: there are too many, or the body has a framing that is not supported."""
+        """
+        Add a line.
+
+        @raise RequestUnreadable: there are too many, or the body has a framing that is not supported.
+        """
         self.lines += 1
         if self.lines > HEADERS_MAX:
             raise RequestUnreadable(431)
@@ -143,7 +147,11 @@ class Rules:
         self.unfinished = 0
 
     def block(self, lines: bytes) -> _Block:
-        """Parse header lines, or return the cached result. @raise RequestUnreadable: see L{_parse_block}."""
+        """
+        Parse header lines, or return the cached result.
+
+        @raise RequestUnreadable: see L{_parse_block}.
+        """
         known = self._blocks.get(lines)
         if known is None:
             known = _parse_block(lines)
@@ -314,7 +322,11 @@ class RequestReader:
             request.sink.abandon()
 
     def _count(self, size: int) -> None:
-        """Count bytes that an unfinished request holds. @raise RequestUnreadable: they exceed the limit."""
+        """
+        Count bytes that an unfinished request holds.
+
+        @raise RequestUnreadable: they exceed the limit.
+        """
         rules = self._rules
         if not self._counted:
             rules.unfinished += 1
@@ -369,8 +381,9 @@ class RequestReader:
     @staticmethod
     def _normalise(request: Request) -> None:
         """
-        Replace an absolute target by its path. @raise RequestUnreadable: the target is not valid for the method (RFC
-        9112, 3.2).
+        Replace an absolute target by its path.
+
+        @raise RequestUnreadable: the target is not valid for the method (RFC 9112, 3.2).
         """
         if request.method == b"CONNECT":
             raise RequestUnreadable(405)

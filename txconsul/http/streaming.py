@@ -61,7 +61,11 @@ class Streaming:
             self.framing = b"Transfer-Encoding: chunked\r\n" if self._chunked else b""
 
     def send(self) -> bool:
-        """Write as much as the transport accepts and one turn allows. @return: whether the body is complete."""
+        """
+        Write as much as the transport accepts and one turn allows.
+
+        @return: whether the body is complete.
+        """
         if self._awaited is not None:
             return False
         connection = self._connection

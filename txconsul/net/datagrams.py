@@ -78,13 +78,11 @@ class UDPPort:
         self.lost = 0
 
     def startListening(self) -> None:
-        """See L{IListeningPort}."""
         self._open = True
         self._receiver.makeConnection(self)
         self._reactor.addReader(self)
 
     def stopListening(self) -> Deferred[None]:
-        """See L{IListeningPort}."""
         self.connectionLost(None)
         return succeed(None)
 
@@ -98,7 +96,6 @@ class UDPPort:
         self._receiver.doStop()
 
     def getHost(self) -> IPv4Address | IPv6Address:
-        """See L{IListeningPort}."""
         name = self._socket.getsockname()
         if self._socket.family == socket.AF_INET6:
             return IPv6Address("UDP", *name)
@@ -109,7 +106,6 @@ class UDPPort:
         return self._socket.fileno()
 
     def logPrefix(self) -> str:
-        """See L{ILoggingContext<twisted.internet.interfaces.ILoggingContext>}."""
         return type(self._receiver).__name__
 
     def doRead(self) -> None:

@@ -57,7 +57,6 @@ class DirectPort:
         self._open = False
 
     def startListening(self) -> None:
-        """See L{IListeningPort}."""
         self._open = True
         self._factory.doStart()
         self._reactor.addReader(self)
@@ -85,7 +84,6 @@ class DirectPort:
         self._factory.doStop()
 
     def getHost(self) -> Any:
-        """See L{IListeningPort}."""
         return address_of(self._socket.family, self._socket.getsockname())
 
     def fileno(self) -> int:
@@ -93,7 +91,6 @@ class DirectPort:
         return self._socket.fileno()
 
     def logPrefix(self) -> str:
-        """See L{ILoggingContext<twisted.internet.interfaces.ILoggingContext>}."""
         return type(self._factory).__name__
 
     def doRead(self) -> None:
@@ -165,7 +162,6 @@ class DirectNetwork:
         self._others = ReactorNetwork(reactor)
 
     def listen(self, description: str, factory: Any) -> Deferred[Any]:
-        """See L{INetwork}."""
         early = self._early.pop(description, None)
         if early is not None:
             return succeed(self._opened(early, factory))
@@ -177,19 +173,15 @@ class DirectNetwork:
         return self._others.listen(description, factory)
 
     def connect(self, description: str, factory: Any) -> Deferred[Any]:
-        """See L{INetwork}."""
         return self._others.connect(description, factory)
 
     def resolve(self, name: str) -> Deferred[str]:
-        """See L{INetwork}."""
         return self._others.resolve(name)
 
     def resolve_all(self, name: str) -> Deferred[list[str]]:
-        """See L{INetwork}."""
         return self._others.resolve_all(name)
 
     def datagrams(self, description: str, receiver: Any) -> Deferred[Any]:
-        """See L{INetwork}."""
         return maybeDeferred(self._datagrams, description, receiver)
 
     def _datagrams(self, description: str, receiver: Any) -> UDPPort:

@@ -205,7 +205,6 @@ class MemoryNetwork:
     """
 
     def __init__(self, wire: Wire, name: str, addresses: Iterable[str], clock: Any, paused: Callable[[], bool]) -> None:
-        """See L{Wire.host}."""
         self.wire = wire
         self.name = name
         self.clock = clock
@@ -287,7 +286,6 @@ class MemoryNetwork:
         return self.resolve_all(name).addCallback(lambda addresses: addresses[0])
 
     def resolve_all(self, name: str) -> Deferred[list[str]]:
-        """See L{INetwork}."""
         if isIPAddress(name) or isIPv6Address(name):
             return succeed([name])
         if name == "localhost":
@@ -313,7 +311,6 @@ class MemoryNetwork:
         return port
 
     def datagrams(self, description: str, receiver: Any) -> Deferred[Any]:
-        """See L{INetwork}."""
         return maybeDeferred(self._datagrams, description, receiver)
 
     def _datagrams(self, description: str, receiver: Any) -> DatagramPort:

@@ -49,7 +49,6 @@ class Port:
         self.open = False
 
     def startListening(self) -> None:
-        """See L{IListeningPort}."""
         self.network.bind(self)
         self.open = True
 
@@ -65,7 +64,6 @@ class Port:
         """Called when listening has ended."""
 
     def getHost(self) -> Any:
-        """See L{IListeningPort}."""
         if self.kind == "UNIX":
             return UNIXAddress(self.interface)
         return _address(self.kind, self.interface or "0.0.0.0", self.number)
@@ -79,12 +77,10 @@ class StreamPort(Port):
         self._factory = factory
 
     def startListening(self) -> None:
-        """See L{IListeningPort}."""
         super().startListening()
         self._factory.doStart()
 
     def stopped(self) -> None:
-        """See L{Port}."""
         self._factory.doStop()
 
     def accept(self, stream: MemoryStream) -> None:
@@ -117,12 +113,10 @@ class DatagramPort(Port):
         self.lost = 0
 
     def startListening(self) -> None:
-        """See L{IListeningPort}."""
         super().startListening()
         self._receiver.makeConnection(self)
 
     def stopped(self) -> None:
-        """See L{Port}."""
         self._receiver.doStop()
 
     def connect(self, host: str, port: int) -> None:

@@ -130,7 +130,6 @@ class MemoryStream:
             self._producer.pauseProducing()
 
     def writeSequence(self, data: Any) -> None:
-        """See L{ITCPTransport}."""
         self.write(b"".join(data))
 
     def _emit(self, data: bytes) -> None:
@@ -381,7 +380,6 @@ class MemoryStream:
     # ---- producers ----
 
     def registerProducer(self, producer: Any, streaming: bool) -> None:
-        """See L{IConsumer}."""
         if self._producer is not None:
             raise RuntimeError(f"cannot register producer {producer!r}: {self._producer!r} is registered")
         if self._lost or self._closing is not None:
@@ -394,7 +392,6 @@ class MemoryStream:
             self.network.clock.callLater(0, self._pull)
 
     def unregisterProducer(self) -> None:
-        """See L{IConsumer}."""
         self._producer = None
         self._producer_paused = False
 
@@ -433,17 +430,13 @@ class MemoryStream:
         return self._host
 
     def getTcpNoDelay(self) -> bool:
-        """See L{ITCPTransport}."""
         return self._options["no_delay"]
 
     def setTcpNoDelay(self, enabled: bool) -> None:
-        """See L{ITCPTransport}."""
         self._options["no_delay"] = bool(enabled)
 
     def getTcpKeepAlive(self) -> bool:
-        """See L{ITCPTransport}."""
         return self._options["keep_alive"]
 
     def setTcpKeepAlive(self, enabled: bool) -> None:
-        """See L{ITCPTransport}."""
         self._options["keep_alive"] = bool(enabled)

@@ -68,7 +68,6 @@ class _WriteQueue:
         self._serving = False  # all are sent when this is over
 
     def send(self, descriptor: Any) -> None:
-        """See L{Poller.send}."""
         if not self._sending and not self._serving:
             self._reactor.callLater(0, self._send_all)
         self._sending.append(descriptor)
@@ -118,7 +117,6 @@ class EpollPoller(_WriteQueue):
         return self._epoll.fileno()
 
     def logPrefix(self) -> str:
-        """See L{ILoggingContext<twisted.internet.interfaces.ILoggingContext>}."""
         return "poller"
 
     def doRead(self) -> None:

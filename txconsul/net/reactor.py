@@ -65,11 +65,9 @@ class _Addresses:
         """See L{IResolutionReceiver}."""
 
     def addressResolved(self, address: Any) -> None:
-        """See L{IResolutionReceiver}."""
         self._found[address.host] = None
 
     def resolutionComplete(self) -> None:
-        """See L{IResolutionReceiver}."""
         if self._found:
             self.addresses.callback(list(self._found))
         else:
@@ -88,19 +86,15 @@ class ReactorNetwork:
         self.clock = reactor
 
     def listen(self, description: str, factory: Any) -> Deferred[Any]:
-        """See L{INetwork}."""
         return maybeDeferred(lambda: serverFromString(self.clock, description).listen(factory))
 
     def connect(self, description: str, factory: Any) -> Deferred[Any]:
-        """See L{INetwork}."""
         return maybeDeferred(lambda: clientFromString(self.clock, description).connect(factory))
 
     def resolve(self, name: str) -> Deferred[str]:
-        """See L{INetwork}."""
         return self.resolve_all(name).addCallback(lambda addresses: addresses[0])
 
     def resolve_all(self, name: str) -> Deferred[list[str]]:
-        """See L{INetwork}."""
         if isIPAddress(name) or isIPv6Address(name):
             return succeed([name])
         try:
@@ -114,7 +108,6 @@ class ReactorNetwork:
         return found.addresses
 
     def datagrams(self, description: str, receiver: Any) -> Deferred[Any]:
-        """See L{INetwork}."""
         return maybeDeferred(self._datagrams, description, receiver)
 
     def _datagrams(self, description: str, receiver: Any) -> Any:

@@ -115,7 +115,6 @@ class Stream:
         return self._socket.fileno()
 
     def logPrefix(self) -> str:
-        """See L{ILoggingContext<twisted.internet.interfaces.ILoggingContext>}."""
         return type(self._protocol).__name__
 
     def doRead(self) -> Any:
@@ -180,7 +179,6 @@ class Stream:
             self._limit_unsent()
 
     def writeSequence(self, data: Any) -> None:
-        """See L{ITCPTransport}."""
         self.write(b"".join(data))
 
     def _limit_unsent(self) -> None:
@@ -281,7 +279,6 @@ class Stream:
     # ---- producers ----
 
     def registerProducer(self, producer: Any, streaming: bool) -> None:
-        """See L{IConsumer}."""
         if self._producer is not None:
             raise RuntimeError(f"cannot register producer {producer!r}: {self._producer!r} is registered")
         if self._lost:
@@ -296,7 +293,6 @@ class Stream:
             self._poller.change(self, self._reading, True)
 
     def unregisterProducer(self) -> None:
-        """See L{IConsumer}."""
         self._producer = None
         self._producer_paused = False
 
@@ -313,7 +309,6 @@ class Stream:
             self._poller.change(self, True, self._writing)
 
     def stopProducing(self) -> None:
-        """See L{IPushProducer}."""
         self.loseConnection()
 
     # ---- addresses and options ----
@@ -327,17 +322,13 @@ class Stream:
         return address_of(self._family, self._socket.getsockname())
 
     def getTcpNoDelay(self) -> bool:
-        """See L{ITCPTransport}."""
         return bool(self._socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY))
 
     def setTcpNoDelay(self, enabled: bool) -> None:
-        """See L{ITCPTransport}."""
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, enabled)
 
     def getTcpKeepAlive(self) -> bool:
-        """See L{ITCPTransport}."""
         return bool(self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE))
 
     def setTcpKeepAlive(self, enabled: bool) -> None:
-        """See L{ITCPTransport}."""
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, enabled)

@@ -61,7 +61,11 @@ class UnixSender:
         return self._socket is not None
 
     def send(self, message: bytes) -> bool:
-        """Send a message, now or later. @return: False if it is dropped: there is no receiver, or too much waits."""
+        """
+        Send a message, now or later.
+
+        @return: False if it is dropped: there is no receiver, or too much waits.
+        """
         with self._lock:
             if self._closed:
                 return False
@@ -106,7 +110,11 @@ class UnixSender:
         self._socket, self._sent_of_first = None, 0
 
     def _send_first(self) -> bool:
-        """Try to send the oldest message. @return: whether it has left the backlog."""
+        """
+        Try to send the oldest message.
+
+        @return: whether it has left the backlog.
+        """
         for _ in range(2):  # again, if the receiver was restarted
             if self._socket is None:
                 return False

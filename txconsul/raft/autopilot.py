@@ -64,7 +64,11 @@ class Settings(NamedTuple):
 
 
 class Known(NamedTuple):
-    """A server as gossip reports it. @ivar address: its Raft address, C{host:port}."""
+    """
+    A server as gossip reports it.
+
+    @ivar address: its Raft address, C{host:port}.
+    """
 
     id: str
     name: str
@@ -75,7 +79,9 @@ class Known(NamedTuple):
 
 class Stats(NamedTuple):
     """
-    What a server reports about itself. @ivar last_contact: seconds since its last contact with the leader, or L{NEVER}.
+    What a server reports about itself.
+
+    @ivar last_contact: seconds since its last contact with the leader, or L{NEVER}.
     """
 
     last_contact: float = 0.0
@@ -137,8 +143,9 @@ class ChangeKind(Enum):
 
 class Change(NamedTuple):
     """
-    One change. Several changes are carried out one after the other. @ivar name: the node name, if gossip has the
-    server.
+    One change. Several changes are carried out one after the other.
+
+    @ivar name: the node name, if gossip has the server.
     """
 
     kind: ChangeKind

@@ -166,7 +166,11 @@ class Membership:
     # ---- changes of the log ----
 
     def read(self, log: RaftLog) -> None:
-        """Read the configurations in the log after its snapshot. @raise Corrupt: one cannot be read."""
+        """
+        Read the configurations in the log after its snapshot.
+
+        @raise Corrupt: one cannot be read.
+        """
         first = log.base + 1
         while first <= log.last:
             for entry in log.entries(first, SCAN_ENTRIES, SCAN_BYTES):
@@ -181,7 +185,11 @@ class Membership:
         self._use()
 
     def truncate(self, after: int) -> bool:
-        """Entries after this index were removed. @return: whether an earlier configuration is in effect again."""
+        """
+        Entries after this index were removed.
+
+        @return: whether an earlier configuration is in effect again.
+        """
         kept = [each for each in self._history if each[0] <= after]
         if len(kept) == len(self._history) or not kept:
             return False
@@ -190,7 +198,11 @@ class Membership:
         return True
 
     def commit(self, index: int) -> bool:
-        """Entries up to this index are committed. @return: whether this committed the latest configuration."""
+        """
+        Entries up to this index are committed.
+
+        @return: whether this committed the latest configuration.
+        """
         was_changing = self.changing
         self._committed = max(self._committed, index)
         return was_changing and not self.changing

@@ -102,7 +102,11 @@ class _Reader:
         return self._header is not None or self._edges.held > 0
 
     def feed(self, data: bytes) -> None:
-        """Add received bytes. @raise BadMessage: the message is too large."""
+        """
+        Add received bytes.
+
+        @raise BadMessage: the message is too large.
+        """
         self._edges.feed(data)
 
     def _next(self) -> tuple[dict[Any, Any], bytes] | None:

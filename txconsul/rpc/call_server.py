@@ -110,7 +110,11 @@ class CallServer:
         self._pending += 1
 
     def end(self, result: Any = None) -> Any:
-        """What L{begin} has counted is over. @return: the argument, so that this can be a callback."""
+        """
+        What L{begin} has counted is over.
+
+        @return: the argument, so that this can be a callback.
+        """
         self._pending -= 1
         return result
 
@@ -473,7 +477,6 @@ class _Connection:
             self._server.complain(self._peer, "session", why)
 
     def go_away(self) -> None:
-        """See L{CallServer.go_away}."""
         self.multiplex.session.go_away()
         self.multiplex.schedule_drain()
 
@@ -489,23 +492,18 @@ class _StreamChannel:
 
     @property
     def held_up(self) -> bool:
-        """See L{_Channel}."""
         return self._multiplex.held_up or bool(self._stream.unsent)
 
     def write(self, data: bytes) -> None:
-        """See L{_Channel}."""
         self._multiplex.write(self._stream, data)
 
     def consumed(self, size: int) -> None:
-        """See L{_Channel}."""
         self._multiplex.consumed(self._stream, size)
 
     def end(self) -> None:
-        """See L{_Channel}."""
         self._multiplex.end(self._stream)
 
     def abandon(self, why: str) -> None:
-        """See L{_Channel}."""
         self._multiplex.reset(self._stream)
 
 
@@ -523,12 +521,10 @@ class _Single(BaseProtocol):
         self._reading = True
 
     def connectionMade(self) -> None:
-        """See L{BaseProtocol}."""
         self._server.active.add(self)
         self.transport.registerProducer(self, True)
 
     def dataReceived(self, data: bytes) -> None:
-        """See L{BaseProtocol}."""
         self._unconsumed += len(data)
         self._serving.received(data)
         if self._unconsumed > INITIAL_WINDOW and self._reading:
@@ -536,23 +532,19 @@ class _Single(BaseProtocol):
             self.transport.pauseProducing()
 
     def readConnectionLost(self) -> None:
-        """See L{IHalfCloseableProtocol}."""
         self._serving.ended()
 
     def writeConnectionLost(self) -> None:
         """See L{IHalfCloseableProtocol}."""
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{BaseProtocol}."""
         self._server.active.discard(self)
         self._serving.broken("connection lost")
 
     def pauseProducing(self) -> None:
-        """See L{IPushProducer}."""
         self.held_up = True
 
     def resumeProducing(self) -> None:
-        """See L{IPushProducer}."""
         self.held_up = False
         self._serving.flushed()
 
@@ -562,23 +554,19 @@ class _Single(BaseProtocol):
     # ---- L{_Channel} ----
 
     def write(self, data: bytes) -> None:
-        """See L{_Channel}."""
         self.transport.write(data)
 
     def consumed(self, size: int) -> None:
-        """See L{_Channel}."""
         self._unconsumed -= size
         if not self._reading and self._unconsumed <= INITIAL_WINDOW:
             self._reading = True
             self.transport.resumeProducing()
 
     def end(self) -> None:
-        """See L{_Channel}."""
         self.transport.unregisterProducer()
         self.transport.loseConnection()
 
     def abandon(self, why: str) -> None:
-        """See L{_Channel}."""
         self.transport.abortConnection()
 
     def go_away(self) -> None:

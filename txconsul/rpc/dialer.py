@@ -125,7 +125,6 @@ class _Announcing(ProtocolSwitch):
         self._protocol = protocol
 
     def connectionMade(self) -> None:
-        """See L{IProtocol}."""
         self.announce()
 
     def announce(self) -> None:
@@ -164,7 +163,6 @@ class _Secured(TimeoutMixin, _Announcing):
         self.ready.callback(None)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{IProtocol}."""
         self.setTimeout(None)
         why = tls_error(reason, self.transport)
         if not self.ready.called:
@@ -177,7 +175,6 @@ class _Secured(TimeoutMixin, _Announcing):
         super().connectionLost(reason)
 
     def timeoutConnection(self) -> None:
-        """See L{TimeoutMixin}."""
         self.ready.cancel()
 
     def _given_up(self, ready: Deferred[None]) -> None:

@@ -44,7 +44,11 @@ def _too_late(result: object, seconds: float) -> Any:
 
 
 class _LoneCall(Protocol):
-    """The protocol. @ivar answer: a Deferred of the response's body."""
+    """
+    The protocol.
+
+    @ivar answer: a Deferred of the response's body.
+    """
 
     connecting: Deferred[None]
 
@@ -54,11 +58,9 @@ class _LoneCall(Protocol):
         self.answer: Deferred[bytes] = Deferred(lambda _: self._end())
 
     def connectionMade(self) -> None:
-        """See L{Protocol}."""
         self.transport.write(self._request)  # type: ignore[union-attr]
 
     def dataReceived(self, data: bytes) -> None:
-        """See L{Protocol}."""
         try:
             self._reader.feed(data)
             reply = self._reader.next()
@@ -74,7 +76,6 @@ class _LoneCall(Protocol):
         self.answer.callback(reply.body)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{Protocol}."""
         self.fail(Failure(CallLost()))
 
     def fail(self, failure: Failure) -> None:

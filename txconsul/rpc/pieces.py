@@ -81,13 +81,11 @@ class PieceWriter:
             close()
 
     def pauseProducing(self) -> None:
-        """See L{IPushProducer}."""
         self._paused = True
         if not self._over:
             self._stuck.start(STUCK_SECONDS)
 
     def resumeProducing(self) -> None:
-        """See L{IPushProducer}."""
         self._paused = False
         self._stuck.cancel()
         self._pump()
@@ -96,7 +94,6 @@ class PieceWriter:
         self._end(Failure(PeerStalled()))
 
     def stopProducing(self) -> None:
-        """See L{IPushProducer}."""
         self.stop()
 
     def _pump(self) -> None:
@@ -177,7 +174,11 @@ class PieceReader:
             self._transport.pauseProducing()
 
     def ended(self, failure: Failure | None = None) -> None:
-        """The data has ended. @param failure: if it is incomplete."""
+        """
+        The data has ended.
+
+        @param failure: if it is incomplete.
+        """
         if self._over:
             return
         self._over = True

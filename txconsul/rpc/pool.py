@@ -203,7 +203,6 @@ class _Call:
         self.end(Failure(error))
 
     def too_late(self) -> None:
-        """See L{Deadlines}."""
         sent = self._give_up()
         self.fail(CallTimedOut() if sent else Unreachable("failed to get conn: i/o timeout"))
 
@@ -268,12 +267,20 @@ class _Link:
         stream.begin(made, next(self._pool.sequence))
 
     def abandoned(self, made: _Call) -> bool:
-        """A call that waits for the connection was cancelled. @return: whether it was sent."""
+        """
+        A call that waits for the connection was cancelled.
+
+        @return: whether it was sent.
+        """
         self._waiting.pop(made, None)
         return False
 
     def used(self, stream: _CallStream, again: bool) -> None:
-        """The call of a stream has ended. @param again: whether the stream can be reused."""
+        """
+        The call of a stream has ended.
+
+        @param again: whether the stream can be reused.
+        """
         self.active -= 1
         if again and not self._retired and len(self._idle) < self._pool.idle_streams_max:
             self._idle.append(stream)
@@ -387,7 +394,11 @@ class _CallStream:
         self._multiplex.end(self._stream)
 
     def abandoned(self, made: _Call) -> bool:
-        """The call was cancelled, so close the stream. @return: whether the call was sent."""
+        """
+        The call was cancelled, so close the stream.
+
+        @return: whether the call was sent.
+        """
         self._call = None
         self._multiplex.reset(self._stream)
         self._link.used(self, False)
@@ -396,7 +407,6 @@ class _CallStream:
     # ---- L{txconsul.yamux.connection.Receiver} ----
 
     def received(self, data: bytes) -> None:
-        """See L{Receiver<txconsul.yamux.connection.Receiver>}."""
         try:
             self._reader.feed(data)
             reply = self._reader.next()
@@ -423,7 +433,6 @@ class _CallStream:
             made.end(reply.body)
 
     def ended(self) -> None:
-        """See L{Receiver<txconsul.yamux.connection.Receiver>}."""
         self.end()
         self._lost(CallLost())
 
@@ -431,7 +440,6 @@ class _CallStream:
         """See L{Receiver<txconsul.yamux.connection.Receiver>}."""
 
     def broken(self, why: str) -> None:
-        """See L{Receiver<txconsul.yamux.connection.Receiver>}."""
         self._lost(CallLost("EOF" if why == "connection lost" else f"{why}: EOF"))
 
     def _misbehaves(self, text: str) -> None:

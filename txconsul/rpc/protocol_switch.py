@@ -35,19 +35,16 @@ class ProtocolSwitch(Protocol):
             inner.dataReceived(rest)
 
     def readConnectionLost(self) -> None:
-        """See L{IHalfCloseableProtocol}."""
         if IHalfCloseableProtocol.providedBy(self.inner):
             self.inner.readConnectionLost()
         else:
             self.transport.loseConnection()
 
     def writeConnectionLost(self) -> None:
-        """See L{IHalfCloseableProtocol}."""
         if IHalfCloseableProtocol.providedBy(self.inner):
             self.inner.writeConnectionLost()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{Protocol}."""
         inner, self.inner = self.inner, None
         if inner is not None:
             inner.connectionLost(reason)

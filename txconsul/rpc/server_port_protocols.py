@@ -73,13 +73,10 @@ class PortTLS(Interface):
 
 
 class _InClear:
-    """See L{PortTLS}."""
-
     required = False
     incoming = insecure = None
 
     def server_problem(self, connection: SSL.Connection) -> str:
-        """See L{PortTLS}."""
         return ""
 
 
@@ -123,7 +120,6 @@ class ServerPort(Factory):
         self._by_client: Counter[str] = Counter()
 
     def buildProtocol(self, addr: Any) -> Protocol | None:
-        """See L{Factory}."""
         client = getattr(addr, "host", "")
         if client and 0 < self.connections_per_client_max <= self._by_client[client]:
             self.warnings.warn(client, "too many connections from one address: refused peer={peer}", peer=client)
@@ -176,12 +172,10 @@ class Connection(TimeoutMixin, ProtocolSwitch):
         self.callLater = port.clock.callLater  # type: ignore[assignment, method-assign]
 
     def connectionMade(self) -> None:
-        """See L{Protocol}."""
         self._port.opened(self)
         self.setTimeout(self._port.handshake_timeout or None)
 
     def dataReceived(self, data: bytes) -> None:
-        """See L{Protocol}."""
         if not data or self.transport.disconnecting:
             return
         self.setTimeout(None)
@@ -195,7 +189,6 @@ class Connection(TimeoutMixin, ProtocolSwitch):
         self.hand_over(inner, rest)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{Protocol}."""
         self.setTimeout(None)
         self._port.closed(self)
         why = tls_error(reason, self.transport) if self._inside and self.inner is None else None
@@ -258,6 +251,5 @@ class Connection(TimeoutMixin, ProtocolSwitch):
         self._port.warnings.warn((host_of(address), subject), text, peer=written(address), **values)
 
     def timeoutConnection(self) -> None:
-        """See L{TimeoutMixin}."""
         self._complain("silent", "{peer} sent no first byte in time: closed")
         self.transport.abortConnection()

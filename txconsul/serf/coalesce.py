@@ -64,7 +64,11 @@ class Coalescer(ABC, Generic[Input, Combined]):
 
     @abstractmethod
     def _take(self, event: Input) -> bool:
-        """Store an event. @return: False if it is not coalesced."""
+        """
+        Store an event.
+
+        @return: False if it is not coalesced.
+        """
 
     @abstractmethod
     def _flushed(self) -> list[Combined]:

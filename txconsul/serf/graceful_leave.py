@@ -42,7 +42,11 @@ class GracefulLeave:
         self._step = 0
 
     def begin(self, now: float, *, alone: bool) -> None:
-        """Start. The leave intent is already queued. @param alone: there are no other members."""
+        """
+        Start. The leave intent is already queued.
+
+        @param alone: there are no other members.
+        """
         self._later(now if alone else now + self._settings.broadcast_timeout, self._intent_sent)
         self._alone = alone
 

@@ -76,12 +76,20 @@ class Intents:
     # ---- received intents ----
 
     def receive_join(self, name: str, l_time: int, now: float) -> bool:
-        """Handle a join intent. @return: whether to send it on."""
+        """
+        Handle a join intent.
+
+        @return: whether to send it on.
+        """
         self.clock.witness(l_time)
         return self._members.receive_join(name, l_time, now) is not IntentOutcome.OLD
 
     def receive_leave(self, intent: LeaveIntent, now: float) -> bool:
-        """Handle a leave intent. @return: whether to send it on."""
+        """
+        Handle a leave intent.
+
+        @return: whether to send it on.
+        """
         self.clock.witness(intent.l_time)
         word = self._members.receive_leave(intent.node, intent.l_time, now, staying=self._staying())
         if word is IntentOutcome.REFUTE:

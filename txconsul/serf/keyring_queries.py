@@ -37,7 +37,11 @@ def carry_out(name: str, payload: bytes, ring: Keyring | None) -> KeyResponse:
 
 
 def request(operation: str, key: bytes) -> bytes:
-    """The payload of a query for an operation. @param operation: one of the constants of this module."""
+    """
+    The payload of a query for an operation.
+
+    @param operation: one of the constants of this module.
+    """
     return write(KeyRequest(key=key))
 
 

@@ -118,7 +118,11 @@ class MemberStates:
     # ---- reports from memberlist ----
 
     def came(self, member: Member) -> Member:
-        """A member joined. @return: the stored member."""
+        """
+        A member joined.
+
+        @return: the stored member.
+        """
         known = self._known.get(member.name)
         if known is None:
             known = self._known[member.name] = _Known(member)
@@ -134,7 +138,11 @@ class MemberStates:
         return known.member
 
     def changed(self, member: Member) -> Member | None:
-        """A member changed its tags or address. @return: the stored member, or None if it is unknown."""
+        """
+        A member changed its tags or address.
+
+        @return: the stored member, or None if it is unknown.
+        """
         known = self._known.get(member.name)
         if known is None:
             return None
@@ -142,7 +150,11 @@ class MemberStates:
         return known.member
 
     def went(self, name: str, now: float) -> Member | None:
-        """A member is gone. @return: the member as left or failed; None if that is not new."""
+        """
+        A member is gone.
+
+        @return: the member as left or failed; None if that is not new.
+        """
         known = self._known.get(name)
         if known is None or known.member.status not in (Status.LEAVING, Status.ALIVE):
             return None
@@ -203,7 +215,11 @@ class MemberStates:
     # ---- removing members ----
 
     def erase(self, name: str) -> Member | None:
-        """Forget a member. @return: its last state."""
+        """
+        Forget a member.
+
+        @return: its last state.
+        """
         self.failed.pop(name, None)
         self.left.pop(name, None)
         known = self._known.pop(name, None)

@@ -60,14 +60,22 @@ class QueryFlag(IntFlag):
 
 
 class JoinIntent(Record, frozen=True):
-    """A member joined, or refutes a leave intent. @ivar l_time: of the member clock."""
+    """
+    A member joined, or refutes a leave intent.
+
+    @ivar l_time: of the member clock.
+    """
 
     l_time: int = 0
     node: str = ""
 
 
 class LeaveIntent(Record, frozen=True):
-    """A member leaves, or a failed one counts as left. @ivar prune: whether to forget it at once."""
+    """
+    A member leaves, or a failed one counts as left.
+
+    @ivar prune: whether to forget it at once.
+    """
 
     l_time: int = 0
     node: str = ""
@@ -106,7 +114,11 @@ class PushPullState(Record, frozen=True):
 
 
 class UserEvent(Record, frozen=True):
-    """A user event. @ivar cc: whether it may be coalesced: only the last event of a name matters."""
+    """
+    A user event.
+
+    @ivar cc: whether it may be coalesced: only the last event of a name matters.
+    """
 
     cc: bool = msgspec.field(default=False, name="CC")
     l_time: int = 0
@@ -138,7 +150,11 @@ class Query(Record, frozen=True):
 
 
 class QueryResponse(Record, frozen=True):
-    """A member's answer or acknowledgement. @ivar from_: its name."""
+    """
+    A member's answer or acknowledgement.
+
+    @ivar from_: its name.
+    """
 
     flags: int = 0
     from_: str = ""
@@ -172,7 +188,11 @@ class KeyResponse(Record, frozen=True):
 
 
 class Destination(Record, frozen=True):
-    """An address in Go's form. @ivar zone: of IPv6."""
+    """
+    An address in Go's form.
+
+    @ivar zone: of IPv6.
+    """
 
     ip: bytes = b""
     port: int = 0

@@ -176,7 +176,11 @@ class SerfNode:
             self._handle_swim_outputs(now)
 
     def serve(self, request: StreamMessage, now: float) -> StreamMessage | None:
-        """Handle a request over a stream. @return: the answer, if there is one."""
+        """
+        Handle a request over a stream.
+
+        @return: the answer, if there is one.
+        """
         answer = self.swim.serve(request, now)
         self._handle_swim_outputs(now)
         return answer
@@ -250,7 +254,11 @@ class SerfNode:
         self._handle_swim_outputs(now)
 
     def change_tags(self, tags: Mapping[str, str], now: float) -> None:
-        """Change this node's tags. @raise TagsTooLong: they do not fit."""
+        """
+        Change this node's tags.
+
+        @raise TagsTooLong: they do not fit.
+        """
         meta = write_tags(tags)
         self._tags = dict(tags)
         self.swim.change_meta(meta, now)

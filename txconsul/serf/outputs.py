@@ -30,7 +30,11 @@ class MemberEvent(NamedTuple):
 
 
 class MembersChanged(NamedTuple):
-    """Coalesced events of one kind. @ivar members: their new states."""
+    """
+    Coalesced events of one kind.
+
+    @ivar members: their new states.
+    """
 
     kind: EventKind
     members: tuple[Member, ...]
@@ -64,7 +68,11 @@ class QueryReceived(NamedTuple):
 
 
 class QueryAck(NamedTuple):
-    """A member has acknowledged a query of this node. @ivar key: returned by C{SerfNode.query}."""
+    """
+    A member has acknowledged a query of this node.
+
+    @ivar key: returned by C{SerfNode.query}.
+    """
 
     key: tuple[int, int]
     sender: str
@@ -85,7 +93,11 @@ class QueryEnded(NamedTuple):
 
 
 class Joined(NamedTuple):
-    """An attempt to join at one address has ended. @ivar problem: why it failed; empty if it succeeded."""
+    """
+    An attempt to join at one address has ended.
+
+    @ivar problem: why it failed; empty if it succeeded.
+    """
 
     number: int
     to: Address

@@ -155,7 +155,11 @@ class Queries:
         self._asked.pop(key, None)
 
     def receive_query(self, question: Query, now: float) -> bool:
-        """Handle a query. @return: whether to send it on."""
+        """
+        Handle a query.
+
+        @return: whether to send it on.
+        """
         if not self.seen.is_new(question.l_time, question.id, _NUMBERS):
             return False
         if passes(question.filters or (), self._name, self._tags()):

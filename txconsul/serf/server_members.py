@@ -68,7 +68,11 @@ class ServerParts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def server_of(member: Member) -> ServerParts | None:
-    """Read a member's tags. @return: None if it is not a server, or if its tags are invalid."""
+    """
+    Read a member's tags.
+
+    @return: None if it is not a server, or if its tags are invalid.
+    """
     tags = member.tags
     if tags.get("role") != "consul":
         return None
@@ -108,7 +112,11 @@ def server_of(member: Member) -> ServerParts | None:
 
 
 def _number(text: str) -> int:
-    """Parse a number as Go does. @raise ValueError: not a number, or more than 64 bits."""
+    """
+    Parse a number as Go does.
+
+    @raise ValueError: not a number, or more than 64 bits.
+    """
     if _NUMBER.fullmatch(text) is None or len(text) > _DIGITS_MAX:
         raise ValueError("not a number")
     number = int(text)

@@ -147,7 +147,9 @@ class Snapshot:
 
     def tick(self, l_time: int, query_l_time: int) -> bytes:
         """
-        Record the clocks. @param l_time: the last time of the member clock; C{query_l_time} is that of the query clock.
+        Record the clocks.
+
+        @param l_time: the last time of the member clock; C{query_l_time} is that of the query clock.
         """
         if self._left:
             return b""

@@ -48,7 +48,11 @@ class UserEventQueue:
         return l_time
 
     def receive(self, event: UserEvent) -> bool:
-        """Handle an event. @return: whether to send it on."""
+        """
+        Handle an event.
+
+        @return: whether to send it on.
+        """
         payload = event.payload or b""
         if not self.seen.is_new(event.l_time, (event.name, payload), len(event.name) + len(payload)):
             return False

@@ -84,7 +84,11 @@ class Journal:
             self._write_in(FLUSH_SECONDS)
 
     def replace(self) -> Deferred[str]:
-        """Replace the whole file now. @return: as L{flush}."""
+        """
+        Replace the whole file now.
+
+        @return: as L{flush}.
+        """
         if self._closed:
             return succeed(f"{self.path} was closed")
         self._replaces_all = True
@@ -104,7 +108,11 @@ class Journal:
 
     @inlineCallbacks
     def close(self) -> Any:
-        """Write what is pending, and nothing more. @return: a Deferred firing when that is done or has failed."""
+        """
+        Write what is pending, and nothing more.
+
+        @return: a Deferred firing when that is done or has failed.
+        """
         if self._closed:
             return
         self._closed = True

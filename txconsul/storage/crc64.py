@@ -121,22 +121,17 @@ class CheckedReader(io.BufferedIOBase):
         return data
 
     def readable(self) -> bool:
-        """See L{io.IOBase}."""
         return True
 
     def seekable(self) -> bool:
-        """See L{io.IOBase}."""
         return True
 
     def seek(self, offset: int, whence: int = 0, /) -> int:
-        """See L{io.IOBase}."""
         return self._file.seek(offset, whence)
 
     def tell(self) -> int:
-        """See L{io.IOBase}."""
         return self._file.tell()
 
     def close(self) -> None:
-        """See L{io.IOBase}."""
         self._file.close()
         super().close()

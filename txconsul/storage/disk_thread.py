@@ -43,7 +43,6 @@ class DiskThread:
         self._closed = False
 
     def run(self, work: Callable[..., T], *arguments: Any) -> Deferred[T]:
-        """See L{Worker.run}."""
         if self._closed:
             raise RuntimeError("the thread was closed")
         done: Deferred[T] = Deferred()
@@ -54,7 +53,6 @@ class DiskThread:
         return done
 
     def close(self) -> Deferred[None]:
-        """See L{Worker.close}."""
         if self._closed or self._thread is None:
             self._closed = True
             return succeed(None)
@@ -85,9 +83,7 @@ class Inline:
     """Runs tasks at once, in the caller's thread."""
 
     def run(self, work: Callable[..., T], *arguments: Any) -> Deferred[T]:
-        """See L{Worker.run}."""
         return maybeDeferred(work, *arguments)
 
     def close(self) -> Deferred[None]:
-        """See L{Worker.close}."""
         return succeed(None)

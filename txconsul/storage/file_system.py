@@ -106,7 +106,11 @@ def opened(files: Files, path: str, flags: int) -> Iterator[int]:
 
 
 def write_all(files: Files, descriptor: int, data: bytes, offset: int) -> None:
-    """Write all of C{data}, in several writes if necessary. @raise OSError: as the write."""
+    """
+    Write all of C{data}, in several writes if necessary.
+
+    @raise OSError: as the write.
+    """
     written = files.write(descriptor, data, offset)
     while written < len(data):
         more = files.write(descriptor, memoryview(data)[written:], offset + written)
@@ -116,7 +120,11 @@ def write_all(files: Files, descriptor: int, data: bytes, offset: int) -> None:
 
 
 def write_file(files: Files, path: str, data: bytes) -> None:
-    """Create a file, and make its content durable. @raise OSError: it exists already, or the disk failed."""
+    """
+    Create a file, and make its content durable.
+
+    @raise OSError: it exists already, or the disk failed.
+    """
     with opened(files, path, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as descriptor:
         write_all(files, descriptor, data, 0)
         files.sync(descriptor)

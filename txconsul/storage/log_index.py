@@ -78,7 +78,11 @@ class LogIndex:
         segment.end = end
 
     def find(self, index: int) -> Segment:
-        """Return the segment of an entry. @raise KeyError: there is none."""
+        """
+        Return the segment of an entry.
+
+        @raise KeyError: there is none.
+        """
         for segment in reversed(self.segments):
             if segment.first and segment.first <= index <= segment.last:
                 return segment

@@ -136,16 +136,13 @@ class MemoryLogStore:
 
     @property
     def first(self) -> int:
-        """See L{ILogStore}."""
         return self._log.base + 1 if self._log.entries else 0
 
     @property
     def last(self) -> int:
-        """See L{ILogStore}."""
         return self._log.base + len(self._log.entries) if self._log.entries else 0
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """See L{ILogStore.append}."""
         if not entries:
             return
         self._check()
@@ -156,7 +153,6 @@ class MemoryLogStore:
         self._change("append", list(entries))
 
     def sync(self) -> Deferred[int]:
-        """See L{ILogStore.sync}."""
         if self._failed:
             return fail(DiskFailed())
         done: Deferred[int] = Deferred()
@@ -166,14 +162,12 @@ class MemoryLogStore:
         return done
 
     def entry(self, index: int) -> Entry:
-        """See L{ILogStore.entry}."""
         place = index - self._log.base - 1
         if place < 0 or place >= len(self._log.entries):
             raise KeyError(index)
         return self._log.entries[place]
 
     def entries(self, low: int, high: int, bytes_max: int) -> list[Entry]:
-        """See L{ILogStore.entries}."""
         found = [self.entry(low)]
         room = bytes_max - len(found[0].data or b"")
         for index in range(low + 1, min(high, self.last + 1)):
@@ -185,25 +179,20 @@ class MemoryLogStore:
         return found
 
     def term(self, index: int) -> int:
-        """See L{ILogStore.term}."""
         return self.entry(index).term
 
     def truncate_after(self, index: int) -> None:
-        """See L{ILogStore.truncate_after}."""
         self._check()
         self._change("truncate", index)
 
     def compact(self, index: int) -> None:
-        """See L{ILogStore.compact}."""
         self._change("compact", index)
 
     def reset(self, index: int) -> None:
-        """See L{ILogStore.reset}."""
         self._check()
         self._change("reset", index)
 
     def close(self) -> Deferred[None]:
-        """See L{ILogStore.close}."""
         if not self._running or self._generation != self._disk.generation:
             return succeed(None)
         done: Deferred[None] = Deferred()
@@ -263,11 +252,9 @@ class MemoryStableStore:
         self._generation = disk.generation
 
     def load(self) -> tuple[int, str]:
-        """See L{IStableStore.load}."""
         return self._disk.stable
 
     def store(self, term: int, vote: str) -> None:
-        """See L{IStableStore.store}."""
         if self._generation != self._disk.generation:
             return
         if self._disk.failing:
@@ -288,13 +275,11 @@ class _MemorySnapshotSink:
         self._data = BytesIO()
 
     def write(self, data: bytes) -> None:
-        """See L{ISnapshotSink.write}."""
         if self._disk.full:
             raise DiskFull()
         self._data.write(data)
 
     def finish(self) -> Deferred[SnapshotMeta]:
-        """See L{ISnapshotSink.finish}."""
         done: Deferred[SnapshotMeta] = Deferred()
         data = self._data.getvalue()
         meta = replace(self._meta, size=len(data))
@@ -313,7 +298,6 @@ class _MemorySnapshotSink:
         return done
 
     def abort(self) -> None:
-        """See L{ISnapshotSink.abort}."""
         self._data.close()
 
 
@@ -329,7 +313,6 @@ class MemorySnapshotStore:
     def create(
         self, index: int, term: int, configuration: Configuration, configuration_index: int
     ) -> _MemorySnapshotSink:
-        """See L{ISnapshotStore.create}."""
         self._created += 1
         milliseconds = 0 if self._disk.clock is None else int(self._disk.clock.seconds() * 1000)
         meta = SnapshotMeta(
@@ -342,18 +325,15 @@ class MemorySnapshotStore:
         return _MemorySnapshotSink(self._disk, self._generation, meta)
 
     def list(self) -> list[SnapshotMeta]:
-        """See L{ISnapshotStore.list}."""
         return [meta for meta, _ in self._disk.snapshots]
 
     def open(self, id: str) -> tuple[SnapshotMeta, BytesIO]:
-        """See L{ISnapshotStore.open}."""
         for meta, data in self._disk.snapshots:
             if meta.id == id:
                 return meta, BytesIO(data)
         raise KeyError(id)
 
     def discard(self, id: str) -> Deferred[None]:
-        """See L{ISnapshotStore.discard}."""
         if self._generation == self._disk.generation:
             self._disk.snapshots[:] = [held for held in self._disk.snapshots if held[0].id != id]
         return succeed(None)

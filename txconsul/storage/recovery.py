@@ -81,7 +81,11 @@ def read_newest(files: Files, directory: str) -> Newest | None:
 
 
 def write_newest(files: Files, directory: str, newest: Newest) -> None:
-    """Replace the note, durably. @raise OSError: it cannot be written, and is unchanged."""
+    """
+    Replace the note, durably.
+
+    @raise OSError: it cannot be written, and is unchanged.
+    """
     replace_file(files, os.path.join(directory, NOTE_NAME), b"%012d.log %d\n" % newest)
 
 

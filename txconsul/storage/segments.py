@@ -55,7 +55,11 @@ _SLICE_ENTRIES_MAX = 1024
 
 
 class _Flight(msgspec.Struct):
-    """A batch that is being written, and the Deferreds that wait for it. @ivar size: bytes of its entries."""
+    """
+    A batch that is being written, and the Deferreds that wait for it.
+
+    @ivar size: bytes of its entries.
+    """
 
     segment: Segment
     new: bool
@@ -138,7 +142,11 @@ class SegmentLog:
     # ---- the log as the caller sees it ----
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """See L{ILogStore.append}. @raise ValueError: an entry cannot be stored; none was appended."""
+        """
+        See L{ILogStore.append}.
+
+        @raise ValueError: an entry cannot be stored; none was appended.
+        """
         self._check()
         if not entries:
             return
@@ -161,14 +169,12 @@ class SegmentLog:
             self._terms.add(entry.index, entry.term)
 
     def entry(self, index: int) -> Entry:
-        """See L{ILogStore.entry}."""
         self._check_kept(index)
         if index >= self._tail.first:
             return self._tail.get(index)
         return self._stored(index, index + 1, 0)[0]
 
     def entries(self, low: int, high: int, bytes_max: int) -> list[Entry]:
-        """See L{ILogStore.entries}."""
         self._check_kept(low)
         high = min(high, self.last + 1)
         found: list[Entry] = []
@@ -192,7 +198,6 @@ class SegmentLog:
         return self._terms.term(index)
 
     def truncate_after(self, index: int) -> None:
-        """See L{ILogStore.truncate_after}."""
         self._check()
         if not self.last or index >= self.last:
             return
@@ -205,7 +210,6 @@ class SegmentLog:
         self._forget_after(index)
 
     def reset(self, index: int) -> None:
-        """See L{ILogStore.reset}."""
         self._check()
         if self.last:
             self._counts.head_truncations += self.last - self.first + 1

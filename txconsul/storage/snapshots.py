@@ -81,7 +81,11 @@ class SnapshotSink:
     """A snapshot that is being written to C{ID.tmp}. After a failed write only L{abort} may be called."""
 
     def __init__(self, store: SnapshotStore, meta: SnapshotMeta) -> None:
-        """Created by L{SnapshotStore.create}. @raise DiskFull: there is no space even for the directory."""
+        """
+        Created by L{SnapshotStore.create}.
+
+        @raise DiskFull: there is no space even for the directory.
+        """
         self._store = store
         self._files = store.files
         self._meta = meta
@@ -104,7 +108,6 @@ class SnapshotSink:
         return self._meta.id
 
     def write(self, data: bytes) -> None:
-        """See L{ISnapshotSink.write}."""
         if self._descriptor is None:
             raise ValueError("the snapshot was already finished or aborted")
         with DiskErrors(self._path):
@@ -231,7 +234,11 @@ class SnapshotStore:
             )
 
     def create(self, index: int, term: int, configuration: Configuration, configuration_index: int) -> SnapshotSink:
-        """See L{ISnapshotStore.create}. @raise DiskFull: the disk is full."""
+        """
+        See L{ISnapshotStore.create}.
+
+        @raise DiskFull: the disk is full.
+        """
         self._newest_millis = max(self._newest_millis + 1, int(self._wall() * 1000))
         meta = SnapshotMeta(
             id=f"{term}-{index}-{self._newest_millis}",
@@ -286,7 +293,6 @@ class SnapshotStore:
         return meta, stream
 
     def discard(self, id: str) -> Deferred[None]:
-        """See L{ISnapshotStore.discard}."""
         return self.worker.run(lambda: self._discard(id))
 
     def _discard(self, id: str) -> None:
@@ -316,7 +322,11 @@ class SnapshotStore:
             self.log.warn("Cannot delete an old snapshot: {reason}", reason=error)
 
     def remove_tree(self, path: str) -> None:
-        """Delete a snapshot's directory with its files. @raise OSError: this failed."""
+        """
+        Delete a snapshot's directory with its files.
+
+        @raise OSError: this failed.
+        """
         for name in self.files.list(path):
             self.files.unlink(os.path.join(path, name))
         self.files.remove_directory(path)

@@ -45,7 +45,11 @@ _EDGES = (0x55, 0xAA)
 
 
 class Vote(NamedTuple):
-    """The content of one copy. @ivar generation: counts the stores."""
+    """
+    The content of one copy.
+
+    @ivar generation: counts the stores.
+    """
 
     generation: int
     term: int
@@ -119,7 +123,11 @@ class StableStore:
         return newest.term, newest.vote
 
     def store(self, term: int, vote: str) -> None:
-        """See L{IStableStore.store}. @raise ValueError: the vote is too long."""
+        """
+        See L{IStableStore.store}.
+
+        @raise ValueError: the vote is too long.
+        """
         if self._broken is not None:
             raise DiskFailed(self._broken)
         if self._generation is None:

@@ -65,7 +65,11 @@ class Keyring:
         return next(iter(self._ciphers))
 
     def install(self, key: bytes) -> None:
-        """Add a key at the end; an installed key stays where it is. @raise BadKey: invalid size, or too many keys."""
+        """
+        Add a key at the end; an installed key stays where it is.
+
+        @raise BadKey: invalid size, or too many keys.
+        """
         if len(key) not in KEY_BYTES:
             raise BadKey("key size must be 16, 24 or 32 bytes")
         if key not in self._ciphers and len(self._ciphers) >= KEYS_MAX:
@@ -73,13 +77,21 @@ class Keyring:
         self._ciphers.setdefault(key, AESGCM(key))
 
     def use(self, key: bytes) -> None:
-        """Make an installed key the primary one. @raise BadKey: it is not installed."""
+        """
+        Make an installed key the primary one.
+
+        @raise BadKey: it is not installed.
+        """
         if key not in self._ciphers:
             raise BadKey("Requested key is not in the keyring")
         self._ciphers = {key: self._ciphers.pop(key), **self._ciphers}
 
     def remove(self, key: bytes) -> None:
-        """Remove a key, if it is installed. @raise BadKey: it is the primary one."""
+        """
+        Remove a key, if it is installed.
+
+        @raise BadKey: it is the primary one.
+        """
         if key == self.primary:
             raise BadKey("Removing the primary key is not allowed")
         self._ciphers.pop(key, None)

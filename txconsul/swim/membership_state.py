@@ -83,7 +83,11 @@ class MembershipState:
         self._emit(MemberChanged(Change.UPDATED if known else Change.JOINED, me))
 
     def leave(self, now: float, token: object) -> None:
-        """Announce that this node leaves. @param token: returned when the message was sent often enough."""
+        """
+        Announce that this node leaves.
+
+        @param token: returned when the message was sent often enough.
+        """
         self.leaving = True
         me = self.members.get(self.name)
         if me is not None and not me.is_gone:
@@ -220,8 +224,9 @@ class MembershipState:
 
     def dead(self, message: Dead, now: float, token: object = None) -> None:
         """
-        Handle a dead message: a member failed, or left if it is the sender. @param token: returned when the message was
-        sent.
+        Handle a dead message: a member failed, or left if it is the sender.
+
+        @param token: returned when the message was sent.
         """
         known = self.members.get(message.node)
         if known is None or message.incarnation < known.incarnation:

@@ -91,7 +91,11 @@ class IndirectPing(Record, frozen=True):
 
 
 class Ack(Record, frozen=True):
-    """The answer to a ping. @ivar payload: from the layer above: the member's network coordinate."""
+    """
+    The answer to a ping.
+
+    @ivar payload: from the layer above: the member's network coordinate.
+    """
 
     payload: bytes | None = None
     seq_no: int = 0
@@ -167,7 +171,11 @@ class UserHeader(Record, frozen=True):
 
 
 class NodeState(Record, frozen=True):
-    """One member in a push/pull. @ivar state: a L{State}."""
+    """
+    One member in a push/pull.
+
+    @ivar state: a L{State}.
+    """
 
     addr: bytes = b""
     incarnation: int = 0

@@ -181,7 +181,11 @@ class SwimNode:
         return number
 
     def change_meta(self, meta: bytes, now: float) -> None:
-        """Change this node's metadata. @raise ValueError: it is too long."""
+        """
+        Change this node's metadata.
+
+        @raise ValueError: it is too long.
+        """
         self.membership.introduce(replace(self.me, meta=_checked(meta)), now)
         self.schedule_gossip(now)
 
@@ -215,7 +219,11 @@ class SwimNode:
     # ---- incoming messages ----
 
     def receive(self, message: Message, sender: Address, now: float) -> None:
-        """Handle one message of a packet. @param sender: the packet's source address."""
+        """
+        Handle one message of a packet.
+
+        @param sender: the packet's source address.
+        """
         match message:
             case Ping():
                 self._prober.on_ping(message, sender)
@@ -369,7 +377,11 @@ class SwimNode:
         return taken
 
     def request(self, to: Address, message: StreamMessage, deadline: float, *, wants_answer: bool = True) -> int:
-        """Send a message on a stream of its own. @return: the number of the request."""
+        """
+        Send a message on a stream of its own.
+
+        @return: the number of the request.
+        """
         self._requests += 1
         self.emit(Request(self._requests, to, message, deadline, wants_answer))
         return self._requests

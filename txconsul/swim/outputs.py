@@ -50,7 +50,11 @@ class Request(NamedTuple):
 
 
 class MemberChanged(NamedTuple):
-    """A member joined, changed, failed or left. @ivar member: its new entry."""
+    """
+    A member joined, changed, failed or left.
+
+    @ivar member: its new entry.
+    """
 
     change: Change
     member: Member
@@ -70,7 +74,11 @@ class UserMessage(NamedTuple):
 
 
 class UserState(NamedTuple):
-    """The user state of a push/pull. @ivar number: of the exchange, if this node has started it."""
+    """
+    The user state of a push/pull.
+
+    @ivar number: of the exchange, if this node has started it.
+    """
 
     state: bytes
     join: bool
@@ -78,7 +86,11 @@ class UserState(NamedTuple):
 
 
 class Ponged(NamedTuple):
-    """A probed member answered directly. @ivar payload: from the layer above."""
+    """
+    A probed member answered directly.
+
+    @ivar payload: from the layer above.
+    """
 
     member: Member
     rtt: float
@@ -86,7 +98,11 @@ class Ponged(NamedTuple):
 
 
 class Probed(NamedTuple):
-    """A probe has ended, with or without success. @ivar seconds: its duration."""
+    """
+    A probe has ended, with or without success.
+
+    @ivar seconds: its duration.
+    """
 
     seconds: float
 
@@ -104,13 +120,21 @@ class Exchanged(NamedTuple):
 
 
 class Sent(NamedTuple):
-    """A broadcast was sent often enough, or replaced. @ivar token: as passed with it."""
+    """
+    A broadcast was sent often enough, or replaced.
+
+    @ivar token: as passed with it.
+    """
 
     token: object
 
 
 class Problem(NamedTuple):
-    """A message for the log. @ivar severe: whether it should not happen in a healthy pool."""
+    """
+    A message for the log.
+
+    @ivar severe: whether it should not happen in a healthy pool.
+    """
 
     text: str
     severe: bool

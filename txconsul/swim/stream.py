@@ -178,7 +178,11 @@ class StreamReader:
 
 
 def _read_whole(data: bytes, layer: str) -> Steps[StreamMessage]:
-    """Read the content of a layer. @param layer: C{encrypted} or C{compressed}."""
+    """
+    Read the content of a layer.
+
+    @param layer: C{encrypted} or C{compressed}.
+    """
     reader = _PlainReader(compressed=layer != "compressed")
     for start in range(0, len(data), _BUFFER_BYTES):
         message = yield from reader.feed(data[start : start + _BUFFER_BYTES])

@@ -104,7 +104,11 @@ class Multiplex(TimeoutMixin, BaseProtocol):
     # ---- streams ----
 
     def open(self, receiver: Receiver) -> Stream:
-        """Open a stream. @raise SessionOver: this is not possible any more."""
+        """
+        Open a stream.
+
+        @raise SessionOver: this is not possible any more.
+        """
         stream = self.session.open(self._clock.seconds())
         stream.receiver = receiver
         self.schedule_drain()
@@ -144,18 +148,15 @@ class Multiplex(TimeoutMixin, BaseProtocol):
     # ---- the connection ----
 
     def connectionMade(self) -> None:
-        """See L{BaseProtocol}."""
         self.session = Session(self._client, self._clock.seconds())
         self.transport.registerProducer(self, True)
         self._alarm.set(self.session.next_deadline())
 
     def dataReceived(self, data: bytes) -> None:
-        """See L{BaseProtocol}."""
         self.session.receive(data, self._clock.seconds())
         self._drain()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{BaseProtocol}."""
         self._closing = self._lost = True
         self.setTimeout(None)
         self._unsent.clear()

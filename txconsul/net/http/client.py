@@ -152,7 +152,11 @@ class HTTPClient:
     def _written(
         self, url: SplitResult, method: str, headers: Headers, body: bytes, proxy: SplitResult | None
     ) -> bytes:
-        """A request's bytes. @raise ValueError: the method or a header is invalid."""
+        """
+        A request's bytes.
+
+        @raise ValueError: the method or a header is invalid.
+        """
         if not _TOKEN.fullmatch(method):
             raise ValueError(f'net/http: invalid method "{method}"')
         address = url.netloc.rpartition("@")[2]

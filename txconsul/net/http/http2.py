@@ -135,7 +135,6 @@ class HTTP2Client(HTTP2Connection):
             self.transport.loseConnection()
 
     def eventReceived(self, event: Any) -> None:
-        """See L{HTTP2Connection}."""
         match event:
             case PingAckReceived():
                 if event.ping_data == PING:
@@ -156,7 +155,6 @@ class HTTP2Client(HTTP2Connection):
                 self.failed(PeerMisbehaved(f"connection terminated by GOAWAY with error code: {_named(code)}"))
 
     def failed(self, error: Exception | Failure) -> None:
-        """See L{HTTP2Connection}."""
         if self.transport is not None:
             self.transport.loseConnection()
         self._finish(error if isinstance(error, Failure) else Failure(error))

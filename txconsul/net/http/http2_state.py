@@ -16,7 +16,11 @@ from h2.events import Event
 
 @dataclass
 class GoingAway(Event):
-    """The other side accepts no new streams. @ivar last_stream_id: ours up to this one are still processed."""
+    """
+    The other side accepts no new streams.
+
+    @ivar last_stream_id: ours up to this one are still processed.
+    """
 
     last_stream_id: int
 

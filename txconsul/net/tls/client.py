@@ -97,7 +97,6 @@ class _Creator:
         self._protocols = protocols
 
     def clientConnectionForTLS(self, protocol: Any) -> SSL.Connection:
-        """See L{IOpenSSLClientConnectionCreator}."""
         connection = SSL.Connection(self._context, None)
         connection.set_app_data(protocol)
         if self._protocols:

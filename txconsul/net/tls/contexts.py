@@ -177,7 +177,6 @@ class RenewableOptions:
         self.options = options
 
     def serverConnectionForTLS(self, tlsProtocol: Any) -> SSL.Connection:
-        """See L{IOpenSSLServerConnectionCreator}."""
         return SSL.Connection(self.options.getContext(), None)
 
 

@@ -55,7 +55,6 @@ class HalfClosableTLS(WithoutFrames):
         self._send_close_notify()
 
     def dataReceived(self, bytes: Any) -> None:
-        """See L{Protocol<twisted.internet.protocol.Protocol>}."""
         super().dataReceived(bytes)  # type: ignore[no-untyped-call]
         if self._write_over:
             self._send_close_notify()

@@ -222,11 +222,9 @@ class _Connection(Protocol):
             self.transport.abortConnection()
 
     def connectionMade(self) -> None:
-        """See L{Protocol}."""
         self._lane.connected(self, self._attempt)
 
     def dataReceived(self, data: bytes) -> None:
-        """See L{Protocol}."""
         try:
             for answer in self._responses.feed(data):
                 self._lane.received(self, answer)
@@ -234,5 +232,4 @@ class _Connection(Protocol):
             self._lane.broken(self, str(error))
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{Protocol}."""
         self._lane.broken(self, reason.getErrorMessage())

@@ -123,7 +123,11 @@ class Answer(NamedTuple):
 
     @property
     def header(self) -> Header:
-        """Return the sender. @raise BadRaft: its fields are malformed."""
+        """
+        Return the sender.
+
+        @raise BadRaft: its fields are malformed.
+        """
         return _read_header(self.body or {})
 
     def reply(self, request: Message) -> Message | None:

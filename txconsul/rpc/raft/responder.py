@@ -70,14 +70,12 @@ class RaftResponder(TimeoutMixin, Protocol):
     # ---- the connection ----
 
     def connectionMade(self) -> None:
-        """See L{Protocol}."""
         self._host = host_of(self.transport.getPeer())
         self._raft.servings.add(self)
         # Reading is paused while the other side does not read its responses.
         self.transport.registerProducer(self, True)
 
     def dataReceived(self, data: bytes) -> None:
-        """See L{Protocol}."""
         if self._broken:
             return
         try:
@@ -95,7 +93,11 @@ class RaftResponder(TimeoutMixin, Protocol):
         self._consider_reading()
 
     def _hold(self) -> None:
-        """Limit the size and the duration of incomplete requests. @raise BadRaft: a limit is exceeded."""
+        """
+        Limit the size and the duration of incomplete requests.
+
+        @raise BadRaft: a limit is exceeded.
+        """
         raft, held = self._raft, self._requests.held
         more, self._held = held - self._held, held
         if more < 0:
@@ -118,7 +120,6 @@ class RaftResponder(TimeoutMixin, Protocol):
         self.abort()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{Protocol}."""
         self._broken = True
         self.setTimeout(None)
         if self._held:

@@ -77,7 +77,6 @@ class SnapshotSender(Protocol):
     # ---- the connection ----
 
     def connectionMade(self) -> None:
-        """See L{Protocol}."""
         self._dialling = None
         if self._over:
             self.transport.abortConnection()
@@ -87,7 +86,6 @@ class SnapshotSender(Protocol):
         self.transport.registerProducer(self, False)
 
     def dataReceived(self, data: bytes) -> None:
-        """See L{Protocol}."""
         try:
             for answer in self._responses.feed(data):
                 if self._over:
@@ -97,7 +95,6 @@ class SnapshotSender(Protocol):
             self.end(Failure(error))
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{Protocol}."""
         self.end(reason)
 
     def _take(self, answer: Answer) -> None:
@@ -116,7 +113,6 @@ class SnapshotSender(Protocol):
     # ---- the data ----
 
     def resumeProducing(self) -> None:
-        """See L{IPullProducer}."""
         if self._over:
             return
         try:

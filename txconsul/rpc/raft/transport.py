@@ -188,7 +188,6 @@ class RaftTransport:
     # ---- sending ----
 
     def send(self, to: str, address: str, message: Message) -> None:
-        """See L{IRaftTransport.send}."""
         if not address:
             self._answer(message)
             return
@@ -246,7 +245,6 @@ class RaftTransport:
             self.consensus.unreachable(id)
 
     def send_snapshot(self, to: str, address: str, message: InstallSnapshot, stream: BinaryIO) -> Deferred[None]:
-        """See L{IRaftTransport.send_snapshot}."""
 
         def answered(reply: Message) -> None:
             if self.consensus is not None:

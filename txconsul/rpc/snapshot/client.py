@@ -108,7 +108,6 @@ class _Operation(TimeoutMixin, Protocol):
     # ---- the connection ----
 
     def connectionMade(self) -> None:
-        """See L{Protocol}."""
         self.transport.write(gomsgpack.encode(self._options))
         if self._archive is None:
             self._asked(None)
@@ -127,7 +126,6 @@ class _Operation(TimeoutMixin, Protocol):
             self.setTimeout(ANSWER_TIMEOUT)
 
     def dataReceived(self, data: bytes) -> None:
-        """See L{Protocol}."""
         if self._incoming is not None:
             self._incoming.received(data)
             return
@@ -166,7 +164,6 @@ class _Operation(TimeoutMixin, Protocol):
         """See L{IHalfCloseableProtocol}."""
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{Protocol}."""
         self._over(reason)
 
     def _over(self, reason: Failure) -> None:
@@ -195,7 +192,6 @@ class _Operation(TimeoutMixin, Protocol):
             self.connecting.cancel()
 
     def timeoutConnection(self) -> None:
-        """See L{TimeoutMixin}."""
         self._abort()
         self.fail(Failure(CallTimedOut()))
 

@@ -87,11 +87,9 @@ class _Operation(TimeoutMixin, Protocol):
     # ---- the connection ----
 
     def connectionMade(self) -> None:
-        """See L{Protocol}."""
         self.setTimeout(SILENCE_TIMEOUT)
 
     def dataReceived(self, data: bytes) -> None:
-        """See L{Protocol}."""
         self.resetTimeout()
         if self._beginning is not None:
             try:
@@ -120,7 +118,6 @@ class _Operation(TimeoutMixin, Protocol):
         """See L{IHalfCloseableProtocol}."""
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{Protocol}."""
         self._lost = True
         self.setTimeout(None)
         if self._counted:
@@ -239,7 +236,6 @@ class _Operation(TimeoutMixin, Protocol):
         self.transport.abortConnection()
 
     def timeoutConnection(self) -> None:
-        """See L{TimeoutMixin}."""
         self._misbehaves("no data in time")
 
 
