@@ -219,7 +219,7 @@ _MAKERS: dict[str, Callable[[CheckOptions], ICheck]] = {
 }
 
 
-def vet(definition: CheckType, surroundings: CheckEnvironment) -> None:
+def validate_type(definition: CheckType, surroundings: CheckEnvironment) -> None:
     """
     Validate the check type of a definition.
 
@@ -238,7 +238,7 @@ def vet(definition: CheckType, surroundings: CheckEnvironment) -> None:
 
 def make(definition: CheckType, surroundings: CheckEnvironment, output_size_max: int) -> ICheck:
     """
-    Create the object that runs a check; L{vet} must have accepted the definition.
+    Create the object that runs a check; L{validate_type} must have accepted the definition.
 
     @raise TxconsulError: the check type is not supported.
     """

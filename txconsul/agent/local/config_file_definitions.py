@@ -6,8 +6,8 @@ from collections.abc import Callable, Collection, Generator, Iterable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
 from txconsul.agent.definitions.conversion import from_configuration
-from txconsul.agent.definitions.sidecar import SUFFIX, checks_of
-from txconsul.agent.local.registration_rules import vet_runnable
+from txconsul.agent.definitions.plan import Registration, plan_registration
+from txconsul.agent.local.registration_rules import validate_runnable
 from txconsul.driver import finish
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.language.go.quote import quote
@@ -24,7 +24,7 @@ class Configured(NamedTuple):
     @ivar service_ids: the IDs of the services and their sidecars.
     """
 
-    services: list[ServiceDefinition]
+    services: list[Registration]
     checks: list[CheckDefinition]
     service_ids: set[str]
 
@@ -33,65 +33,65 @@ def configured(
     services: Iterable[Mapping[str, Any]],
     checks: Iterable[Mapping[str, Any]],
     elsewhere: Collection[str],
-    vet: Callable[[CheckType], object],
+    validate_check: Callable[[CheckType], object],
     warn: Callable[[str], object] | None = None,
 ) -> Configured:
     """Run L{convert_in_steps} at once."""
-    return finish(convert_in_steps(services, checks, elsewhere, vet, warn))
+    return finish(convert_in_steps(services, checks, elsewhere, validate_check, warn))
 
 
 def convert_in_steps(
     services: Iterable[Mapping[str, Any]],
     checks: Iterable[Mapping[str, Any]],
     elsewhere: Collection[str],
-    vet: Callable[[CheckType], object],
+    validate_check: Callable[[CheckType], object],
     warn: Callable[[str], object] | None = None,
 ) -> Generator[None, None, Configured]:
     """
     Convert definitions that passed the checks of the configuration parser, one in each step.
 
     @param elsewhere: ids of other existing services, which checks may belong to.
-    @param vet: raises L{TxconsulError} for an invalid check.
+    @param validate_check: raises L{TxconsulError} for an invalid check.
     @param warn: called for each check whose service does not exist, which is left out; without it, this is an error.
     @raise TxconsulError: of the same class, or L{InvalidRequest} for a service; the text has its name and the reason.
     """
-    found = Configured([], [], set())
-    each_service, each_check = _Once("service"), _Once("check")
+    result = Configured([], [], set())
+    service_ids, check_ids = _UniqueIDs("service"), _UniqueIDs("check")
     for values in services:
         yield
         service = from_configuration(ServiceDefinition, values)
-        found.services.append(service)
+        registration = plan_registration(service)
+        result.services.append(registration)
         subject = f"service {quote(service.name)}"
-        _vet(vet_runnable, service, subject)
-        id = service.id or service.name
-        each_service.see(id, service, subject)
-        nested = None if service.connect is None else service.connect.sidecar_service
-        found.service_ids.update((id,) if nested is None else (id, f"{id}{SUFFIX}"))
-        for check in (*checks_of(service), *(() if nested is None else checks_of(nested))):
-            _vet(vet, check, subject)
+        _validate(validate_runnable, registration, subject)
+        id, sidecar = registration.service.id, registration.sidecar
+        service_ids.add(id, service, subject)
+        result.service_ids.update((id,) if sidecar is None else (id, sidecar.service.id))
+        for check in (*registration.checks, *(() if sidecar is None else sidecar.checks)):
+            _validate(validate_check, check, subject)
             if check.check_id:
-                each_check.see(check.check_id, (id, check), subject)
+                check_ids.add(check.check_id, (id, check), subject)
     for values in checks:
         yield
-        standing = from_configuration(CheckDefinition, values)
-        subject = f"check '{standing.name}'"
+        separate = from_configuration(CheckDefinition, values)
+        subject = f"check '{separate.name}'"
         if (
-            standing.service_id
-            and standing.service_id not in found.service_ids
-            and standing.service_id not in elsewhere
+            separate.service_id
+            and separate.service_id not in result.service_ids
+            and separate.service_id not in elsewhere
         ):
-            problem = f"Failed to register {subject}: ServiceID {quote(standing.service_id)} does not exist"
+            problem = f"Failed to register {subject}: ServiceID {quote(separate.service_id)} does not exist"
             if warn is None:
                 raise InvalidRequest(problem)
             warn(problem)
             continue
-        found.checks.append(standing)
-        _vet(vet, standing, subject)
-        each_check.see(standing.id or standing.name, standing, subject)
-    return found
+        result.checks.append(separate)
+        _validate(validate_check, separate, subject)
+        check_ids.add(separate.id or separate.name, separate, subject)
+    return result
 
 
-class _Once:
+class _UniqueIDs:
     """
     The ids that are defined already. An agent has one service and one check with an id, so of two different definitions
     one would be lost. Two equal definitions are allowed, since two flags may name the same file.
@@ -101,7 +101,7 @@ class _Once:
         self._kind = kind
         self._seen: dict[str, tuple[object, str]] = {}
 
-    def see(self, id: str, definition: object, subject: str) -> None:
+    def add(self, id: str, definition: object, subject: str) -> None:
         """@raise InvalidRequest: another definition has this id."""
         first, first_subject = self._seen.setdefault(id, (definition, subject))
         if first != definition:
@@ -112,8 +112,8 @@ class _Once:
             )
 
 
-def _vet(vet: Callable[[T], object], what: T, subject: str) -> None:
+def _validate(validate: Callable[[T], object], definition: T, subject: str) -> None:
     try:
-        vet(what)
+        validate(definition)
     except TxconsulError as error:
         raise type(error)(f"Failed to register {subject}: {error}") from error

@@ -10,29 +10,21 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-import msgspec
-
-from txconsul.agent.definitions.sidecar import (
-    as_service,
-    checks_of,
-    ids_of,
-    listening_checks,
-    sidecar_of,
-    with_sidecars,
-)
+from txconsul.agent.definitions.plan import Registration, complete_sidecar, plan_registration
+from txconsul.agent.definitions.sidecar import ids_of, with_sidecars
 from txconsul.agent.local.catalog_diff import SERVERS_SERVICE
 from txconsul.agent.local.maintenance import is_maintenance_id, maintenance_id
 from txconsul.agent.local_state import LocalState
 from txconsul.door.authorizer import Authorizer
 from txconsul.endpoints.acl.write_permissions import require_service_write
 from txconsul.records.agent import CheckDefinition
-from txconsul.records.catalog.services import CheckType, NodeService, ServiceDefinition
+from txconsul.records.catalog.services import ServiceDefinition
 from txconsul.records.health import SERF_HEALTH
 
 
 class Permissions:
     """
-    See L{txconsul.door.agent_context.LocalPermissions}.
+    Each method raises L{txconsul.errors.PermissionDenied} unless the token may make that change.
 
     Services and checks that were removed count until the catalog has removed them, too.
     """
@@ -49,22 +41,19 @@ class Permissions:
         resolve: Callable[[str], Authorizer],
     ) -> None:
         """A sidecar with a token of its own is registered with that token."""
-        service = as_service(definition)
-        self._require_registration(service, checks_of(definition), replace_checks, authorizer)
-        nested = None if definition.connect is None else definition.connect.sidecar_service
-        if nested is not None:
+        registration = plan_registration(definition)
+        self._require_registration(registration, replace_checks, authorizer)
+        if registration.sidecar is not None:
             # Every sidecar gets a port, and the IDs of its default checks depend on that.
-            sidecar = msgspec.structs.replace(sidecar_of(service, nested), port=1)
-            checks = listening_checks(sidecar, checks_of(nested))
-            own = resolve(nested.token) if nested.token else authorizer
-            self._require_registration(sidecar, checks, replace_checks, own)
+            sidecar = complete_sidecar(registration.sidecar, port=1)
+            token = sidecar.definition.token
+            self._require_registration(sidecar, replace_checks, resolve(token) if token else authorizer)
 
-    def _require_registration(
-        self, service: NodeService, checks: tuple[CheckType, ...], replace_checks: bool, authorizer: Authorizer
-    ) -> None:
+    def _require_registration(self, registration: Registration, replace_checks: bool, authorizer: Authorizer) -> None:
+        service = registration.service
         require_service_write(authorizer, service)
         self._require_services(service.id, authorizer)
-        ids = ids_of(service.id, checks)
+        ids = ids_of(service.id, registration.checks)
         self._require_reserved(ids, service.id, authorizer)
         if replace_checks:
             ids += [check.check_id for check in self._local.checks_of(service.id)]

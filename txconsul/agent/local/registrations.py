@@ -19,23 +19,15 @@ from txconsul.agent.checks.check_runner import INTERVAL_SECONDS_MIN
 from txconsul.agent.checks.check_types import kind_of, runs_as
 from txconsul.agent.configuration.definition_validation import check_problem
 from txconsul.agent.definitions.conversion import as_configured
-from txconsul.agent.definitions.sidecar import (
-    SUFFIX,
-    as_service,
-    checks_of,
-    free_port,
-    ids_of,
-    listening_checks,
-    sidecar_of,
-    with_sidecars,
-)
+from txconsul.agent.definitions.plan import Registration, complete_sidecar, plan_registration
+from txconsul.agent.definitions.sidecar import SUFFIX, free_port, ids_of, with_sidecars
 from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.agent.local.config_file_definitions import Configured, convert_in_steps
 from txconsul.agent.local.exposed_checks import ExposedChecks, destination_of
 from txconsul.agent.local.maintenance import maintenance_check, maintenance_id
 from txconsul.agent.local.permissions import Permissions
 from txconsul.agent.local.persistence import CheckState, DefinitionFiles, PersistedCheck, PersistedService
-from txconsul.agent.local.registration_rules import STATUSES, tagged_addresses, vet_runnable, vet_service
+from txconsul.agent.local.registration_rules import STATUSES, tagged_addresses, validate_runnable, validate_service
 from txconsul.agent.local.running_checks import RunningChecks
 from txconsul.agent.local_state import LocalState
 from txconsul.agent.timers import PeriodicService
@@ -101,7 +93,7 @@ class Registrations(PeriodicService):
     @ivar permissions: decides which token may make a change.
     @param sidecar_ports: the first and the last port for sidecars without a configured port.
     @param exposed_ports: the first and the last port for checks through a proxy.
-    @param deregister_sidecars_after: nanoseconds; see L{listening_checks}.
+    @param deregister_sidecars_after: nanoseconds; see L{complete_sidecar}.
     @param wall: returns the wall clock time in Unix seconds, for stored states.
     """
 
@@ -231,11 +223,13 @@ class Registrations(PeriodicService):
     ) -> Generator[None, None, Configured]:
         by_api = {id for id, registered in self._services.items() if not registered.configured}
         by_api.update(kept.service.id for kept in stored)
-        return convert_in_steps(services, checks, by_api, lambda check: self._running.vet(check, configured=True), warn)
+        return convert_in_steps(
+            services, checks, by_api, lambda check: self._running.validate(check, configured=True), warn
+        )
 
     def _load_services(self, read: Configured) -> Generator[None, None, None]:
-        for definition in read.services:
-            self._register(definition, definition.token, replace_checks=False, configured=True)
+        for registration in read.services:
+            self._apply(registration, registration.definition.token, replace_checks=False, configured=True)
             yield
 
     def _load_checks(self, read: Configured) -> Generator[None, None, None]:
@@ -269,7 +263,7 @@ class Registrations(PeriodicService):
             check = msgspec.structs.replace(kept.check, status=CRITICAL, create_index=0, modify_index=0)
             try:
                 if kept.chk_type is not None:
-                    self._running.vet(kept.chk_type, configured=False)
+                    self._running.validate(kept.chk_type, configured=False)
                 self._put_check(_Check(check, kept.chk_type, kept.token, configured=False))
                 return
             except TxconsulError as error:
@@ -371,25 +365,26 @@ class Registrations(PeriodicService):
 
         @raise TxconsulError: the definition is invalid, or cannot be run.
         """
-        vet_service(definition)
-        return self._change_or_undo(lambda: self._register(definition, token, replace_checks, configured=False))
+        registration = plan_registration(definition)
+        validate_service(registration)
+        return self._change_or_undo(lambda: self._apply(registration, token, replace_checks, configured=False))
 
-    def _register(self, definition: ServiceDefinition, token: str, replace_checks: bool, configured: bool) -> None:
-        vet_runnable(definition)
-        service = as_service(definition)
-        checks = checks_of(definition)
-        for check in checks:
-            self._running.vet(check, configured)
-        nested = None if definition.connect is None else definition.connect.sidecar_service
-        if nested is not None:
-            sidecar = sidecar_of(service, nested)
-            if not sidecar.port:
-                sidecar = msgspec.structs.replace(sidecar, port=self._sidecar_port(sidecar.id))
-            beside = listening_checks(sidecar, checks_of(nested), self._deregister_sidecars_after)
-            for check in beside:
-                self._running.vet(check, configured)
-            self._add_service(sidecar, beside, nested.token or token, replace_checks, configured)
-        self._add_service(service, checks, token, replace_checks, configured)
+    def _apply(self, registration: Registration, token: str, replace_checks: bool, configured: bool) -> None:
+        """
+        Add a planned service, after its sidecar.
+
+        @raise TxconsulError: this agent cannot run the service or one of its checks.
+        """
+        validate_runnable(registration)
+        for check in registration.checks:
+            self._running.validate(check, configured)
+        if (sidecar := registration.sidecar) is not None:
+            port = sidecar.service.port or self._sidecar_port(sidecar.service.id)
+            sidecar = complete_sidecar(sidecar, port, self._deregister_sidecars_after)
+            for check in sidecar.checks:
+                self._running.validate(check, configured)
+            self._add_service(sidecar, sidecar.definition.token or token, replace_checks, configured)
+        self._add_service(registration, token, replace_checks, configured)
 
     def _sidecar_port(self, id: str) -> int:
         low, high = self._sidecar_ports
@@ -398,9 +393,8 @@ class Registrations(PeriodicService):
             return before.port
         return free_port(low, high, {service.port for service in self._local.living_services().values()})
 
-    def _add_service(
-        self, service: NodeService, checks: tuple[CheckType, ...], token: str, replace_checks: bool, configured: bool
-    ) -> None:
+    def _add_service(self, registration: Registration, token: str, replace_checks: bool, configured: bool) -> None:
+        service, checks = registration.service, registration.checks
         addresses = tagged_addresses(service)
         weights = service.weights or Weights(passing=1, warning=1)
         service = msgspec.structs.replace(service, tagged_addresses=addresses, weights=weights)
@@ -528,7 +522,7 @@ class Registrations(PeriodicService):
             raise NotFound(f"ServiceID {quote(definition.service_id)} does not exist")
         values = {name: getattr(definition, name) for name in CheckType.__struct_fields__}
         what = CheckType(**values)
-        self._running.vet(what, configured)
+        self._running.validate(what, configured)
         check = HealthCheck(
             node=self.node,
             check_id=definition.id or definition.name,

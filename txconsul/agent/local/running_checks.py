@@ -12,7 +12,7 @@ from twisted.logger import Logger
 
 from txconsul.agent.checks.alias import LocalAlias, NodeAlias
 from txconsul.agent.checks.check_runner import CheckRunner, Thresholds
-from txconsul.agent.checks.check_types import CheckEnvironment, make, runs_as, runs_programs, timeout_of, vet
+from txconsul.agent.checks.check_types import CheckEnvironment, make, runs_as, runs_programs, timeout_of, validate_type
 from txconsul.agent.checks.output_limits import captured
 from txconsul.agent.checks.ttl import TTLCheck
 from txconsul.agent.local_state import LocalState
@@ -51,7 +51,7 @@ class Limits(NamedTuple):
     scripts_local: bool = False
 
 
-def vet_check(definition: CheckType, surroundings: CheckEnvironment, limits: Limits, configured: bool) -> None:
+def validate_check(definition: CheckType, surroundings: CheckEnvironment, limits: Limits, configured: bool) -> None:
     """
     @param configured: the definition is from a file, not from the HTTP API.
     @raise TxconsulError: this kind of check is not allowed or not possible here.
@@ -67,7 +67,10 @@ def vet_check(definition: CheckType, surroundings: CheckEnvironment, limits: Lim
                 "Scripts are disabled on this agent from remote calls; to enable, configure"
                 " 'enable_script_checks' to true"
             )
-    vet(definition, surroundings)
+    validate_type(definition, surroundings)
+
+
+vet_check = validate_check
 
 
 class RunningChecks:
@@ -97,9 +100,9 @@ class RunningChecks:
         self._sizes: dict[str, int] = {}
         self._behaviours: dict[str, tuple[str, CheckType, str]] = {}
 
-    def vet(self, definition: CheckType, configured: bool) -> None:
+    def validate(self, definition: CheckType, configured: bool) -> None:
         """@raise TxconsulError: this kind of check is not allowed or not possible here."""
-        vet_check(definition, self._surroundings, self._limits, configured)
+        validate_check(definition, self._surroundings, self._limits, configured)
 
     def runs(self, check: HealthCheck, definition: CheckType, token: str) -> bool:
         """Return whether the check runs already, and L{start} would only reset its timer and its counts."""

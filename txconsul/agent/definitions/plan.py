@@ -1,0 +1,42 @@
+"""Convert a service definition to what it registers. Permissions, validation and registration all read this plan."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import msgspec
+
+from txconsul.agent.definitions.sidecar import as_service, checks_of, listening_checks, sidecar_of
+from txconsul.records.catalog.services import CheckType, NodeService, ServiceDefinition
+
+
+class Registration(NamedTuple):
+    """
+    A service with its checks and its sidecar.
+
+    @ivar checks: those of the definition. A sidecar gets its default checks from L{complete_sidecar}.
+    """
+
+    definition: ServiceDefinition
+    service: NodeService
+    checks: tuple[CheckType, ...]
+    sidecar: Registration | None = None
+
+
+def plan_registration(definition: ServiceDefinition) -> Registration:
+    """Return what a definition registers. It may be invalid, since permissions are checked before validation."""
+    service, sidecar = as_service(definition), None
+    nested = None if definition.connect is None else definition.connect.sidecar_service
+    if nested is not None:
+        sidecar = Registration(nested, sidecar_of(service, nested), checks_of(nested))
+    return Registration(definition, service, checks_of(definition), sidecar)
+
+
+def complete_sidecar(sidecar: Registration, port: int, deregister_after: int = 0) -> Registration:
+    """
+    Return a sidecar with its port, and with the default checks if it has no others.
+
+    @param deregister_after: nanoseconds after which the default checks remove a critical sidecar; 0 for never.
+    """
+    service = msgspec.structs.replace(sidecar.service, port=port)
+    return Registration(sidecar.definition, service, listening_checks(service, sidecar.checks, deregister_after))
