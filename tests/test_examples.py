@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import invoke
 from txconsul.cli.api_client import Answer, Client, Request
-from txconsul.cli.settings import Settings
+from txconsul.net.http.agent_settings import Settings
 from txconsul.testing import MemoryCluster
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "kv.md"

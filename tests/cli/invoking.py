@@ -9,7 +9,7 @@ from typing import Protocol
 
 from txconsul.cli.api_client import Answer, Client, Request, TransportFailed
 from txconsul.cli.dispatch import dispatch
-from txconsul.cli.settings import Settings
+from txconsul.net.http.agent_settings import Settings
 
 
 def answer(body: bytes | str = b"", status: int = 200, **headers: str) -> Answer:

@@ -10,7 +10,7 @@ from tests.cli.invoking import Outcome, invoke
 from txconsul.api.request_dispatch import API
 from txconsul.api.route_table import ROUTES
 from txconsul.cli.api_client import Answer, Client, Request
-from txconsul.cli.settings import Settings
+from txconsul.net.http.agent_settings import Settings
 
 
 class ServedAgent:

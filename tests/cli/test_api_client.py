@@ -20,9 +20,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer
 from txconsul.cli.api_client import ApiError, Client, StatusError
-from txconsul.cli.settings import BadSettings, Settings
 from txconsul.cli.transport import connect
 from txconsul.codec.apipath import api_path
+from txconsul.net.http.agent_settings import BadSettings, Settings
 
 
 class RequestTests(SynchronousTestCase):

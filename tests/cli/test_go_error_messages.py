@@ -6,8 +6,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.cli.go_error_messages import file_error, system_error, to_bytes
+from txconsul.cli.go_error_messages import to_bytes
 from txconsul.cli.tables import align
+from txconsul.net.os_errors import file_error, system_error
 
 
 class TextTests(SynchronousTestCase):

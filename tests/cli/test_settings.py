@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.cli.settings import HTTP_FLAGS, BadSettings, Settings, read_settings
+from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.language.go.flags import parse
+from txconsul.net.http.agent_settings import BadSettings, Settings, read_settings
 
 
 class SettingsTests(SynchronousTestCase):

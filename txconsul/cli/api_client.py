@@ -17,7 +17,7 @@ from urllib.parse import quote, quote_plus
 
 from txconsul.cli.command_call import Failed
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.settings import Settings
+from txconsul.net.http.agent_settings import Settings
 
 #: Characters that Go does not escape in a path.
 _PATH_SAFE = "$&+,/:;=@"

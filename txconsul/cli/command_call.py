@@ -21,7 +21,7 @@ from txconsul.language.go.flags import Flag, FlagError, HelpWanted, Parsed, defa
 
 if TYPE_CHECKING:
     from txconsul.cli.api_client import Client
-    from txconsul.cli.settings import Settings
+    from txconsul.net.http.agent_settings import Settings
 
 #: Bytes of lines that are written at once.
 _BUFFER_BYTES_MAX = 1 << 16
@@ -153,7 +153,7 @@ class Call:
         @param lead: how the error message begins.
         @raise Failed: the settings cannot be used.
         """
-        from txconsul.cli.settings import BadSettings
+        from txconsul.net.http.agent_settings import BadSettings
 
         try:
             return self._connect(self.settings())
@@ -162,7 +162,7 @@ class Call:
 
     def settings(self) -> Settings:
         """The address and credentials of that agent. @raise BadSettings: they cannot be used."""
-        from txconsul.cli.settings import read_settings
+        from txconsul.net.http.agent_settings import read_settings
 
         if self._settings is None:
             self._settings = read_settings(self.flags, self.environment, self._warn)

@@ -117,7 +117,7 @@ def _asked(ask: Ask | None, prefix: str, environment: Mapping[str, str], connect
     found: list[str] = []
 
     def work() -> None:
-        from txconsul.cli.settings import read_settings
+        from txconsul.net.http.agent_settings import read_settings
 
         try:
             client = connect(read_settings(Parsed({}), environment, lambda _: None))

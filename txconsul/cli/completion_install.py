@@ -14,7 +14,7 @@ from shlex import join, quote
 from typing import BinaryIO
 
 from txconsul.cli.command_call import write_line
-from txconsul.cli.go_error_messages import system_error
+from txconsul.net.os_errors import system_error
 
 INSTALL, UNINSTALL = "autocomplete-install", "autocomplete-uninstall"
 

@@ -12,8 +12,8 @@ import socket
 import ssl
 
 from txconsul.cli.api_client import TransportFailed
-from txconsul.cli.go_error_messages import file_error, system_error
-from txconsul.cli.settings import BadSettings, Settings
+from txconsul.net.http.agent_settings import BadSettings, Settings
+from txconsul.net.os_errors import file_error, system_error
 
 #: Seconds to wait for a connection, and for the handshake of TLS, as Consul's client does.
 DIAL_SECONDS = 30.0

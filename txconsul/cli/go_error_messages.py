@@ -7,8 +7,6 @@ bytes.
 
 from __future__ import annotations
 
-import os
-
 
 def to_bytes(text: str) -> bytes:
     """Encode a text. Surrogates that stand for no byte become U+FFFD, as in Go."""
@@ -16,31 +14,6 @@ def to_bytes(text: str) -> bytes:
         return text.encode("utf-8", "surrogateescape")
     except UnicodeEncodeError:
         return text.encode("utf-16", "surrogatepass").decode("utf-16", "replace").encode()
-
-
-def system_error(error: OSError) -> str:
-    """
-    Go's text for an error number.
-
-    >>> system_error(FileNotFoundError(2, "whatever"))
-    'no such file or directory'
-    """
-    if error.errno is None:
-        return str(error)
-    words = os.strerror(error.errno)
-    return words[:1].lower() + words[1:] if words[1:2].islower() else words
-
-
-def file_error(error: OSError, name: str, operation: str = "open") -> str:
-    """
-    The text of Go's PathError.
-
-    >>> file_error(FileNotFoundError(2, "whatever"), "a.txt")
-    'open a.txt: no such file or directory'
-    """
-    if isinstance(error, IsADirectoryError) and operation == "open":
-        operation = "read"  # Go opens a folder and fails to read it
-    return f"{operation} {name}: {system_error(error)}"
 
 
 def go_quoted(text: str) -> str:

@@ -31,7 +31,7 @@ def command_help(text: str, flags: Iterable[Flag], subcommands: Iterable[Row]) -
     parts = [text.strip()]
     flags = sorted((flag for flag in flags if not flag.hidden), key=lambda flag: flag.name)
     if flags:
-        from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS
+        from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 
         shared = {flag.name for flag in CLIENT_FLAGS + SERVER_FLAGS}
         sections = (

@@ -14,8 +14,9 @@ from io import BytesIO
 from typing import Any, BinaryIO
 
 from txconsul.cli.command_call import Failed
-from txconsul.cli.go_error_messages import file_error, system_error, to_bytes
+from txconsul.cli.go_error_messages import to_bytes
 from txconsul.language.text_file_decoding import BadText, decode_text
+from txconsul.net.os_errors import file_error, system_error
 
 #: Bytes to read at once.
 _PIECE_BYTES = 1 << 16

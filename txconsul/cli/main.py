@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from txconsul.cli.api_client import Client
-    from txconsul.cli.settings import Settings
+    from txconsul.net.http.agent_settings import Settings
 
 #: A shell's exit statuses for programs that a signal has ended.
 _INTERRUPTED = 128 + 2

@@ -15,8 +15,9 @@ from contextlib import suppress
 
 from txconsul.cli.api_client import Answer, Client, Request, TransportFailed
 from txconsul.cli.connection import dial, endpoints, tls_context, tls_failure
-from txconsul.cli.go_error_messages import go_quoted, system_error
-from txconsul.cli.settings import Settings
+from txconsul.cli.go_error_messages import go_quoted
+from txconsul.net.http.agent_settings import Settings
+from txconsul.net.os_errors import system_error
 
 
 def connect(settings: Settings) -> Client:

@@ -7,7 +7,6 @@ import os
 from collections.abc import Mapping
 from types import TracebackType
 
-from txconsul.cli.settings import read_settings
 from txconsul.client.async_results import starts
 from txconsul.client.connection import Connection, Params
 from txconsul.client.election import Election
@@ -17,6 +16,7 @@ from txconsul.client.services import Services
 from txconsul.client.sessions import Sessions
 from txconsul.interfaces import INetwork
 from txconsul.language.go.flags import Parsed
+from txconsul.net.http.agent_settings import read_settings
 from txconsul.net.http.http1 import Response
 from txconsul.net.tls.certificates import TLSUnusable
 

@@ -10,13 +10,13 @@ from twisted.internet.defer import Deferred, DeferredSemaphore
 from twisted.internet.defer import TimeoutError as DeferredTimeout
 from twisted.internet.task import deferLater
 
-from txconsul.cli.settings import Settings
 from txconsul.client.async_results import running_loop
 from txconsul.client.errors import Refused, Unreachable
 from txconsul.client.event_loop import current_network, now
 from txconsul.errors import PeerMisbehaved
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
+from txconsul.net.http.agent_settings import Settings
 from txconsul.net.http.client import HTTPClient, same_host
 from txconsul.net.http.http1 import Response
 from txconsul.net.tls.certificates import identity

@@ -19,7 +19,6 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.defer import TimeoutError as DeferredTimeout
 from twisted.python.failure import Failure
 
-from txconsul.cli.locks import MUTEX_FLAGS
 from txconsul.client.async_results import Body, current_body, starts
 from txconsul.client.connection import Connection, index_of
 from txconsul.client.errors import ClientError, LockLost, NotAcquired, Refused, is_temporary
@@ -27,6 +26,8 @@ from txconsul.client.kv import Entry, entries_of
 from txconsul.client.sessions import RenewedSession, destroy
 from txconsul.codec.apipath import key_path
 
+#: The flags that mark a key as a lock, also for Consul's client library and the command C{lock}.
+MUTEX_FLAGS = 0x2DDCCBC058A50C18
 #: Seconds until the next try during a lock delay, and after a failed request.
 RETRY_SECONDS = 1.0
 #: The longest lock delay that Consul accepts, in seconds.

@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.cli.invoking import Outcome, answer, invoke
 from tests.net.tls.test_contexts import CA, SERVER, certificate_pem, key_pem
 from txconsul.cli.api_client import Client, Request
-from txconsul.cli.settings import Settings
+from txconsul.net.http.agent_settings import Settings
 from txconsul.testing import MemoryAgent, MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC
 

@@ -15,7 +15,7 @@ from tests.http.controlled import ROOT, Controlled
 from txconsul.cli.api_client import Answer, Client, Request
 from txconsul.cli.command_table import COMMANDS
 from txconsul.cli.dispatch import dispatch
-from txconsul.cli.settings import Settings
+from txconsul.net.http.agent_settings import Settings
 
 
 class ACLCommandTests(SynchronousTestCase):

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import Outcome, invoke
 from txconsul.cli.api_client import Answer, Client, Request
-from txconsul.cli.settings import Settings
+from txconsul.net.http.agent_settings import Settings
 
 DIRECTORY = "_rexec/s-1/"
 

@@ -13,7 +13,7 @@ from tests.cli.invoking import FakeAgent, answer, invoke
 from txconsul.cli.api_client import Answer, Client, Request, TransportFailed
 from txconsul.cli.lock_session import Renewal, create_session, watch_lock
 from txconsul.cli.locks import Clock, LockError, Mutex, Semaphore
-from txconsul.cli.settings import Settings
+from txconsul.net.http.agent_settings import Settings
 
 MUTEX = 3304740253564472344
 SEMAPHORE = 16210313421097356768

@@ -19,7 +19,7 @@ from txconsul.cli.child_process import ended, run_child, shell_words
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.watch import CursorFile, follow
 from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible
-from txconsul.cli.settings import Settings
+from txconsul.net.http.agent_settings import Settings
 from txconsul.watches.change_detection import Change, Cursor, Progress
 from txconsul.watches.plan import parse
 

@@ -7,8 +7,8 @@ from typing import Any
 from txconsul.cli.api_client import Answer, ApiError, Client
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
+from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.cli.interrupts import Interrupted, interruptible
-from txconsul.cli.settings import CLIENT_FLAGS
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, STRING, Flag
 

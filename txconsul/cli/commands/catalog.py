@@ -8,8 +8,8 @@ from typing import Any
 from txconsul.cli.api_client import Client, Params
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.go_error_messages import to_bytes
+from txconsul.cli.http_flags import CLIENT_FLAGS, HTTP_FLAGS, PARTITION_FLAG, SERVER_FLAGS
 from txconsul.cli.input_data import load_text
-from txconsul.cli.settings import CLIENT_FLAGS, HTTP_FLAGS, PARTITION_FLAG, SERVER_FLAGS
 from txconsul.cli.tables import align, table
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, KEY_VALUES, STRING, Flag

@@ -16,11 +16,11 @@ from typing import Any
 from txconsul.cli.api_client import Answer, ApiError, Client
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.operator.raft import peers_table
-from txconsul.cli.go_error_messages import file_error, system_error
+from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.cli.interrupts import Interrupted, interruptible
-from txconsul.cli.settings import CLIENT_FLAGS
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.flags import BOOL, DURATION, LIST, STRING, Flag
+from txconsul.net.os_errors import file_error, system_error
 
 #: What can be recorded; by default all.
 TARGETS = ("metrics", "logs", "pprof", "host", "agent", "members")

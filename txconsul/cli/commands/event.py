@@ -5,7 +5,7 @@ from __future__ import annotations
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.go_error_messages import to_bytes
-from txconsul.cli.settings import CLIENT_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import STRING, Flag
 from txconsul.language.regexp.matching import Allowance, Pattern

@@ -12,9 +12,9 @@ from txconsul.cli.api_client import ApiError, Client
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.commands.event import FILTER_FLAGS, agent_filters
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.cli.interrupts import Interrupted, interruptible
 from txconsul.cli.lock_session import Renewal
-from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.codec import json as go_json
 from txconsul.codec.apipath import api_path, key_path
 from txconsul.language.duration import SECOND, format_duration

@@ -8,7 +8,7 @@ from typing import Any
 from txconsul.cli.api_client import ApiError, Client, StatusError
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS, TENANCY_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, TENANCY_FLAGS
 from txconsul.cli.tables import table
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import STRING, Flag

@@ -7,7 +7,7 @@ from typing import Any
 
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.command_table import SHOW_HELP
-from txconsul.cli.settings import CLIENT_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.language.go.flags import BOOL, INT, STRING, Flag
 
 #: Consul's limit.

@@ -11,11 +11,11 @@ from txconsul.children import CannotStart
 from txconsul.cli.api_client import ApiError, Client
 from txconsul.cli.child_process import Child, ended, shell_words
 from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible
 from txconsul.cli.kv_requests import trimmed
 from txconsul.cli.lock_session import Renewal, create_session, watch_lock
 from txconsul.cli.locks import Clock, Lock, Mutex, Semaphore
-from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.language.go.flags import BOOL, DURATION, INT, STRING, Flag
 
 _SECOND = 1_000_000_000

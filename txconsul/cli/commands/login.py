@@ -6,10 +6,10 @@ import os
 
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.acl.object_requests import ask
-from txconsul.cli.go_error_messages import file_error
+from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.cli.input_data import read_text
-from txconsul.cli.settings import HTTP_FLAGS
 from txconsul.language.go.flags import KEY_VALUES, STRING, Flag
+from txconsul.net.os_errors import file_error
 
 
 def _write(name: str, secret: str) -> None:

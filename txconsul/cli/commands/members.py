@@ -8,7 +8,7 @@ from typing import Any
 from txconsul.cli.api_client import ApiError
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
-from txconsul.cli.settings import CLIENT_FLAGS, PARTITION_FLAG
+from txconsul.cli.http_flags import CLIENT_FLAGS, PARTITION_FLAG
 from txconsul.cli.tables import table
 from txconsul.codec.apipath import api_path
 from txconsul.errors import TxconsulError

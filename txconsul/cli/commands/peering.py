@@ -9,7 +9,7 @@ from typing import Any
 
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.acl.format import go_time
-from txconsul.cli.settings import CLIENT_FLAGS, PARTITION_FLAG
+from txconsul.cli.http_flags import CLIENT_FLAGS, PARTITION_FLAG
 from txconsul.cli.tables import table
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import KEY_VALUES, STRING, Flag

@@ -8,7 +8,7 @@ from txconsul.cli.api_client import Client
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.settings import CLIENT_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.codec import json
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import BOOL, Flag

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.settings import HTTP_FLAGS
+from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import INT, KEY_VALUES, LIST, STRING, Flag
 from txconsul.language.go.strconv import atoi

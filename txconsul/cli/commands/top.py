@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from txconsul.cli.command_call import Call, Failed, command
-from txconsul.cli.settings import CLIENT_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.cli.tables import table
 from txconsul.language.duration import SECOND
 from txconsul.language.go.flags import BOOL, DURATION, Flag

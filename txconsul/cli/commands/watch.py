@@ -14,11 +14,12 @@ from txconsul.cli.api_client import ApiError, Client
 from txconsul.cli.child_process import ended, run_child, shell_words
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
-from txconsul.cli.go_error_messages import file_error, go_quoted
+from txconsul.cli.go_error_messages import go_quoted
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible
-from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
 from txconsul.language.go.strconv import parse_bool
+from txconsul.net.os_errors import file_error
 from txconsul.watches.change_detection import BadAnswer, Change, Cursor, Progress
 from txconsul.watches.plan import AGENT_TYPES, BadWatch, Plan, parse
 from txconsul.watches.result_json import render

@@ -7,8 +7,8 @@ from typing import Any
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.acl.format import FORMAT, META, auth_method_lines, show_all, show_auth_method
 from txconsul.cli.commands.acl.object_requests import AUTH_METHOD, given_fields
+from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.cli.input_data import load_text, parsed_json
-from txconsul.cli.settings import HTTP_FLAGS
 from txconsul.language.go.flags import BOOL, DURATION, STRING, Flag
 
 _NAME = Flag("name", STRING, "Name of the auth method. Required.")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.acl.format import FORMAT, META, binding_rule_lines, show, show_all
 from txconsul.cli.commands.acl.object_requests import BINDING_RULE, given_fields
-from txconsul.cli.settings import HTTP_FLAGS
+from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.language.go.flags import BOOL, KEY_VALUES, STRING, Flag
 
 _ID = Flag("id", STRING, "ID of the rule; its beginning is enough. Required.")

@@ -5,10 +5,11 @@ from __future__ import annotations
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.acl.format import FORMAT, show, token_lines
 from txconsul.cli.commands.acl.object_requests import ask
-from txconsul.cli.go_error_messages import file_error, go_quoted, system_error
+from txconsul.cli.go_error_messages import go_quoted
+from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.cli.input_data import load_text, read_text, text_from
-from txconsul.cli.settings import HTTP_FLAGS
 from txconsul.codec.apipath import api_path
+from txconsul.net.os_errors import file_error, system_error
 
 
 def _read_secret(call: Call, name: str) -> str:

@@ -10,9 +10,10 @@ from typing import Any
 from txconsul.cli.api_client import Client
 from txconsul.cli.command_call import Call, Failed
 from txconsul.cli.commands.acl.object_requests import Item, Resource
-from txconsul.cli.go_error_messages import file_error, go_quoted
+from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.input_data import read_text
 from txconsul.language.go.flags import LIST, STRING, Flag
+from txconsul.net.os_errors import file_error
 
 POLICY_FLAGS = (
     Flag("policy-id", LIST, "ID of a policy; its beginning is enough. May be repeated."),

@@ -7,8 +7,8 @@ from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.acl.format import FORMAT, META, policy_lines, show_all, show_policy
 from txconsul.cli.commands.acl.object_requests import POLICY, ask, ask_optional, given_fields, id_or_name
 from txconsul.cli.go_error_messages import go_quoted
+from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.cli.input_data import load_text
-from txconsul.cli.settings import HTTP_FLAGS
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
 

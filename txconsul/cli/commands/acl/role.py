@@ -20,7 +20,7 @@ from txconsul.cli.commands.acl.link_flags import (
 )
 from txconsul.cli.commands.acl.object_requests import POLICY, ROLE, Item, ask_optional, given_fields, id_or_name
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.settings import HTTP_FLAGS
+from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, STRING, Flag
 

@@ -9,7 +9,7 @@ from txconsul.cli.commands.acl.format import FORMAT, META, show, show_policy
 from txconsul.cli.commands.acl.link_flags import VAR, templated_policies
 from txconsul.cli.commands.acl.object_requests import Item, ask
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.settings import HTTP_FLAGS
+from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import STRING, Flag
 

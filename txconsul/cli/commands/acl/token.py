@@ -22,7 +22,7 @@ from txconsul.cli.commands.acl.link_flags import (
 )
 from txconsul.cli.commands.acl.object_requests import POLICY, ROLE, TOKEN, Item, Resource, ask, given_fields
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.settings import HTTP_FLAGS
+from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, DURATION, STRING, Flag
 

@@ -13,8 +13,8 @@ from typing import Any, BinaryIO
 from txconsul.cli import kv_requests
 from txconsul.cli.api_client import ApiError
 from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.cli.input_data import open_source, source_name, source_pieces
-from txconsul.cli.settings import HTTP_FLAGS
 from txconsul.language.go.base64 import BadBase64, decode_base64
 from txconsul.language.go.flags import STRING, Flag
 from txconsul.language.jsonstream import elements

@@ -11,8 +11,8 @@ from txconsul.cli import kv_requests
 from txconsul.cli.api_client import ApiError
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.go_error_messages import to_bytes
+from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.cli.kv_requests import Entry
-from txconsul.cli.settings import HTTP_FLAGS
 from txconsul.language.go.flags import BOOL, DURATION, STRING, UINT, Flag
 
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 
 from txconsul.cli.command_call import Call, Failed, command
-from txconsul.cli.go_error_messages import file_error
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.cli.input_data import parsed_json, read_text
-from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.language.go.flags import BOOL, STRING, Flag
+from txconsul.net.os_errors import file_error
 
 _PATH = "/v1/connect/ca/configuration"
 

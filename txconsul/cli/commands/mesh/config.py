@@ -7,7 +7,7 @@ from typing import Any
 
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.settings import HTTP_FLAGS
+from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, STRING, UINT, Flag
 

@@ -18,11 +18,11 @@ from txconsul.cli.commands.mesh.gateway_registration import (
     gateway_id,
 )
 from txconsul.cli.commands.mesh.sidecar_registration import SIDECAR_FLAGS, proxy_id
-from txconsul.cli.go_error_messages import system_error
-from txconsul.cli.settings import HTTP_FLAGS
+from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, INT, STRING, Flag
 from txconsul.language.host_port import PORT_MAX, split_address
+from txconsul.net.os_errors import system_error
 from txconsul.xds.bootstrap import SocketAddress, bootstrap
 from txconsul.xds.envoy_metrics import PAGES, READY, SINKS
 from txconsul.xds.proxy_config import settings

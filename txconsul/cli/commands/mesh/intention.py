@@ -9,12 +9,13 @@ from typing import Any
 
 from txconsul.cli.api_client import Client
 from txconsul.cli.command_call import Call, Failed, command
-from txconsul.cli.go_error_messages import file_error, go_quoted
+from txconsul.cli.go_error_messages import go_quoted
+from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.cli.input_data import parsed_json, read_text
-from txconsul.cli.settings import HTTP_FLAGS
 from txconsul.cli.tables import table
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, KEY_VALUES, Flag
+from txconsul.net.os_errors import file_error
 
 _PATH = "/v1/connect/intentions"
 

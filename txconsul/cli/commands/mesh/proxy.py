@@ -6,13 +6,13 @@ from typing import TYPE_CHECKING, Any
 
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.mesh.sidecar_registration import SIDECAR_FLAGS, proxy_id
-from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
 from txconsul.language.host_port import split_address
 
 if TYPE_CHECKING:
-    from txconsul.cli.settings import Settings as ClientSettings
+    from txconsul.net.http.agent_settings import Settings as ClientSettings
     from txconsul.proxy.agent_client import AgentAddress
     from txconsul.proxy.settings import Public, Settings
 

@@ -9,7 +9,7 @@ from typing import Any
 from txconsul.cli.api_client import Client, Params
 from txconsul.cli.command_call import Call, command
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.language.duration import format_duration
 from txconsul.language.go.flags import OPTIONAL_BOOL, OPTIONAL_DURATION, OPTIONAL_STRING, OPTIONAL_UINT, STRING, Flag
 

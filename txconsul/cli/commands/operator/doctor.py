@@ -7,7 +7,7 @@ from typing import Any
 
 from txconsul.cli.api_client import ApiError, StatusError
 from txconsul.cli.command_call import Call, Failed, command, failing
-from txconsul.cli.settings import CLIENT_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS
 
 #: The exit status if something is wrong.
 TROUBLE = 2

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from txconsul.cli.api_client import ApiError
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.cli.tables import table
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import BOOL, STRING, Flag

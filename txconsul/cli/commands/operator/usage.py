@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from txconsul.cli.command_call import Call, Failed, command
-from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.cli.tables import align
 from txconsul.language.go.flags import BOOL, Flag
 

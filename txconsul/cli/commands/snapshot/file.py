@@ -13,8 +13,8 @@ from contextlib import contextmanager
 from typing import BinaryIO
 
 from txconsul.cli.command_call import Call, Failed, failing
-from txconsul.cli.go_error_messages import file_error, system_error
 from txconsul.errors import Corrupt, TxconsulError
+from txconsul.net.os_errors import file_error, system_error
 from txconsul.records.command import Command
 from txconsul.records.operator.snapshot import SnapshotMeta
 

@@ -10,9 +10,10 @@ from typing import Any, BinaryIO
 from txconsul.cli.api_client import Answer, Client
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.snapshot.file import named_file, verify_snapshot
-from txconsul.cli.go_error_messages import file_error, go_quoted, system_error
-from txconsul.cli.settings import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.cli.go_error_messages import go_quoted
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.language.go.flags import OPTIONAL_STRING, Flag
+from txconsul.net.os_errors import file_error, system_error
 
 #: Bytes of a snapshot to read and write at once.
 _CHUNK_BYTES = 1 << 18

@@ -1,10 +1,9 @@
 """
-The agent's address and credentials, from flags, else from environment variables, else defaults.
+The agent's address and credentials for the command line and the client: from flags, else environment variables.
 
-All commands with HTTP requests have the same flags: L{CLIENT_FLAGS} for the connection, L{SERVER_FLAGS} for the
-datacenter and consistency, L{TENANCY_FLAGS} for Consul Enterprise. The last are sent to the agent, which refuses them.
+Commands import this module, so it must not import Twisted.
 
-Source: Consul's documentation of the command line, "CLI flags" and "Environment variables".
+Source: Consul's documentation of the command line, "Environment variables".
 """
 
 from __future__ import annotations
@@ -13,70 +12,12 @@ import os
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from txconsul.cli.go_error_messages import file_error, go_quoted
-from txconsul.language.go.flags import OPTIONAL_BOOL, OPTIONAL_STRING, Flag, Parsed
+from txconsul.language.go.flags import Parsed
 from txconsul.language.go.strconv import parse_bool
 from txconsul.language.text_file_decoding import BadText, decode_text
+from txconsul.net.os_errors import file_error
 
 _DEFAULT_ADDRESS = "127.0.0.1:8500"
-
-CLIENT_FLAGS = (
-    Flag(
-        "http-addr",
-        OPTIONAL_STRING,
-        "`address` and port of the agent's HTTP interface, as HOST:PORT, with http:// or https:// before it, or "
-        "unix:// and the path of a socket. Default http://127.0.0.1:8500, or what CONSUL_HTTP_ADDR says; "
-        "CONSUL_HTTP_SSL=true makes HTTPS the default.",
-    ),
-    Flag(
-        "token", OPTIONAL_STRING, "ACL token of the request, instead of CONSUL_HTTP_TOKEN. With neither, the agent's."
-    ),
-    Flag(
-        "token-file",
-        OPTIONAL_STRING,
-        "File whose content is the ACL token. It counts before -token. Also set by CONSUL_HTTP_TOKEN_FILE.",
-    ),
-    Flag("ca-file", OPTIONAL_STRING, "PEM file of the authorities that TLS trusts. Also set by CONSUL_CACERT."),
-    Flag("ca-path", OPTIONAL_STRING, "Folder of such files. Also set by CONSUL_CAPATH."),
-    Flag(
-        "client-cert",
-        OPTIONAL_STRING,
-        "PEM file of the certificate shown to an agent that has verify_incoming. Also set by CONSUL_CLIENT_CERT.",
-    ),
-    Flag("client-key", OPTIONAL_STRING, "PEM file of that certificate's key. Also set by CONSUL_CLIENT_KEY."),
-    Flag(
-        "tls-server-name",
-        OPTIONAL_STRING,
-        "Name to ask for and to expect in the agent's certificate. Also set by CONSUL_TLS_SERVER_NAME.",
-    ),
-)
-
-SERVER_FLAGS = (
-    Flag("datacenter", OPTIONAL_STRING, "Datacenter to ask, instead of the agent's own."),
-    Flag(
-        "stale",
-        OPTIONAL_BOOL,
-        "Let any server answer, not only the leader: sooner, and also while there is no leader, but perhaps with "
-        "older data. Writes are not affected.",
-    ),
-)
-
-PARTITION_FLAG = Flag(
-    "partition",
-    OPTIONAL_STRING,
-    "Admin partition of the request, instead of the token's or the default one. Only Consul Enterprise has partitions.",
-)
-TENANCY_FLAGS = (
-    Flag(
-        "namespace",
-        OPTIONAL_STRING,
-        "Namespace of the request, instead of the token's or the default one. Only Consul Enterprise has namespaces.",
-    ),
-    PARTITION_FLAG,
-)
-
-#: What most commands take.
-HTTP_FLAGS = CLIENT_FLAGS + SERVER_FLAGS + TENANCY_FLAGS
 
 
 class BadSettings(ValueError):
@@ -90,7 +31,7 @@ class Settings:
 
     @ivar scheme: C{http} or C{https}.
     @ivar address: C{host:port}, or the path of a socket if C{unix} is true.
-    @ivar prefix: the path of a reverse proxy, before the path of each request. It begins with a slash, or is empty.
+    @ivar prefix: the path of a reverse proxy, before the path of each request. It starts with a slash, or is empty.
     @ivar auth: user and password for HTTP's basic authentication.
     @ivar server_name: expected in the agent's certificate; empty for the host of the address.
     @ivar params: parameters of every request: dc, ns, partition.
@@ -131,7 +72,7 @@ def read_settings(parsed: Parsed, environment: Mapping[str, str], warn: Callable
     """
     The settings of one command.
 
-    @param parsed: any flags, with or without those of this module.
+    @param parsed: any flags, with or without those of the connection.
     @param warn: called for each environment variable that cannot be parsed.
     @raise BadSettings: an unknown scheme, or a token file that cannot be read.
     """
@@ -179,7 +120,9 @@ def _switch(variable: str, environment: Mapping[str, str], default: bool, warn: 
     try:
         return parse_bool(text)
     except ValueError as error:
-        warn(f"could not parse {variable}: error={go_quoted(str(error))}")
+        from txconsul.language.go.quote import quote
+
+        warn(f"could not parse {variable}: error={quote(str(error))}")
         return default
 
 

@@ -1,0 +1,70 @@
+"""
+The flags for the agent's address and credentials.
+
+All commands with HTTP requests have the same flags: L{CLIENT_FLAGS} for the connection, L{SERVER_FLAGS} for the
+datacenter and consistency, L{TENANCY_FLAGS} for Consul Enterprise. The last are sent to the agent, which refuses them.
+
+Source: Consul's documentation of the command line, "CLI flags".
+"""
+
+from __future__ import annotations
+
+from txconsul.language.go.flags import OPTIONAL_BOOL, OPTIONAL_STRING, Flag
+
+CLIENT_FLAGS = (
+    Flag(
+        "http-addr",
+        OPTIONAL_STRING,
+        "`address` and port of the agent's HTTP interface, as HOST:PORT, with http:// or https:// before it, or "
+        "unix:// and the path of a socket. Default http://127.0.0.1:8500, or what CONSUL_HTTP_ADDR says; "
+        "CONSUL_HTTP_SSL=true makes HTTPS the default.",
+    ),
+    Flag(
+        "token", OPTIONAL_STRING, "ACL token of the request, instead of CONSUL_HTTP_TOKEN. With neither, the agent's."
+    ),
+    Flag(
+        "token-file",
+        OPTIONAL_STRING,
+        "File whose content is the ACL token. It counts before -token. Also set by CONSUL_HTTP_TOKEN_FILE.",
+    ),
+    Flag("ca-file", OPTIONAL_STRING, "PEM file of the authorities that TLS trusts. Also set by CONSUL_CACERT."),
+    Flag("ca-path", OPTIONAL_STRING, "Folder of such files. Also set by CONSUL_CAPATH."),
+    Flag(
+        "client-cert",
+        OPTIONAL_STRING,
+        "PEM file of the certificate shown to an agent that has verify_incoming. Also set by CONSUL_CLIENT_CERT.",
+    ),
+    Flag("client-key", OPTIONAL_STRING, "PEM file of that certificate's key. Also set by CONSUL_CLIENT_KEY."),
+    Flag(
+        "tls-server-name",
+        OPTIONAL_STRING,
+        "Name to ask for and to expect in the agent's certificate. Also set by CONSUL_TLS_SERVER_NAME.",
+    ),
+)
+
+SERVER_FLAGS = (
+    Flag("datacenter", OPTIONAL_STRING, "Datacenter to ask, instead of the agent's own."),
+    Flag(
+        "stale",
+        OPTIONAL_BOOL,
+        "Let any server answer, not only the leader: sooner, and also while there is no leader, but perhaps with "
+        "older data. Writes are not affected.",
+    ),
+)
+
+PARTITION_FLAG = Flag(
+    "partition",
+    OPTIONAL_STRING,
+    "Admin partition of the request, instead of the token's or the default one. Only Consul Enterprise has partitions.",
+)
+TENANCY_FLAGS = (
+    Flag(
+        "namespace",
+        OPTIONAL_STRING,
+        "Namespace of the request, instead of the token's or the default one. Only Consul Enterprise has namespaces.",
+    ),
+    PARTITION_FLAG,
+)
+
+#: What most commands take.
+HTTP_FLAGS = CLIENT_FLAGS + SERVER_FLAGS + TENANCY_FLAGS

@@ -1,0 +1,30 @@
+"""Go's messages for errors of the operating system, which scripts look for in Consul's output."""
+
+from __future__ import annotations
+
+import os
+
+
+def system_error(error: OSError) -> str:
+    """
+    Go's text for an error number.
+
+    >>> system_error(FileNotFoundError(2, "whatever"))
+    'no such file or directory'
+    """
+    if error.errno is None:
+        return str(error)
+    words = os.strerror(error.errno)
+    return words[:1].lower() + words[1:] if words[1:2].islower() else words
+
+
+def file_error(error: OSError, name: str, operation: str = "open") -> str:
+    """
+    The text of Go's PathError.
+
+    >>> file_error(FileNotFoundError(2, "whatever"), "a.txt")
+    'open a.txt: no such file or directory'
+    """
+    if isinstance(error, IsADirectoryError) and operation == "open":
+        operation = "read"  # Go opens a folder and fails to read it
+    return f"{operation} {name}: {system_error(error)}"
