@@ -48,10 +48,10 @@ class _Names:
         """Return whether the rules allow this for a name; None if no rule applies."""
         granted = self._exact.get(name)
         if granted is None:
-            return self._beginning(verb, name)
+            return self._prefix_decision(verb, name)
         return verb in granted
 
-    def _beginning(self, verb: str, name: str) -> bool | None:
+    def _prefix_decision(self, verb: str, name: str) -> bool | None:
         for length in self._lengths:
             granted = self._prefixes.get(name[:length]) if length <= len(name) else None
             if granted is not None:
@@ -60,7 +60,7 @@ class _Names:
 
     def under(self, verb: str, prefix: str) -> bool | None:
         """Return whether the rules allow this for every name with a prefix."""
-        rule = self._beginning(verb, prefix)
+        rule = self._prefix_decision(verb, prefix)
         if rule is False or not all(verb in granted for name, granted in self._all() if name.startswith(prefix)):
             return False
         return rule
@@ -122,21 +122,21 @@ class Authorizer:
             return self.may_every(WRITE, resource, name)
         if resource == "intention" and name == ANY_NAME:
             return self.may_every(WRITE, resource) if wanted == WRITE else self.may_some(wanted, resource)
-        return self._decided(names.one(wanted, name))
+        return self._or_default(names.one(wanted, name))
 
     def may_every(self, verb: str, resource: str, prefix: str = "") -> bool:
         """Return whether this is allowed for every name with a prefix."""
-        return self._decided(self._named[resource].under(verb, prefix))
+        return self._or_default(self._named[resource].under(verb, prefix))
 
     def may_some(self, verb: str, resource: str) -> bool:
         """Return whether this is allowed for at least one name."""
-        return self._decided(self._named[resource].any(verb))
+        return self._or_default(self._named[resource].any(verb))
 
     def ruled(self, resource: str) -> tuple[Iterable[str], Iterable[str]]:
         """The names of this type that have a rule of their own, and the prefixes with a rule."""
         return self._named[resource].names()
 
-    def _decided(self, allowed: bool | None) -> bool:
+    def _or_default(self, allowed: bool | None) -> bool:
         return self.default if allowed is None else allowed
 
     def _may_cluster_wide(self, verb: str, resource: str) -> bool:
@@ -166,11 +166,11 @@ def authorizer(
     @raise InvalidRequest: the rules of a policy cannot be parsed. The others are not used then, since the invalid one
         may deny something.
     """
-    found = []
+    decisions = []
     for policy in policies:
         try:
-            found.append(read(policy.rules))
+            decisions.append(read(policy.rules))
         except InvalidRequest as error:
             name = quote(policy.name)
             raise InvalidRequest(f"failed to parse the ACL policies: failed to parse {name}: {error}") from None
-    return Authorizer(found, default=default)
+    return Authorizer(decisions, default=default)

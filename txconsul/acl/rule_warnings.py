@@ -34,16 +34,16 @@ def remarks(text: str) -> list[str]:
         items = read(text)
     except HCLError:
         return []
-    return [f"line {item.line}: {warning}" if item.line else warning for item, warning in _found(items)]
+    return [f"line {item.line}: {warning}" if item.line else warning for item, warning in _warnings(items)]
 
 
-def _found(items: Iterable[Item]) -> Iterator[tuple[Item, str]]:
+def _warnings(items: Iterable[Item]) -> Iterator[tuple[Item, str]]:
     for item in items:
         kind = item.keys[0].lower()
         if kind in CLUSTER_WIDE:
             continue
         if kind not in KINDS:
-            yield item, _unknown("rule", item.keys[0], (*KINDS, *CLUSTER_WIDE))
+            yield item, _unknown_name_message("rule", item.keys[0], (*KINDS, *CLUSTER_WIDE))
         elif len(item.keys) > 1:
             yield from _fields(kind, item.keys[1], _inside(item))
         else:
@@ -60,7 +60,7 @@ def _fields(kind: str, name: str, fields: Iterable[Item]) -> Iterator[tuple[Item
     known = ("policy", "intentions") if kind.startswith("service") else ("policy",)
     for field in fields:
         if field.keys[0].lower() not in known:
-            yield field, _unknown(f"field of {kind} {quote(name)}:", field.keys[0], known)
+            yield field, _unknown_name_message(f"field of {kind} {quote(name)}:", field.keys[0], known)
 
 
 def _inside(item: Item) -> list[Item]:
@@ -70,7 +70,7 @@ def _inside(item: Item) -> list[Item]:
     return value.items if isinstance(value, Body) else []
 
 
-def _unknown(what: str, name: str, known: Iterable[str]) -> str:
+def _unknown_name_message(what: str, name: str, known: Iterable[str]) -> str:
     lower = name.lower()
     if lower in _ELSEWHERE:
         return f"{what} {quote(name)} has no effect: it is Consul Enterprise's"

@@ -71,57 +71,57 @@ def _without_key(item: Item) -> Item:
 
 def _by_name(items: Iterable[Item]) -> _ItemsByKey:
     """Group items by their first key, ignoring case, and remove that key."""
-    found: _ItemsByKey = {}
+    by_key: _ItemsByKey = {}
     for item in items:
-        found.setdefault(item.keys[0].lower(), []).append(_without_key(item))
-    return found
+        by_key.setdefault(item.keys[0].lower(), []).append(_without_key(item))
+    return by_key
 
 
 def _about(by_key: _ItemsByKey, name: str) -> tuple[list[Item], list[Item]]:
     """@return: items with further keys, and items without."""
-    found = by_key.get(name.lower(), ())
-    return [item for item in found if item.keys], [item for item in found if not item.keys]
+    matching = by_key.get(name.lower(), ())
+    return [item for item in matching if item.keys], [item for item in matching if not item.keys]
 
 
 def _text(by_key: _ItemsByKey, name: str, where: str) -> str:
     """Return the value of an argument. The last one counts."""
     labelled, plain = _about(by_key, name)
-    found = ""
+    result = ""
     end = f"{where}.{name}: unknown type for string"
     if labelled:
-        raise _refused(labelled[0], f"{end} *ast.ObjectList")
+        raise _error_at(labelled[0], f"{end} *ast.ObjectList")
     for item in plain:
         if isinstance(item.value, Body):
-            raise _refused(_beginning(item.value), f"{end} *ast.ObjectList")
+            raise _error_at(_first_item(item.value), f"{end} *ast.ObjectList")
         if isinstance(item.value, Elements):
-            raise _refused(item.value, f"{end} *ast.ListType")
+            raise _error_at(item.value, f"{end} *ast.ListType")
         text = text_of(item.value)
         if text is None:
-            raise _refused(item.value, f"{end} *ast.LiteralType")
-        found = text
-    return found
+            raise _error_at(item.value, f"{end} *ast.LiteralType")
+        result = text
+    return result
 
 
 def _rules(by_key: _ItemsByKey, kind: str) -> tuple[Rule, ...]:
     """Return the rules of a type: blocks with a label, or in one block or object."""
     labelled, plain = _about(by_key, kind)
     where = f"root.{kind}"
-    found = [*_labelled(labelled, kind, where)]
+    rules = [*_labelled_rules(labelled, kind, where)]
     for item in plain:
         if isinstance(item.value, Body):
-            found += _labelled(item.value.items, kind, where)
+            rules += _labelled_rules(item.value.items, kind, where)
         elif isinstance(item.value, Elements):
             for element in item.value.elements:
                 if isinstance(element, Body):
                     label = NAMED[kind.removesuffix("_prefix")].label if kind not in _GONE else "Name"
-                    raise _refused(_beginning(element), f"{where}[0]: {label} asked for 'key', impossible")
-                raise _refused(element, f"{where}[0]: not an object type for struct ({_go_type(element)})")
+                    raise _error_at(_first_item(element), f"{where}[0]: {label} asked for 'key', impossible")
+                raise _error_at(element, f"{where}[0]: not an object type for struct ({_go_type(element)})")
         else:
-            raise _refused(item.value, "unknown slice type: *ast.LiteralType")
-    return tuple(found)
+            raise _error_at(item.value, "unknown slice type: *ast.LiteralType")
+    return tuple(rules)
 
 
-def _labelled(items: Iterable[Item], kind: str, where: str) -> Iterator[Rule]:
+def _labelled_rules(items: Iterable[Item], kind: str, where: str) -> Iterator[Rule]:
     for number, item in enumerate(items):
         place = f"{where}[{number}]"
         name, *more = item.keys
@@ -130,7 +130,7 @@ def _labelled(items: Iterable[Item], kind: str, where: str) -> Iterator[Rule]:
         elif isinstance(item.value, Body):
             inside = item.value.items
         elif isinstance(item.value, Elements):
-            raise _refused(item.value, f"{place}: not an object type for struct ({_go_type(item.value)})")
+            raise _error_at(item.value, f"{place}: not an object type for struct ({_go_type(item.value)})")
         else:
             inside = [item]
         by_key = _by_name(inside)
@@ -138,11 +138,11 @@ def _labelled(items: Iterable[Item], kind: str, where: str) -> Iterator[Rule]:
         yield Rule(name, verb, _text(by_key, "Intentions", place) if kind in _WITH_INTENTIONS else "")
 
 
-def _beginning(body: Body) -> Item:
+def _first_item(body: Body) -> Item:
     return body.items[0] if body.items else Item((), None)
 
 
-def _refused(place: Any, message: str) -> HCLError:
+def _error_at(place: Any, message: str) -> HCLError:
     """Return an error with its position, in Consul's format, which has a dash if there is none."""
     return error_at(place, message) if place.line else HCLError(f"At -: {message}")
 
@@ -168,12 +168,12 @@ def _check_named(kind: str, rules: Iterable[Rule]) -> None:
     name = kind.removesuffix("_prefix")
     for rule in rules:
         if not _valid(rule.policy, with_list=name == "key"):
-            raise InvalidRequest(f"Invalid {kind} policy: {_shown(name, rule)}")
+            raise InvalidRequest(f"Invalid {kind} policy: {_format_rule(name, rule)}")
         if rule.intentions and not _valid(rule.intentions):
-            raise InvalidRequest(f"Invalid {kind} intentions policy: {_shown(name, rule)}")
+            raise InvalidRequest(f"Invalid {kind} intentions policy: {_format_rule(name, rule)}")
 
 
-def _shown(name: str, rule: Rule) -> str:
+def _format_rule(name: str, rule: Rule) -> str:
     """Format a rule as Consul's errors do."""
     kind = NAMED[name]
     parts = [f"{kind.label}:{quote(rule.name)}", f"Policy:{quote(rule.policy)}"]

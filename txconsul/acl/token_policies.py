@@ -38,10 +38,10 @@ def policies_of(
     roles = [role(link.id) for link in token.roles or ()]
     holders: list[ACLToken | ACLRole] = [token, *(role for role in roles if role is not None)]
     ids = {link.id for holder in holders for link in holder.policies or ()}
-    found = [*map(policy, sorted(ids)), *map(synthetic, templated(holders))]
+    policies = [*map(policy, sorted(ids)), *map(synthetic, templated(holders))]
     return [
         policy
-        for policy in dict.fromkeys(found)
+        for policy in dict.fromkeys(policies)
         if policy is not None and (not datacenter or not policy.datacenters or datacenter in policy.datacenters)
     ]
 

@@ -31,6 +31,7 @@ from txconsul.errors import NotCaughtUp, NotYetWritten, TxconsulError
 from txconsul.http.request import Request, RequestUnreadable
 from txconsul.http.response import Response
 from txconsul.http.streaming import close
+from txconsul.language.duration import SECOND
 
 #: The most bytes of an error's text, and of a header.
 TEXT_BYTES_MAX = 1024
@@ -38,7 +39,6 @@ TEXT_BYTES_MAX = 1024
 TOKENS_KEPT = 1024
 #: zlib's code for gzip's header and trailer.
 _GZIP_WINDOW = 31
-_NANOSECONDS = 1_000_000_000
 #: Consul's secrets are UUIDs.
 _SECRET = re.compile("[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
 _ERROR_TYPE = b"Content-Type: text/plain"
@@ -102,11 +102,11 @@ class AuditLog:
         """The same application, with events for its requests."""
 
         def handle(request: Request) -> Any:
-            operation = self._begin(request)
-            answer = application(request)
-            if isinstance(answer, Deferred):
-                return answer.addBoth(self._ended, operation)
-            return self._ended(answer, operation)
+            operation = self._start(request)
+            response = application(request)
+            if isinstance(response, Deferred):
+                return response.addBoth(self._on_response, operation)
+            return self._on_response(response, operation)
 
         return handle
 
@@ -129,7 +129,7 @@ class AuditLog:
 
     # ---- events ----
 
-    def _begin(self, request: Request) -> _Operation:
+    def _start(self, request: Request) -> _Operation:
         target, headers = request.target, request.headers
         what = self._known_what if len(target) <= TARGET_BYTES_KEPT else self._what
         asked = what(
@@ -153,7 +153,7 @@ class AuditLog:
             parameters = parse_query(target.partition(b"?")[2])
         except BadQuery:
             parameters = {}
-        shown = {
+        fields = {
             "operation": _text(method),
             "endpoint": _text(path),
             "query": _text(query),
@@ -162,39 +162,39 @@ class AuditLog:
             "user_agent": _text(user_agent),
             "host": _text(host),
         }
-        return _json({name: text for name, text in shown.items() if text})[1:]
+        return _json({name: text for name, text in fields.items() if text})[1:]
 
     def _identify(self, operation: _Operation) -> None:
         try:
             authorizer = self._authorizer(operation.token)
             operation.auth = _auth(authorizer.accessor, authorizer.description)
         except TokenUnresolved as error:
-            operation.resolving = error.known.addBoth(self._resolved, operation)
+            operation.resolving = error.known.addBoth(self._on_resolved, operation)
         except (NotCaughtUp, NotYetWritten):
             pass  # the request waits for the state, too, and its last event says who it was
         except TxconsulError as error:
-            operation.auth = _unknown(str(error))
+            operation.auth = _auth_error_json(str(error))
 
-    def _resolved(self, result: Any, operation: _Operation) -> None:
+    def _on_resolved(self, result: Any, operation: _Operation) -> None:
         operation.resolving = None
         if isinstance(result, Failure):
-            operation.auth = _unknown(result.getErrorMessage())
+            operation.auth = _auth_error_json(result.getErrorMessage())
         else:
             self._identify(operation)
 
-    def _ended(self, answer: Any, operation: _Operation) -> Any:
+    def _on_response(self, response: Any, operation: _Operation) -> Any:
         """Note the outcome, now or when a stream has ended."""
         if operation.auth is None and operation.resolving is None:
             self._identify(operation)
-        if type(answer) is not Response:  # the only failure is that the request was cancelled
+        if type(response) is not Response:  # the only failure is that the request was cancelled
             self._note(operation, _COMPLETE, _DISCONNECTED)
-            return answer
-        outcome = _outcome(answer)
-        if isinstance(answer.body, bytes):
+            return response
+        outcome = _outcome(response)
+        if isinstance(response.body, bytes):
             self._note(operation, _COMPLETE, outcome)
-            return answer
-        body = _Body(answer.body, lambda: self._note(operation, _COMPLETE, outcome))
-        return Response(answer.status, answer.head, body, answer.length, answer.close)
+            return response
+        body = _Body(response.body, lambda: self._note(operation, _COMPLETE, outcome))
+        return Response(response.status, response.head, body, response.length, response.close)
 
     def _note(self, operation: _Operation, stage: bytes, response: bytes = b"") -> None:
         at, id = self._now(), self._next_id()
@@ -216,7 +216,7 @@ class AuditLog:
         return b"%b%012x" % (self._ids, self._count)
 
     def _now(self) -> bytes:
-        second, rest = divmod(self._wall_ns(), _NANOSECONDS)
+        second, rest = divmod(self._wall_ns(), SECOND)
         if second != self._second:
             self._second = second
             self._shown_second = datetime.fromtimestamp(second, UTC).strftime("%Y-%m-%dT%H:%M:%S").encode()
@@ -228,7 +228,7 @@ class _Body:
 
     def __init__(self, parts: Iterator[Any], ended: Callable[[], object]) -> None:
         self._parts = parts
-        self._ended: Callable[[], object] | None = ended
+        self._on_response: Callable[[], object] | None = ended
 
     def __iter__(self) -> _Body:
         return self
@@ -246,7 +246,7 @@ class _Body:
         close(self._parts)
 
     def _end(self) -> None:
-        ended, self._ended = self._ended, None
+        ended, self._on_response = self._on_response, None
         if ended is not None:
             ended()
 
@@ -257,7 +257,7 @@ def _auth(accessor: str, description: str) -> bytes:
     return b'"auth":%b,' % _json({"accessor_id": accessor, "description": description}) if accessor else b""
 
 
-def _unknown(error: str) -> bytes:
+def _auth_error_json(error: str) -> bytes:
     return b'"auth":%b,' % _json({"error": error})
 
 
@@ -284,5 +284,5 @@ def _json(value: dict[str, str]) -> bytes:
     data = json.encode(value)
     if data.isascii():
         return data
-    escaped = [one if one.isprintable() else dumps(one)[1:-1] for one in data.decode()]
+    escaped = [char if char.isprintable() else dumps(char)[1:-1] for char in data.decode()]
     return "".join(escaped).encode()

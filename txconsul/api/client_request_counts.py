@@ -53,13 +53,13 @@ class RequestCounting:
         """The same application, whose requests are counted."""
 
         def handle(request: Request) -> Any:
-            began = self._thread_seconds()
+            started = self._thread_seconds()
             try:
                 return application(request)
             finally:
                 count = self._count_of(request)
                 count.requests += 1
-                count.seconds += self._thread_seconds() - began
+                count.seconds += self._thread_seconds() - started
 
         return handle
 

@@ -63,30 +63,30 @@ _DURATIONS = frozenset({"interval", "timeout", "deregistercriticalserviceafter",
 _IGNORED = frozenset({"serviceid", "service_id"})
 
 
-def _respelled(given: Any, spellings: Mapping[str, str]) -> Any:
+def _replace_aliases(given: Any, spellings: Mapping[str, str]) -> Any:
     """Replace alternative names in an object."""
     if not isinstance(given, dict):
         return given
     usual = {name.lower() for name in given}
-    found = {}
+    renamed = {}
     for name, value in given.items():
         other = spellings.get(name.lower())
         if other is None:
-            found[name] = value
+            renamed[name] = value
         elif other.lower() not in usual:
-            found[other] = value
-    return found
+            renamed[other] = value
+    return renamed
 
 
-def _respelled_check(given: Any, spellings: Mapping[str, str]) -> Any:
+def _replace_check_aliases(given: Any, spellings: Mapping[str, str]) -> Any:
     """Replace alternative names in a check definition. H2PING checks use TLS unless it is set to false."""
-    found = _respelled(given, spellings)
-    if isinstance(found, dict):
-        names = {name.lower(): value for name, value in found.items()}
+    fields = _replace_aliases(given, spellings)
+    if isinstance(fields, dict):
+        names = {name.lower(): value for name, value in fields.items()}
         if names.get("h2ping") and "h2pingusetls" not in names:
-            found["H2PingUseTLS"] = True
-        found = {name: _interval(value) if name.lower() == "interval" else value for name, value in found.items()}
-    return found
+            fields["H2PingUseTLS"] = True
+        fields = {name: _interval(value) if name.lower() == "interval" else value for name, value in fields.items()}
+    return fields
 
 
 def _interval(given: Any) -> Any:
@@ -98,21 +98,21 @@ def _interval(given: Any) -> Any:
 
 
 def _check(given: Any) -> Any:
-    found = _respelled_check(given, _CHECK_SPELLINGS)
-    if isinstance(found, dict):
-        found = {name: value for name, value in found.items() if name.lower() not in _IGNORED}
-    return found
+    fields = _replace_check_aliases(given, _CHECK_SPELLINGS)
+    if isinstance(fields, dict):
+        fields = {name: value for name, value in fields.items() if name.lower() not in _IGNORED}
+    return fields
 
 
 def standing_check(given: Any) -> Any:
     """Replace alternative names in the definition of a check that is registered on its own."""
-    return _respelled_check(given, _STANDING_SPELLINGS)
+    return _replace_check_aliases(given, _STANDING_SPELLINGS)
 
 
 def service_definition(given: Any) -> Any:
     """Replace alternative names in a service definition."""
     return _within(
-        _respelled(given, _SERVICE_SPELLINGS),
+        _replace_aliases(given, _SERVICE_SPELLINGS),
         {"check": _check, "checks": _each(_check), "connect": _connect, "proxy": _proxy},
     )
 
@@ -169,20 +169,20 @@ def _each(respell: Callable[[Any], Any]) -> Callable[[Any], Any]:
 
 
 def _connect(given: Any) -> Any:
-    found = _respelled(given, {"sidecar_service": "SidecarService"})
-    if isinstance(found, dict):
+    fields = _replace_aliases(given, {"sidecar_service": "SidecarService"})
+    if isinstance(fields, dict):
         # the only place where Consul ignores unknown names
-        found = {name: value for name, value in found.items() if name.lower() in _CONNECT_FIELDS}
-    return _within(found, {"sidecarservice": service_definition})
+        fields = {name: value for name, value in fields.items() if name.lower() in _CONNECT_FIELDS}
+    return _within(fields, {"sidecarservice": service_definition})
 
 
 def _proxy(given: Any) -> Any:
-    return _within(_respelled(given, _PROXY_SPELLINGS), {"upstreams": _each(_upstream), "expose": _expose})
+    return _within(_replace_aliases(given, _PROXY_SPELLINGS), {"upstreams": _each(_upstream), "expose": _expose})
 
 
 def _upstream(given: Any) -> Any:
-    return _respelled(given, _UPSTREAM_SPELLINGS)
+    return _replace_aliases(given, _UPSTREAM_SPELLINGS)
 
 
 def _expose(given: Any) -> Any:
-    return _within(given, {"paths": _each(lambda path: _respelled(path, _PATH_SPELLINGS))})
+    return _within(given, {"paths": _each(lambda path: _replace_aliases(path, _PATH_SPELLINGS))})

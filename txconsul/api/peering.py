@@ -89,7 +89,7 @@ def _delete(api: API, call: Call, request: Request) -> PeeringQuery:
     return PeeringQuery(name=text(call.path_suffix))
 
 
-def _shown(peering: Peering) -> dict[str, Any]:
+def _peering_json(peering: Peering) -> dict[str, Any]:
     status, remote = peering.stream_status or StreamStatus(), peering.remote or RemoteInfo()
     times = {
         "LastHeartbeat": status.last_heartbeat,
@@ -108,7 +108,7 @@ def _shown(peering: Peering) -> dict[str, Any]:
     return {
         "ID": peering.id,
         "Name": peering.name,
-        **{name: found for name, found in given.items() if found},
+        **{name: value for name, value in given.items() if value},
         "State": STATES[peering.state],
         "StreamStatus": {
             "ImportedServices": status.imported_services or None,
@@ -121,15 +121,17 @@ def _shown(peering: Peering) -> dict[str, Any]:
     }
 
 
-def _render_all(api: API, call: Call, answer: Answer) -> Response:
-    return json_value(api.settings, [_shown(peering) for peering in answer.value], call.pretty, meta_head(answer))
+def _render_all(api: API, call: Call, result: Answer) -> Response:
+    return json_value(
+        api.settings, [_peering_json(peering) for peering in result.value], call.pretty, meta_head(result)
+    )
 
 
-def _render_one(api: API, call: Call, answer: Answer) -> Response:
-    if not answer.value:
+def _render_one(api: API, call: Call, result: Answer) -> Response:
+    if not result.value:
         raise NotFound(f"Peering not found for {quote(call.prepared.name)}")
-    (found,) = answer.value
-    return json_value(api.settings, _shown(found), call.pretty, meta_head(answer))
+    (peering,) = result.value
+    return json_value(api.settings, _peering_json(peering), call.pretty, meta_head(result))
 
 
 ROUTES = [

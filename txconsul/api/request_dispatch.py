@@ -127,7 +127,7 @@ class API:
 
     def __call__(self, request: Request) -> Response | Deferred[Response]:
         """Handle a request. @return: a L{Response}, or a Deferred that always fires with one."""
-        began = self._seconds()
+        started = self._seconds()
         call = self._calls.get(request.seen)
         try:
             if call is None:
@@ -142,19 +142,19 @@ class API:
             response: Any = call.action.serve(self, call, request)
         except TxconsulError as error:
             if call is not None:
-                call.timer.add((self._seconds() - began) * 1000)
+                call.timer.add((self._seconds() - started) * 1000)
             return self._refuse(error, call, request)
         except Exception:
             return self._broken(Failure(), request)
         if type(response) is Deferred:
             response.addCallbacks(
-                self._answered,
-                self._failed,
-                callbackArgs=(call.timer, began),
-                errbackArgs=(call, request, began),
+                self._on_response,
+                self._on_failure,
+                callbackArgs=(call.timer, started),
+                errbackArgs=(call, request, started),
             )
             return response.addCallback(compress) if call.accepts_gzip else response
-        call.timer.add((self._seconds() - began) * 1000)
+        call.timer.add((self._seconds() - started) * 1000)
         return compress(response) if call.accepts_gzip else response
 
     # ---- routing ----
@@ -249,14 +249,14 @@ class API:
 
     def _route(self, path: bytes, raw_path: bytes) -> tuple[Route | None, bytes]:
         """The route for a path, and the rest of the path after it."""
-        found = self._exact.get(path)
-        if found is not None and _leads_to(found, raw_path):
-            return found, b""
+        route = self._exact.get(path)
+        if route is not None and _leads_to(route, raw_path):
+            return route, b""
         end = path.rfind(b"/") + 1
         while end > 1:
-            found = self._prefixes.get(path[:end])
-            if found is not None and _leads_to(found, raw_path):
-                return found, path[end:]
+            route = self._prefixes.get(path[:end])
+            if route is not None and _leads_to(route, raw_path):
+                return route, path[end:]
             end = path.rfind(b"/", 0, end - 1) + 1
         return None, b""
 
@@ -300,12 +300,12 @@ class API:
         head = NO_META if asked else b""
         return failure(self.settings, error, head)
 
-    def _answered(self, response: Response, timer: Sample, began: float) -> Response:
-        timer.add((self._seconds() - began) * 1000)
+    def _on_response(self, response: Response, timer: Sample, started: float) -> Response:
+        timer.add((self._seconds() - started) * 1000)
         return response
 
-    def _failed(self, reason: Failure, call: Call, request: Request, began: float) -> Response | Failure:
-        call.timer.add((self._seconds() - began) * 1000)
+    def _on_failure(self, reason: Failure, call: Call, request: Request, started: float) -> Response | Failure:
+        call.timer.add((self._seconds() - started) * 1000)
         if isinstance(reason.value, CancelledError):
             return reason  # the client has disconnected, which its connection handles
         if isinstance(reason.value, TxconsulError):

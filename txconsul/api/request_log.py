@@ -64,14 +64,14 @@ class RequestLog:
 
     def __call__(self, request: Request) -> Any:
         """Pass a request on."""
-        began = self._seconds()
-        answer = self._application(request)
-        if isinstance(answer, Deferred):
-            return answer.addBoth(self._finished, request, began)
-        return self._finished(answer, request, began)
+        started = self._seconds()
+        response = self._application(request)
+        if isinstance(response, Deferred):
+            return response.addBoth(self._log_request, request, started)
+        return self._log_request(response, request, started)
 
-    def _finished(self, answer: Any, request: Request, began: float) -> Any:
-        latency = format_duration(int((self._seconds() - began) * SECOND))
+    def _log_request(self, response: Any, request: Request, started: float) -> Any:
+        latency = format_duration(int((self._seconds() - started) * SECOND))
         self._log.debug(
             "Request finished: method={method} url={url} from={source} latency={latency}",
             method=_value(request.method.decode("latin-1")),
@@ -79,7 +79,7 @@ class RequestLog:
             source=_value(request.client),
             latency=_value(latency),
         )
-        return answer
+        return response
 
 
 def _value(text: str) -> str:

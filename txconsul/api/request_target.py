@@ -173,15 +173,15 @@ def _clean(path: bytes) -> bytes:
 
 def parse_query(raw: bytes) -> dict[str, list[str]]:
     """The values of each parameter. @raise BadQuery: the query string is malformed."""
-    found: dict[str, list[str]] = {}
+    parameters: dict[str, list[str]] = {}
     for part in raw.split(b"&"):
         if not part:
             continue
         if b";" in part:
             raise BadQuery()
         name, _, value = part.partition(b"=")
-        found.setdefault(_query_text(name), []).append(_query_text(value))
-    return found
+        parameters.setdefault(_query_text(name), []).append(_query_text(value))
+    return parameters
 
 
 def _query_text(raw: bytes) -> str:
@@ -287,20 +287,20 @@ def cache_control(header: str) -> dict[str, int | bool]:
 
     @raise BadCacheControl: an age is not a number.
     """
-    found: dict[str, int | bool] = {}
+    directives: dict[str, int | bool] = {}
     for directive in header.lower().split(","):
         name, _, value = directive.strip().partition("=")
         if name == "must-revalidate":
-            found["must_revalidate"] = True
+            directives["must_revalidate"] = True
         elif name in ("max-age", "stale-if-error") and "=" in directive:
             if not _SECONDS.fullmatch(value) or not -_INT_END <= (seconds := int(value)) < _INT_END:
                 raise BadCacheControl()
-            found["max_age" if name == "max-age" else "stale_if_error"] = max(
+            directives["max_age" if name == "max-age" else "stale_if_error"] = max(
                 -_INT_END, min(seconds * SECOND, _INT_END - 1)
             )
             if name == "max-age" and seconds == 0:
-                found["must_revalidate"] = True
-    return found
+                directives["must_revalidate"] = True
+    return directives
 
 
 def with_cache_control(options: QueryOptions, header: str) -> QueryOptions:
@@ -309,5 +309,5 @@ def with_cache_control(options: QueryOptions, header: str) -> QueryOptions:
 
     @raise BadCacheControl: an age is not a number.
     """
-    found = cache_control(header)
-    return msgspec.structs.replace(options, **found) if found else options
+    directives = cache_control(header)
+    return msgspec.structs.replace(options, **directives) if directives else options

@@ -54,18 +54,18 @@ HIDDEN = b"X-Consul-Results-Filtered-By-Acls: true\r\n"
 NO_META = _META % (1, b"false", 0)
 
 
-def meta_head(answer: Answer) -> bytes:
+def meta_head(result: Answer) -> bytes:
     """The header lines with the metadata of a read."""
-    known = b"true" if answer.known_leader else b"false"
-    head = _META % (answer.index, known, int(answer.last_contact * 1000))
-    if answer.hidden:
+    known = b"true" if result.known_leader else b"false"
+    head = _META % (result.index, known, int(result.last_contact * 1000))
+    if result.hidden:
         head += HIDDEN
-    return head if answer.cached is None else head + cache_head(answer.cached)
+    return head if result.cached is None else head + cache_head(result.cached)
 
 
-def gzip_meta_head(call: Call, answer: Answer) -> bytes:
+def gzip_meta_head(call: Call, result: Answer) -> bytes:
     """L{meta_head} for the few responses in which Consul sends it only to clients that accept gzip."""
-    return meta_head(answer) if call.accepts_gzip else b""
+    return meta_head(result) if call.accepts_gzip else b""
 
 
 def shown_head(shown: LocalAnswer) -> bytes:
@@ -78,16 +78,16 @@ def cache_head(cached: CacheStatus) -> bytes:
     return b"X-Cache: HIT\r\nAge: %.0f\r\n" % cached.age if cached.hit else b"X-Cache: MISS\r\n"
 
 
-def consistency_head(options: QueryOptions, answer: Answer) -> bytes:
+def consistency_head(options: QueryOptions, result: Answer) -> bytes:
     """The header line with the consistency mode of a read."""
-    return b"X-Consul-Effective-Consistency: %b\r\n" % consistency(options, answer).encode()
+    return b"X-Consul-Effective-Consistency: %b\r\n" % consistency(options, result).encode()
 
 
-def consistency(options: QueryOptions, answer: Answer) -> str:
+def consistency(options: QueryOptions, result: Answer) -> str:
     """The consistency mode of a read."""
     return (
         "stale"
-        if options.allow_stale and not answer.from_leader
+        if options.allow_stale and not result.from_leader
         else "consistent"
         if options.require_consistent
         else "leader"
@@ -105,10 +105,10 @@ def json_body(settings: HTTPSettings, value: Any, pretty: bool) -> bytes | Itera
     """
     if weigh(value) <= PIECE_BYTES:
         return body(settings, json.encode(value), pretty)
-    made = pieces(value, pretty or settings.always_pretty, b"\n" if pretty else b"")
-    first, second = next(made), next(made, None)
+    chunks = pieces(value, pretty or settings.always_pretty, b"\n" if pretty else b"")
+    first, second = next(chunks), next(chunks, None)
     # JSON that is made in parts may still be short
-    return first if second is None else chain((first, second), made)
+    return first if second is None else chain((first, second), chunks)
 
 
 def body(settings: HTTPSettings, data: bytes, pretty: bool) -> bytes:
@@ -118,22 +118,22 @@ def body(settings: HTTPSettings, data: bytes, pretty: bool) -> bytes:
     return json.indent(data) if settings.always_pretty else data
 
 
-def shown(api: API, call: Call, answer: Answer, show: Callable[[Any], Any], head: bytes = b"") -> Response:
+def shown(api: API, call: Call, result: Answer, show: Callable[[Any], Any], head: bytes = b"") -> Response:
     """
     The value of a read as JSON, which is cached with the value.
 
     @param show: C{value -> what is rendered}. Pass the same function each time, because it is part of the cache key.
     """
-    settings, pretty, view = api.settings, call.pretty, answer.view
+    settings, pretty, view = api.settings, call.pretty, result.view
     if view is None:
-        value = answer.value
+        value = result.value
         return remembered(api, call, (show, value), lambda: show(value), head)
     head = settings.common_head + head + JSON
     data = view.rendering((show, pretty), lambda value: json_body(settings, show(value), pretty))
     if isinstance(data, bytes):
         return Response(200, head, data)
     if call.accepts_gzip:
-        data = view.rendering((show, pretty, GZIP), lambda value: _packed(json_body(settings, show(value), pretty)))
+        data = view.rendering((show, pretty, GZIP), lambda value: _compress(json_body(settings, show(value), pretty)))
         head += GZIP
     return Response(200, head, iter(data))
 
@@ -148,10 +148,10 @@ def remembered(api: API, call: Call, source: Any, make: Callable[[], Any], head:
     """
     known, data = call.cached_body
     if not data or known != source:
-        made = json_body(api.settings, make(), call.pretty)
-        if not isinstance(made, bytes):
-            return Response(200, api.settings.common_head + head + JSON, made)
-        data = made
+        encoded = json_body(api.settings, make(), call.pretty)
+        if not isinstance(encoded, bytes):
+            return Response(200, api.settings.common_head + head + JSON, encoded)
+        data = encoded
         if len(data) <= SHOWN_BYTES_MAX:
             call.cached_body = (source, data)
     return Response(200, api.settings.common_head + head + JSON, data)
@@ -223,20 +223,20 @@ def compress(response: Response) -> Response:
     if type(body) is not bytes:
         if JSON not in response.head:  # an archive, which is already compressed
             return response
-        data = _packed(body)
+        data = _compress(body)
     elif len(body) < GZIP_BYTES_MIN:
         return response
     else:
-        data = _packed_whole(body) if len(body) <= PACKED_BYTES_KEPT else _packed(slices(body))
+        data = _packed_whole(body) if len(body) <= PACKED_BYTES_KEPT else _compress(slices(body))
     return Response(response.status, response.head + GZIP, data)
 
 
 @lru_cache(PACKED_KEPT)
 def _packed_whole(body: bytes) -> bytes:
-    return b"".join(_packed(iter((body,))))
+    return b"".join(_compress(iter((body,))))
 
 
-def _packed(pieces: Any) -> Iterator[bytes]:
+def _compress(pieces: Any) -> Iterator[bytes]:
     packer = zlib.compressobj(GZIP_LEVEL, zlib.DEFLATED, _GZIP_WINDOW)
     for piece in pieces:
         yield packer.compress(piece)  # often empty, but it took time, and other connections may have their turn

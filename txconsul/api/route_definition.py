@@ -214,13 +214,13 @@ def prepared(api: API, call: Call, request: Request) -> Any:
     return call.prepared
 
 
-def render_value(api: API, call: Call, answer: Any) -> Response:
+def render_value(api: API, call: Call, result: Any) -> Response:
     """A value as JSON, with the headers of its freshness."""
-    if type(answer) is Answer:
-        return json_value(api.settings, answer.value, call.pretty, meta_head(answer))
-    if type(answer) is LocalAnswer:
-        return json_value(api.settings, answer.value, call.pretty, shown_head(answer))
-    return json_value(api.settings, answer, call.pretty)
+    if type(result) is Answer:
+        return json_value(api.settings, result.value, call.pretty, meta_head(result))
+    if type(result) is LocalAnswer:
+        return json_value(api.settings, result.value, call.pretty, shown_head(result))
+    return json_value(api.settings, result, call.pretty)
 
 
 def render_nothing(api: API, call: Call, _: Any) -> Response:

@@ -82,8 +82,8 @@ def _txn(api: API, call: Call, request: Request) -> Response | Deferred[Response
     where = datacenter(api, call.target)
     context = call.context
     if any(writes(op) for op in ops):
-        answer = api.door.call("Txn.Apply", TxnRequest(datacenter=where, ops=ops), context)
-        return done(api, answer, call, _render_applied)
+        result = api.door.call("Txn.Apply", TxnRequest(datacenter=where, ops=ops), context)
+        return done(api, result, call, _render_applied)
     options = options_of(api, call.target)
     check_cache_control(call)
     # Transactions never block, whatever the index.
@@ -99,20 +99,20 @@ def _render_applied(api: API, call: Call, response: TxnResponse) -> Response:
     return _with_status(json_value(api.settings, response, call.pretty), response.errors)
 
 
-def _render_read(api: API, call: Call, answer: Answer) -> Response:
-    response, carried_out = answer.value
-    known = answer.known_leader and carried_out
-    contact = answer.last_contact if carried_out else 0.0
+def _render_read(api: API, call: Call, result: Answer) -> Response:
+    response, carried_out = result.value
+    known = result.known_leader and carried_out
+    contact = result.last_contact if carried_out else 0.0
     body = {
         "Results": response.results,
         "Errors": response.errors,
-        "Index": answer.index if carried_out else 0,
+        "Index": result.index if carried_out else 0,
         "LastContact": int(contact * 1e9),
         "KnownLeader": known,
         "ConsistencyLevel": "",
         "NotModified": False,
         "Backend": 0,
-        "ResultsFilteredByACLs": answer.hidden,
+        "ResultsFilteredByACLs": result.hidden,
     }
     head = b"X-Consul-Knownleader: %b\r\nX-Consul-Lastcontact: %d\r\n" % (
         b"true" if known else b"false",

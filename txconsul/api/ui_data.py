@@ -72,11 +72,11 @@ def _of_topology(api: API, target: Target, rest: bytes) -> ServiceSpecificReques
 # ---- what is answered ----
 
 
-def _render_rows(api: API, call: Call, answer: Answer) -> Response:
-    return shown(api, call, answer, _shown_rows, meta_head(answer))
+def _render_rows(api: API, call: Call, result: Answer) -> Response:
+    return shown(api, call, result, _rows_json, meta_head(result))
 
 
-def _shown_rows(rows: Sequence[Any]) -> Iterable[Any]:
+def _rows_json(rows: Sequence[Any]) -> Iterable[Any]:
     return _there(each(lambda row: row.shown(), rows))
 
 
@@ -89,25 +89,25 @@ def _is_there(row: Any) -> bool:
     return row is not None
 
 
-def _render_nodes(api: API, call: Call, answer: Answer) -> Response:
+def _render_nodes(api: API, call: Call, result: Answer) -> Response:
     versions = _versions(api)
 
     def show(row: Any) -> Any:
         node = row.record
-        known = None if node is None else _versioned(node, versions)
+        known = None if node is None else _with_version(node, versions)
         return row.shown() if known is node else known
 
-    rows = answer.value
-    return remembered(api, call, (rows, versions), lambda: _there(each(show, rows)), meta_head(answer))
+    rows = result.value
+    return remembered(api, call, (rows, versions), lambda: _there(each(show, rows)), meta_head(result))
 
 
 def _versions(api: API) -> dict[str, str]:
     """Versions by address."""
-    found: dict[str, str] = api.door.call("UI.Versions", DCSpecificRequest(), Context())
-    return found
+    versions: dict[str, str] = api.door.call("UI.Versions", DCSpecificRequest(), Context())
+    return versions
 
 
-def _versioned(node: Any, versions: dict[str, str]) -> Any:
+def _with_version(node: Any, versions: dict[str, str]) -> Any:
     """A node without a version of Consul gets that of its address."""
     version = versions.get(node.address)
     if version is None or _VERSION in (node.meta or {}):
@@ -115,31 +115,31 @@ def _versioned(node: Any, versions: dict[str, str]) -> Any:
     return msgspec.structs.replace(node, meta={**(node.meta or {}), _VERSION: version})
 
 
-def _render_node(api: API, call: Call, answer: Answer) -> Response:
-    if answer.value is None:
-        return empty(api.settings, 404, gzip_meta_head(call, answer))
-    node = _versioned(answer.value, _versions(api))
-    return remembered(api, call, node, lambda: node, meta_head(answer))
+def _render_node(api: API, call: Call, result: Answer) -> Response:
+    if result.value is None:
+        return empty(api.settings, 404, gzip_meta_head(call, result))
+    node = _with_version(result.value, _versions(api))
+    return remembered(api, call, node, lambda: node, meta_head(result))
 
 
-def _render_topology(api: API, call: Call, answer: Answer) -> Response:
-    return shown(api, call, answer, _part if answer.hidden else _only, meta_head(answer))
+def _render_topology(api: API, call: Call, result: Answer) -> Response:
+    return shown(api, call, result, _part if result.hidden else _only, meta_head(result))
 
 
 def _only(values: Sequence[Any]) -> Any:
     return values[0]
 
 
-def _render_behind(api: API, call: Call, answer: Answer) -> Response:
-    found = behind_gateway(answer.value, datacenter(api, call.target), api.settings.domains)
-    return json_value(api.settings, found, call.pretty, meta_head(answer))
+def _render_behind(api: API, call: Call, result: Answer) -> Response:
+    services = behind_gateway(result.value, datacenter(api, call.target), api.settings.domains)
+    return json_value(api.settings, services, call.pretty, meta_head(result))
 
 
-def _render_exported(api: API, call: Call, answer: Answer) -> Response:
+def _render_exported(api: API, call: Call, result: Answer) -> Response:
     """These services have only a name."""
     there = datacenter(api, call.target)
-    found = [ServiceListing(name=service.name, datacenter=there) for service in answer.value]
-    return json_value(api.settings, found, call.pretty, meta_head(answer))
+    listings = [ServiceListing(name=service.name, datacenter=there) for service in result.value]
+    return json_value(api.settings, listings, call.pretty, meta_head(result))
 
 
 def _metrics_proxy(api: API, call: Call, request: Request) -> Response:

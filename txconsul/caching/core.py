@@ -194,11 +194,11 @@ class Cache:
         waited = entry.index != before or now - entry.started_at >= QUICK_SECONDS
         entry.failures = 0 if index and waited else entry.failures + 1
         entry.value = value
-        self._sized(entry, size)
+        self._set_size(entry, size)
         entry.fetched_at = now
         entry.lost_at = None
         if entry.index != before:
-            self._changed(entry)
+            self._notify_watchers(entry)
         if kind.blocks and entry.index >= before:
             served = [waiter for waiter in entry.waiters if waiter.options.min_index < entry.index]
         else:
@@ -211,7 +211,7 @@ class Cache:
     def grown(self, entry: Entry, value: Any, more: int, now: float) -> None:
         """The value has grown by this many bytes, because a derived form was cached with it."""
         if entry.value is value and self._entries.get(entry.key) is entry:
-            self._sized(entry, entry.size + more)
+            self._set_size(entry, entry.size + more)
             self._fit(now)
 
     def failed(self, entry: Entry, number: int, error: Exception, refused: bool, now: float) -> None:
@@ -256,18 +256,18 @@ class Cache:
                 entry = next(iter(queue))
                 if entry.used_at + kept_seconds > now:
                     break
-                if not self._wanted(entry, now):
+                if not self._is_wanted(entry, now):
                     self.counts["evict_expired", ""] += 1
                     self._drop(entry, None)
 
     def next_deadline(self) -> float | None:
         """When L{wake} has work next."""
-        found = [next(iter(queue)).used_at + seconds for seconds, queue in self._ends.items() if queue]
+        deadlines = [next(iter(queue)).used_at + seconds for seconds, queue in self._ends.items() if queue]
         while self._soon and not self._is_valid(self._soon[0]):
             heappop(self._soon)
         if self._soon:
-            found.append(self._soon[0][0])
-        return min(found, default=None)
+            deadlines.append(self._soon[0][0])
+        return min(deadlines, default=None)
 
     def take_output(self) -> list[Any]:
         """Return the outputs since the last call, to be carried out in this order."""
@@ -291,18 +291,18 @@ class Cache:
         entry.used_at = now
         self._ends[entry.kind.kept_seconds].move_to_end(entry)
 
-    def _wanted(self, entry: Entry, now: float) -> bool:
+    def _is_wanted(self, entry: Entry, now: float) -> bool:
         """
         Whether to keep an entry at the end of its retention. Its watchers may use the answer without requesting it:
         they are notified to request it again, and the entry is kept once more for that.
         """
         if not (entry.waiters or entry.watchers):
             return False
-        self._changed(entry)
+        self._notify_watchers(entry)
         self._use(entry, now)
         return True
 
-    def _sized(self, entry: Entry, size: int) -> None:
+    def _set_size(self, entry: Entry, size: int) -> None:
         self.size += size - entry.size
         entry.size = size
 
@@ -318,7 +318,7 @@ class Cache:
         """
         for _ in range(min(PASSED_OVER_MAX, len(self._entries))):
             oldest = min((next(iter(queue)) for queue in self._ends.values() if queue), key=lambda entry: entry.used_at)
-            if not self._wanted(oldest, now):
+            if not self._is_wanted(oldest, now):
                 self._drop(oldest, None)
                 return True
         return False
@@ -326,12 +326,12 @@ class Cache:
     def _drop(self, entry: Entry, error: Exception | None) -> None:
         del self._entries[entry.key]
         del self._ends[entry.kind.kept_seconds][entry]
-        self._sized(entry, 0)
+        self._set_size(entry, 0)
         if entry.fetch:
             self._output.append(CancelFetch(entry.fetch))
             entry.fetch = 0
         entry.fetch_at = None
-        self._changed(entry)
+        self._notify_watchers(entry)
         if error is not None:
             self._deliver_error(entry, error)
 
@@ -377,7 +377,7 @@ class Cache:
             self._output.append(DeliverError(tuple(entry.waiters), error))
             entry.waiters.clear()
 
-    def _changed(self, entry: Entry) -> None:
+    def _notify_watchers(self, entry: Entry) -> None:
         if entry.watchers:
             self._output.append(Changed(tuple(entry.watchers)))
             entry.watchers.clear()

@@ -219,12 +219,12 @@ class SingleFlight:
             askers = {**question.patient, **question.new}
             if askers:
                 question.patient, question.new = {}, {}
-                question.asking = self._begin(question, askers, min(asker.min_index for asker in askers))
+                question.asking = self._start(question, askers, min(asker.min_index for asker in askers))
         elif question.new and question.looking is None:
             askers, question.new = question.new, {}
-            question.looking = self._begin(question, askers, 0)
+            question.looking = self._start(question, askers, 0)
 
-    def _begin(self, question: SharedQuery, askers: dict[Waiter, None], min_index: int) -> SendQuery:
+    def _start(self, question: SharedQuery, askers: dict[Waiter, None], min_index: int) -> SendQuery:
         ask = SendQuery(question, min_index, max(asker.until for asker in askers), askers)
         self._output.append(ask)
         return ask

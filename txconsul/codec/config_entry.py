@@ -109,12 +109,12 @@ def entry_from(raw: Any) -> ConfigEntry:
 
     @raise BadValue: the kind is missing or unknown, a field is unknown, or a value is invalid.
     """
-    return _known(*from_mapping(*_kind_and_fields(raw)))
+    return _reject_unknown(*from_mapping(*_kind_and_fields(raw)))
 
 
 def entry_steps(raw: Any) -> Generator[None, None, ConfigEntry]:
     """The same in steps, for entries that may be large."""
-    return _known(*(yield from mapping_steps(*_kind_and_fields(raw))))
+    return _reject_unknown(*(yield from mapping_steps(*_kind_and_fields(raw))))
 
 
 def _kind_and_fields(raw: Any) -> tuple[type[ConfigEntry], dict[str, Any]]:
@@ -134,7 +134,7 @@ def _kind_and_fields(raw: Any) -> tuple[type[ConfigEntry], dict[str, Any]]:
     return record, {name: value for name, value in raw.items() if name not in _IGNORED}
 
 
-def _known(entry: ConfigEntry, unknown: list[str]) -> ConfigEntry:
+def _reject_unknown(entry: ConfigEntry, unknown: list[str]) -> ConfigEntry:
     """@raise BadValue: there are unknown fields."""
     if unknown:
         raise BadValue(several([f'invalid config key "{name}"{_remark(name.lower())}' for name in unknown]))

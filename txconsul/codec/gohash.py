@@ -83,14 +83,14 @@ def go_hash(entry: Record) -> int:
 def hashing(entry: Record) -> Generator[None, None, int]:
     """L{go_hash} in steps. The contributions of fields are independent, and long lists are hashed in parts."""
     long = [part for part in _parts(type(entry), True)[1] if _is_long(part.field, getattr(entry, part.field.attribute))]
-    found = go_hash(replace(entry, **{part.field.attribute: part.field.default for part in long}) if long else entry)
+    digest = go_hash(replace(entry, **{part.field.attribute: part.field.default for part in long}) if long else entry)
     for field, narrow, name, usual in long:
         rows, hashed = getattr(entry, field.attribute), 0
         for at in range(0, len(rows), STEP_ELEMENTS):
             hashed = _list(_elements(field, field.shape, rows[at : at + STEP_ELEMENTS], narrow), hashed)
             yield
-        found ^= usual ^ _pair(name, hashed)
-    return found
+        digest ^= usual ^ _pair(name, hashed)
+    return digest
 
 
 def _is_long(field: Field, value: Any) -> bool:
@@ -103,10 +103,10 @@ def value_hash(value: Any) -> int:
 
 
 def _fnv(data: bytes) -> int:
-    found = _BASIS
+    digest = _BASIS
     for byte in data:
-        found = found * _PRIME & _MASK ^ byte
-    return found
+        digest = digest * _PRIME & _MASK ^ byte
+    return digest
 
 
 @lru_cache(4096)
@@ -119,7 +119,7 @@ def _pair(first: int, second: int) -> int:
 
 
 @lru_cache(4096)
-def _said(label: int, value: str | int, narrow: bool) -> int:
+def _scalar_hash(label: int, value: str | int, narrow: bool) -> int:
     """The contribution of a string or number field, cached because the same few values are frequent."""
     return _pair(label, _fnv(value.encode("utf-8", "surrogateescape")) if type(value) is str else _plain(value, narrow))
 
@@ -132,29 +132,29 @@ _NOTHING = _fnv(bytes(8))
 def _parts(type_: type[Record], entry: bool) -> tuple[int, tuple[_Part, ...]]:
     """The hash of a record with default values in all fields, and its fields."""
     name = type_.__name__
-    found = _text(name)
+    digest = _text(name)
     if entry or name in _TENANTED:
-        found ^= _pair(_text("EnterpriseMeta"), _text("EnterpriseMeta"))
+        digest ^= _pair(_text("EnterpriseMeta"), _text("EnterpriseMeta"))
     parts = []
     for field in fields_of(type_):
         if not field.hide_wire and not (entry and field.wire in _IGNORED):
             narrow, label = (name, field.wire) in _NARROW, _text(field.wire)
             usual = _pair(label, _value(field, field.shape, field.default, narrow))
-            found ^= usual
+            digest ^= usual
             parts.append(_Part(field, narrow, label, usual))
-    return found, tuple(parts)
+    return digest, tuple(parts)
 
 
 def _record(record: Record, entry: bool = False) -> int:
-    found, parts = _parts(type(record), entry)
+    digest, parts = _parts(type(record), entry)
     for field, narrow, label, usual in parts:
         value = getattr(record, field.attribute)
         if value is not field.default:  # most fields of most records have their defaults
             if type(value) is str or type(value) is int:
-                found ^= usual ^ _said(label, value, narrow)
+                digest ^= usual ^ _scalar_hash(label, value, narrow)
             else:
-                found ^= usual ^ _pair(label, _value(field, field.shape, value, narrow))
-    return found
+                digest ^= usual ^ _pair(label, _value(field, field.shape, value, narrow))
+    return digest
 
 
 #: The hash of one source. An entry may have thousands, and most of them do not change between two writes.
@@ -196,10 +196,10 @@ def _list(hashes: list[int], found: int = 0) -> int:
 
 
 def _map(hashes: dict[int, int]) -> int:
-    found = 0
+    digest = 0
     for key, element in hashes.items():
-        found ^= _pair(key, element)
-    return found
+        digest ^= _pair(key, element)
+    return digest
 
 
 def _plain(value: Any, narrow: bool = False) -> int:

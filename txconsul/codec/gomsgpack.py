@@ -56,7 +56,7 @@ pack_single: Callable[[object], bytes] = _packer_single.pack
 Pairs = list[tuple[Any, Any]]
 
 
-def _named(pairs: Pairs) -> dict[Any, Any]:
+def _dict_by_name(pairs: Pairs) -> dict[Any, Any]:
     """Create a dict; keys that are records are replaced by their names."""
     return {key.get(b"Name", b"") if type(key) is dict else key: value for key, value in pairs}
 
@@ -79,7 +79,7 @@ def unpack(data: bytes | memoryview, make_map: Callable[[Pairs], dict[Any, Any]]
         return msgpack.unpackb(data, raw=True, strict_map_key=False, object_pairs_hook=make_map)
     except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
         if type(error) is TypeError and make_map is None:
-            return unpack(data, _named)
+            return unpack(data, _dict_by_name)
         raise BadMessage(f"malformed msgpack: {error or type(error).__name__}") from None
 
 
@@ -97,7 +97,7 @@ def unpack_first(data: bytes, make_map: Callable[[Pairs], dict[Any, Any]] | None
         value = unpacker.unpack()
     except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
         if type(error) is TypeError and make_map is None:
-            return unpack_first(data, _named)
+            return unpack_first(data, _dict_by_name)
         raise BadMessage(f"malformed msgpack: {error or type(error).__name__}") from None
     return value, data[unpacker.tell() :]
 
@@ -130,11 +130,11 @@ def stream(read: Callable[[int], bytes]) -> Iterator[Any]:
         max_array_len=_STREAM_LIST_MAX,
     )
     while True:
-        begin = unpacker.tell()
+        start = unpacker.tell()
         try:
             value = unpacker.unpack()
         except msgpack.OutOfData:
-            if begin != source.given:
+            if start != source.given:
                 raise BadMessage("the stream ends within a message") from None
             return
         except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
@@ -173,9 +173,11 @@ def decode(record: type[R], data: bytes | memoryview) -> R:
 def to_wire(record: type[Record]) -> Callable[[Any], dict[str, Any]]:
     """The function that converts a record of this class to plain values, with sorted keys."""
     names: dict[str, Any] = {"_any": _any_out}
-    kept = sorted([f for f in fields_of(record) if not f.hide_wire], key=lambda field: field.wire.encode())
-    always = ", ".join(f"{f.wire!r}: {_out(f.shape, f'r.{f.attribute}', names)}" for f in kept if not f.omit_wire)
-    omitted = [f for f in kept if f.omit_wire]
+    wire_fields = sorted([f for f in fields_of(record) if not f.hide_wire], key=lambda field: field.wire.encode())
+    always = ", ".join(
+        f"{f.wire!r}: {_out(f.shape, f'r.{f.attribute}', names)}" for f in wire_fields if not f.omit_wire
+    )
+    omitted = [f for f in wire_fields if f.omit_wire]
     if not omitted:
         return _compile(f"def f(r): return {{{always}}}", names)
     some = " or ".join([f"r.{f.attribute}" for f in omitted])
@@ -264,8 +266,8 @@ def _out(shape: Shape, expression: str, names: dict[str, Any]) -> str:
 
 def _field_in(field: Field, names: dict[str, Any]) -> str:
     default = _bind(names, field.default)
-    got = f"get({field.wire.encode()!r})"
-    return f"{field.attribute}=({_in(field.shape, 'v', names)} if (v := {got}) is not None else {default})"
+    lookup = f"get({field.wire.encode()!r})"
+    return f"{field.attribute}=({_in(field.shape, 'v', names)} if (v := {lookup}) is not None else {default})"
 
 
 #: For each scalar type: the type of the decoded value, the conversion, and the function for all other types.

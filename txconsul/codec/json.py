@@ -66,16 +66,16 @@ def to_json(record: type[Record]) -> Callable[[Any], dict[str, Any]]:
     The function that converts a record of this class to plain values for the encoder. Nested maps of its result may be
     shared: do not change them.
     """
-    return _compiled(record, _any_out)
+    return _compile(record, _any_out)
 
 
 @cache
 def to_fields(record: type[Record]) -> Callable[[Any], dict[str, Any]]:
     """The same, but nested records, lists and maps are not converted."""
-    return _compiled(record, lambda value: value)
+    return _compile(record, lambda value: value)
 
 
-def _compiled(record: type[Record], nested: Callable[[Any], Any]) -> Callable[[Any], dict[str, Any]]:
+def _compile(record: type[Record], nested: Callable[[Any], Any]) -> Callable[[Any], dict[str, Any]]:
     names: dict[str, Any] = {
         "_any": nested,
         "_text": _show_text,
@@ -218,8 +218,8 @@ def _values(data: bytes) -> int:
         return strings
     count = sum(map(data.count, _SIGNS))
     if count > VALUES_MAX:  # these characters may occur inside strings
-        outside = b"".join(data.replace(b"\\\\", b"").replace(b'\\"', b"").split(b'"')[::2])
-        count = sum(map(outside.count, _SIGNS))
+        without_strings = b"".join(data.replace(b"\\\\", b"").replace(b'\\"', b"").split(b'"')[::2])
+        count = sum(map(without_strings.count, _SIGNS))
     return count
 
 
@@ -248,7 +248,7 @@ def _parse(data: bytes) -> Any:
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         if data.startswith(_MARKS):  # a file saved by a Windows program, which Consul refuses
             return _parse(decode_text(data, "the body", lambda _: None).encode())
-        repaired = _repaired(data)
+        repaired = _repair_unicode(data)
         if repaired != data:
             return _parse(repaired)
         first = _first_value(data)
@@ -268,7 +268,7 @@ _ESCAPE = re.compile(
 )
 
 
-def _repaired(data: bytes) -> bytes:
+def _repair_unicode(data: bytes) -> bytes:
     """Replace bytes that are not UTF-8 and halves of surrogate pairs with U+FFFD, as Go does."""
     text = _NO_UTF8.sub("\ufffd", data.decode("utf-8", "surrogateescape"))
     if "\\u" in text:
@@ -340,7 +340,7 @@ def _record(record: type[R], value: Any, where: str, how: _Reading) -> R:
     if not isinstance(value, dict):
         raise _mismatch(value, where or record.__name__, record.__name__)
     table = _readers(record)
-    found: dict[str, Any] = {}
+    values: dict[str, Any] = {}
     for name, item in value.items():
         known = table.get(name) or table.get(name.lower())
         if known is None:
@@ -349,11 +349,11 @@ def _record(record: type[R], value: Any, where: str, how: _Reading) -> R:
             continue
         field, plain = known
         if type(item) is plain:
-            found[field.attribute] = item
+            values[field.attribute] = item
         elif item is not None:
             inner = f"{where}.{field.wire}" if where else field.wire
-            found[field.attribute] = _in(field, field.shape, item, inner, how)
-    return record(**found)
+            values[field.attribute] = _in(field, field.shape, item, inner, how)
+    return record(**values)
 
 
 @cache

@@ -145,7 +145,13 @@ class _Weighers(dict[type, Callable[[Any], int]]):
     """By the type of a value, the function that estimates it. New types are added when they occur."""
 
     def __missing__(self, kind: type) -> Callable[[Any], int]:
-        weigher = _compiled(kind) if issubclass(kind, Record) else _weigh_rows if issubclass(kind, Iterable) else _short
+        weigher = (
+            _compile_estimator(kind)
+            if issubclass(kind, Record)
+            else _weigh_rows
+            if issubclass(kind, Iterable)
+            else _short
+        )
         self[kind] = weigher
         return weigher
 
@@ -191,7 +197,7 @@ _weighers = _Weighers(
 )
 
 
-def _compiled(record: type[Record]) -> Callable[[Any], int]:
+def _compile_estimator(record: type[Record]) -> Callable[[Any], int]:
     """The function that estimates records of this class, compiled from its declaration."""
     fields = [field for field in fields_of(record) if not field.hide_json]
     names: dict[str, Any] = {"_weigh": weigh} | {f"_{field.attribute}": field.default for field in fields}

@@ -102,19 +102,19 @@ class MessageScanner:
             return None
         except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
             raise BadMessage(f"malformed msgpack: {error or type(error).__name__}") from None
-        begin, end = self._begin, scanner.tell() - self._base
-        if end - begin > self.bytes_max:
+        start, end = self._begin, scanner.tell() - self._base
+        if end - start > self.bytes_max:
             raise BadMessage(f"a message of more than {self.bytes_max} bytes")
         self._begin = end
         data = self._data
-        found = data[begin:end] if type(data) is bytes else memoryview(data)[begin:end]
-        if type(found) is not bytes and (self._copies or end - begin <= _COPIED_BYTES_MAX or end < len(data)):
-            found = bytes(found)
+        message = data[start:end] if type(data) is bytes else memoryview(data)[start:end]
+        if type(message) is not bytes and (self._copies or end - start <= _COPIED_BYTES_MAX or end < len(data)):
+            message = bytes(message)
         if end == len(data):
             self._release()
             if end <= _ROOM_KEPT_MAX and len(_spare) < _SPARE_MAX:
                 _spare.append(scanner)
-        return found  # type: ignore[return-value]  # see "copies": decoders take a memoryview like bytes
+        return message  # type: ignore[return-value]  # see "copies": decoders take a memoryview like bytes
 
     def rest(self) -> bytes:
         """Return the buffered bytes. The rest of the stream has another format, so nothing more may be added."""

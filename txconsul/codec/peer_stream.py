@@ -74,6 +74,6 @@ def encode(record: Record) -> bytes:
 
 def decode(record: type[R], data: bytes) -> R:
     """@raise BadMessage: the data is not such a message."""
-    found = _CODERS[record].decode(data)
-    assert isinstance(found, record)
-    return found
+    decoded = _CODERS[record].decode(data)
+    assert isinstance(decoded, record)
+    return decoded

@@ -221,10 +221,12 @@ def _writer(message: Any, record: type[Record]) -> Writer:
             added.append((field.name, lambda _: {}))
         else:
             raise TypeError(f"{record.__name__} has no {field.name}")
-    return partial(_written, own, added)
+    return partial(_write_fields, own, added)
 
 
-def _written(own: list[tuple[str, str, Writer | None]], added: list[tuple[str, Writer]], record: Any) -> dict[str, Any]:
+def _write_fields(
+    own: list[tuple[str, str, Writer | None]], added: list[tuple[str, Writer]], record: Any
+) -> dict[str, Any]:
     fields = {name: make(record) for name, make in added}
     for name, attribute, make in own:
         value = getattr(record, attribute)
@@ -279,7 +281,7 @@ def _reader(message: Any, record: type[Record]) -> Callable[[Any], Record]:
     """The function that converts a message to a record. Fields that the record does not have are ignored."""
     ours = {field.wire: field for field in fields_of(record)}
     known = [
-        (field.name, ours[field.name].attribute, _found(field, ours[field.name]))
+        (field.name, ours[field.name].attribute, _field_reader(field, ours[field.name]))
         for field in message.fields
         if field.name in ours
     ]
@@ -287,15 +289,15 @@ def _reader(message: Any, record: type[Record]) -> Callable[[Any], Record]:
     def read(value: Any) -> Record:
         fields = {}
         for name, attribute, make in known:
-            found = make(value, name)
-            if found is not None:
-                fields[attribute] = found
+            converted = make(value, name)
+            if converted is not None:
+                fields[attribute] = converted
         return record(**fields)
 
     return read
 
 
-def _found(theirs: FieldDescriptor, ours: Field) -> Callable[[Any, str], Any]:
+def _field_reader(theirs: FieldDescriptor, ours: Field) -> Callable[[Any, str], Any]:
     """The function that reads a field's value from a message; it returns None for the default."""
     shape, message = ours.shape, theirs.message_type
     if shape.kind is Kind.LIST:
@@ -345,7 +347,7 @@ class Coder(Generic[R]):
         """@raise BadMessage: the data is not such a message."""
         message = parsed(self._message, data)
         try:
-            found: R = self._read(message)
+            decoded: R = self._read(message)
         except (OverflowError, ValueError) as error:
             raise BadMessage(f"invalid protobuf message: {error}") from None
-        return found
+        return decoded

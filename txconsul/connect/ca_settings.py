@@ -63,20 +63,20 @@ class AuthoritySettings(msgspec.Struct, frozen=True, kw_only=True):
 
         @raise BadSettings: values have the wrong type; the message lists all of them.
         """
-        found: dict[str, Any] = {}
+        values: dict[str, Any] = {}
         problems: list[str] = []
         for name, value in (given or {}).items():
             known = _FIELDS.get(name.lower())
             if known is None or value is None:
                 continue
-            field, shown, read = known
+            field, label, read = known
             try:
-                found[field] = read(value)
+                values[field] = read(value)
             except ValueError as error:
-                problems.append(f"* error decoding '{shown}': {error}")
+                problems.append(f"* error decoding '{label}': {error}")
         if problems:
             raise BadSettings(f"error decoding config: {len(problems)} error(s) decoding:\n\n" + "\n".join(problems))
-        return cls(**found)
+        return cls(**values)
 
     def check(self) -> None:
         """@raise BadSettings: the settings are inconsistent."""

@@ -17,6 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_pem_private_key
 
 from txconsul.errors import InvalidRequest
+from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.records.mesh.ca import CARoot
 
@@ -24,7 +25,6 @@ PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey
 PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
 _PRETTY = {"consul": "Consul", "vault": "Vault", "aws-pca": "Aws-Pca"}
-_NANOSECONDS = 1_000_000_000
 
 #: The library's exceptions for invalid data.
 UNREADABLE = (ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion)
@@ -111,19 +111,19 @@ def uris_of(holder: x509.Certificate | x509.CertificateSigningRequest) -> list[s
 
 def signing_key_id(certificate: x509.Certificate) -> str:
     """The key id of an authority, from its certificate."""
-    found = extension(certificate, x509.SubjectKeyIdentifier)
-    return "" if found is None else hex_text(found.digest)
+    identifier = extension(certificate, x509.SubjectKeyIdentifier)
+    return "" if identifier is None else hex_text(identifier.digest)
 
 
 def authority_key_id(certificate: x509.Certificate) -> str:
     """The key id of the authority that signed a certificate; comparable with L{signing_key_id}."""
-    found = extension(certificate, x509.AuthorityKeyIdentifier)
-    return "" if found is None or found.key_identifier is None else hex_text(found.key_identifier)
+    identifier = extension(certificate, x509.AuthorityKeyIdentifier)
+    return "" if identifier is None or identifier.key_identifier is None else hex_text(identifier.key_identifier)
 
 
 def nanoseconds(moment: datetime) -> int:
     """Convert a certificate's time to ns since 1970."""
-    return int(moment.timestamp()) * _NANOSECONDS
+    return int(moment.timestamp()) * SECOND
 
 
 def root_record(pem: str, provider: str, cluster_id: str) -> CARoot:

@@ -24,11 +24,11 @@ PROXY_DEFAULTS = ("proxy-defaults", "global")
 
 def entries_of_chain(service: str, read: Read) -> Entries:
     """All entries that may affect requests to a service. Routers only count at the start."""
-    found: dict[tuple[str, str], Any] = {}
+    entries: dict[tuple[str, str], Any] = {}
 
     def look(kind: str, name: str) -> tuple[str, ...]:
         """Read an entry. @return: the services to which it routes requests."""
-        entry = found[kind, name] = read(kind, name)
+        entry = entries[kind, name] = read(kind, name)
         return () if entry is None else entry.related_services
 
     look(*PROXY_DEFAULTS)
@@ -37,7 +37,7 @@ def entries_of_chain(service: str, read: Read) -> Entries:
     _follow(divided, lambda name: look(RESOLVER, name))
     for name in divided:
         look(DEFAULTS, name)
-    return found
+    return entries
 
 
 def _follow(names: dict[str, None], after: Callable[[str], tuple[str, ...]]) -> None:

@@ -120,7 +120,7 @@ class ChainTargets:
 
         @raise InvalidRequest: it cannot be resolved.
         """
-        place, resolver = self._followed(ChainTarget(service, subset, self._setting.datacenter))
+        place, resolver = self._follow_redirects(ChainTarget(service, subset, self._setting.datacenter))
         key = f"resolver:{place.id}"
         if resolver is not None:
             ending = self._ending(place, resolver)
@@ -133,7 +133,7 @@ class ChainTargets:
                 self.nodes[key] = replace(node, resolver=replace(ending, failover=failover))
         return key
 
-    def _followed(self, place: ChainTarget) -> tuple[ChainTarget, ServiceResolverConfigEntry | None]:
+    def _follow_redirects(self, place: ChainTarget) -> tuple[ChainTarget, ServiceResolverConfigEntry | None]:
         """Follow redirects. @return: the final target and its resolver; None if there is a node for it already."""
         order: list[str] = []
         while f"resolver:{place.id}" not in self.nodes:
@@ -145,24 +145,24 @@ class ChainTargets:
             order.append(place.id)
             if place.id in order[:-1]:
                 raise InvalidRequest(f"detected circular resolver redirect: [{' -> '.join(order)}]")
-            target = self._redirected(place, resolver)
+            target = self._redirect(place, resolver)
             if target == place:
                 return place, resolver
             place = target
         return place, None
 
-    def _redirected(self, place: ChainTarget, resolver: ServiceResolverConfigEntry) -> ChainTarget:
+    def _redirect(self, place: ChainTarget, resolver: ServiceResolverConfigEntry) -> ChainTarget:
         """Apply one redirect or default subset."""
         to = resolver.redirect
         if to is not None:
-            target = self._rewritten(place, to.service, to.service_subset, to.datacenter, to.peer)
+            target = self._rewrite(place, to.service, to.service_subset, to.datacenter, to.peer)
             if target != place:
                 return target
         if not place.subset and resolver.default_subset:
-            return self._rewritten(place, subset=resolver.default_subset)
+            return self._rewrite(place, subset=resolver.default_subset)
         return place
 
-    def _rewritten(
+    def _rewrite(
         self, place: ChainTarget, service: str = "", subset: str = "", datacenter: str = "", peer: str = ""
     ) -> ChainTarget:
         """Replace parts of a target. A different service has different subsets."""
@@ -180,23 +180,23 @@ class ChainTargets:
             return None
         service, subset = rule.service, rule.service_subset
         if rule.datacenters:
-            others = [self._rewritten(place, service, subset, datacenter) for datacenter in rule.datacenters]
+            others = [self._rewrite(place, service, subset, datacenter) for datacenter in rule.datacenters]
         elif rule.targets:
             others = [
-                self._rewritten(place, to.service, to.service_subset, to.datacenter, to.peer) for to in rule.targets
+                self._rewrite(place, to.service, to.service_subset, to.datacenter, to.peer) for to in rule.targets
             ]
         else:
-            others = [self._rewritten(place, service, subset)]
-        found = []
+            others = [self._rewrite(place, service, subset)]
+        targets = []
         for other in others:
             if other != place:
-                other, its_resolver = self._followed(other)
+                other, its_resolver = self._follow_redirects(other)
                 if its_resolver is not None:
                     self._ending(other, its_resolver)
-                found.append(other.id)
+                targets.append(other.id)
         return (
-            DiscoveryFailover(policy=rule.policy or self._defaults.failover_policy, targets=tuple(found))
-            if found
+            DiscoveryFailover(policy=rule.policy or self._defaults.failover_policy, targets=tuple(targets))
+            if targets
             else None
         )
 
@@ -209,7 +209,7 @@ class ChainTargets:
                     f"service {quote(place.service)} does not have a subset named {quote(place.subset)}"
                 )
             subset = (resolver.subsets or {})[place.subset]
-        timeout = self._chosen("connect_timeout", max(resolver.connect_timeout, 0) or _CONNECT_TIMEOUT)
+        timeout = self._choose("connect_timeout", max(resolver.connect_timeout, 0) or _CONNECT_TIMEOUT)
         name = "" if place.peer else f"{place.sni}.internal.{self._setting.trust_domain}"
         defaults: ServiceConfigEntry = self._entry(DEFAULTS, place.service) or ServiceConfigEntry()
         sni, mode, directly = defaults.external_sni, "", False
@@ -217,7 +217,7 @@ class ChainTargets:
             _check_external(place.service, resolver)
         else:
             everywhere = self._defaults
-            mode = self._chosen("mesh_gateway", defaults.mesh_gateway.mode or everywhere.mesh_gateway.mode)
+            mode = self._choose("mesh_gateway", defaults.mesh_gateway.mode or everywhere.mesh_gateway.mode)
             directly = defaults.transparent_proxy.dialed_directly or everywhere.transparent_proxy.dialed_directly
         self.targets[place.id] = DiscoveryTarget(
             id=place.id,
@@ -243,7 +243,7 @@ class ChainTargets:
             request_timeout=resolver.request_timeout,
         )
 
-    def _chosen(self, what: str, configured: Any) -> Any:
+    def _choose(self, what: str, configured: Any) -> Any:
         """The value from the config entries, unless the setting overrides it."""
         other = getattr(self._setting, what)
         if not other or other == configured:

@@ -43,7 +43,7 @@ def compile_chain(service: str, read: Read, setting: Setting) -> CompiledDiscove
         and start.resolver.default
         and chain.targets[start.resolver.target].service == service,
         envoy_extensions=tuple(extensions) or None,
-        nodes=_reached(chain),
+        nodes=_reachable_nodes(chain),
         protocol=setting.protocol or chain.protocol,
         service_meta=None if defaults is None else defaults.meta,
         service_name=service,
@@ -52,32 +52,32 @@ def compile_chain(service: str, read: Read, setting: Setting) -> CompiledDiscove
     )
 
 
-def _reached(chain: Chain) -> dict[str, DiscoveryGraphNode]:
+def _reachable_nodes(chain: Chain) -> dict[str, DiscoveryGraphNode]:
     """The nodes that can be reached."""
-    found: dict[str, DiscoveryGraphNode] = {}
+    reachable: dict[str, DiscoveryGraphNode] = {}
     todo = [chain.start]
     for key in todo:
-        if key in found:
+        if key in reachable:
             continue
         node = chain.nodes[key]
         if node.splits:
-            node = replace(node, splits=tuple(_flattened(chain, node.splits)))
-        found[key] = node
+            node = replace(node, splits=tuple(_flatten(chain, node.splits)))
+        reachable[key] = node
         todo += node.next_nodes
-    return found
+    return reachable
 
 
-def _flattened(chain: Chain, splits: tuple[DiscoverySplit, ...]) -> list[DiscoverySplit]:
+def _flatten(chain: Chain, splits: tuple[DiscoverySplit, ...]) -> list[DiscoverySplit]:
     """Combine splits with the splitters to which they lead."""
-    found, todo = [], [*reversed(splits)]
+    flat, todo = [], [*reversed(splits)]
     while todo:
         split = todo.pop()
         after = chain.nodes[split.next_node]
         if after.type == "splitter":
             todo += [_within(split, part) for part in reversed(after.splits or ())]
         else:
-            found.append(split)
-    return found
+            flat.append(split)
+    return flat
 
 
 def _within(outer: DiscoverySplit, inner: DiscoverySplit) -> DiscoverySplit:
@@ -85,14 +85,16 @@ def _within(outer: DiscoverySplit, inner: DiscoverySplit) -> DiscoverySplit:
     around, definition = outer.definition or ServiceSplit(), inner.definition or ServiceSplit()
     definition = replace(
         definition,
-        request_headers=_changed(around.request_headers, definition.request_headers),
+        request_headers=_merge_header_modifiers(around.request_headers, definition.request_headers),
         # responses pass the splitters in reverse order, so the first one is applied last
-        response_headers=_changed(definition.response_headers, around.response_headers),
+        response_headers=_merge_header_modifiers(definition.response_headers, around.response_headers),
     )
     return DiscoverySplit(definition=definition, next_node=inner.next_node, weight=share(outer.weight, inner.weight))
 
 
-def _changed(first: HTTPHeaderModifiers | None, then: HTTPHeaderModifiers | None) -> HTTPHeaderModifiers | None:
+def _merge_header_modifiers(
+    first: HTTPHeaderModifiers | None, then: HTTPHeaderModifiers | None
+) -> HTTPHeaderModifiers | None:
     """Combine two header modifications, in this order."""
     nothing = (None, HTTPHeaderModifiers())
     if first in nothing:

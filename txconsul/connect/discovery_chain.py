@@ -61,7 +61,7 @@ class Chain:
         self.customized: set[str] = self._ends.customized
         #: Splitter -> the total number of splits after it.
         self._ways: dict[str, int] = {}
-        self.start = self._begin()
+        self.start = self._start_node()
         self.protocol = self._ends.protocol
         self.protocol_sources = self._ends.protocol_sources
         if self._ways:
@@ -81,23 +81,25 @@ class Chain:
             return None
         return entry
 
-    def _begin(self) -> str:
+    def _start_node(self) -> str:
         router: ServiceRouterConfigEntry | None = self._dividing(ROUTER, self.service)
         if router is None:
-            return self._divided(self.service)
+            return self._splitter_or_resolver(self.service)
         self._ends.speaks(self.service)
         routes = []
         for route in router.routes or ():
             goal = route.destination
             service, subset = (goal.service or self.service, goal.service_subset) if goal else (self.service, "")
-            after = self._ends.resolved(service, subset) if subset else self._divided(service)
+            after = self._ends.resolved(service, subset) if subset else self._splitter_or_resolver(service)
             routes.append(DiscoveryRoute(definition=route, next_node=after))
-        routes.append(DiscoveryRoute(definition=_all_else(router.name), next_node=self._divided(router.name)))
+        routes.append(
+            DiscoveryRoute(definition=_all_else(router.name), next_node=self._splitter_or_resolver(router.name))
+        )
         node = DiscoveryGraphNode(type="router", name=f"{router.name}.default.default", routes=tuple(routes))
         self.nodes[node.key] = node
         return node.key
 
-    def _divided(self, service: str) -> str:
+    def _splitter_or_resolver(self, service: str) -> str:
         """The first node for requests to a service."""
         return self._split(service) or self._ends.resolved(service)
 
@@ -126,9 +128,9 @@ class Chain:
             ways += self._ways.get(after, 1)
             if not after:
                 after = self._ends.resolved(goal, split.service_subset)
-                found = self.nodes[after].load_balancer
-                if balancer is None and found is not None and found.is_by_hash:
-                    balancer = found
+                load_balancer = self.nodes[after].load_balancer
+                if balancer is None and load_balancer is not None and load_balancer.is_by_hash:
+                    balancer = load_balancer
             splits.append(DiscoverySplit(definition=split, weight=split.weight, next_node=after))
         self._ways[key] = ways
         self.nodes[key] = DiscoveryGraphNode(type="splitter", name=name, splits=tuple(splits), load_balancer=balancer)

@@ -38,13 +38,13 @@ class _Block(NamedTuple):
 
 def _blocks(pem: str) -> list[_Block]:
     """The blocks of a PEM text; other text is skipped."""
-    found = []
+    blocks = []
     for block in _BLOCK.finditer(pem):
         try:
-            found.append(_Block(block["kind"], b64decode("".join(block["data"].split()), validate=True)))
+            blocks.append(_Block(block["kind"], b64decode("".join(block["data"].split()), validate=True)))
         except ValueError:
             continue
-    return found
+    return blocks
 
 
 def check_key_pair(certificate: str, key: str) -> None:
@@ -60,8 +60,8 @@ def check_key_pair(certificate: str, key: str) -> None:
     if not certificates:
         raise BadCertificate("failed to parse certificate PEM")
     read = _read_certificate(certificates[0])
-    shown = next((certificate for certificate in certificates if certificate.kind == "CERTIFICATE"), None)
-    if shown is None:
+    leaf = next((certificate for certificate in certificates if certificate.kind == "CERTIFICATE"), None)
+    if leaf is None:
         skipped = " ".join([certificate.kind for certificate in certificates])
         raise BadCertificate(
             'tls: failed to find "CERTIFICATE" PEM block in certificate input after skipping PEM blocks of the '
@@ -70,7 +70,7 @@ def check_key_pair(certificate: str, key: str) -> None:
     own = next((key for key in keys if key.kind.endswith("PRIVATE KEY")), None)
     if own is None:
         raise BadCertificate("tls: found a certificate rather than a key in the PEM for the private key")
-    wanted, given = _read_certificate(shown).public_key(), _read_key(own).public_key()
+    wanted, given = _read_certificate(leaf).public_key(), _read_key(own).public_key()
     if type(wanted) is not type(given):
         raise BadCertificate("tls: private key type does not match public key type")
     if _bytes(wanted) != _bytes(given):

@@ -63,7 +63,7 @@ def read_leaf_subject(pem: str, datacenter: str, domain: str, trust: str) -> Lea
     if any(isinstance(name, x509.RFC822Name) for name in names):
         raise BadCertificate("CSR SAN does not allow specifying email addresses")
     check_key(request)
-    id = _admitted(parse_spiffe_id(uris[0]), datacenter, trust)
+    id = _validate_identity(parse_spiffe_id(uris[0]), datacenter, trust)
     others = [name for name in names if isinstance(name, x509.DNSName | x509.IPAddress)]
     taken = [re.escape(domain.strip("."))]
     if not isinstance(id, ServerID):
@@ -87,7 +87,7 @@ def check_key(request: x509.CertificateSigningRequest) -> None:
         raise BadCertificate("CSR is not signed with the key that it is for")
 
 
-def _admitted(id: SpiffeID, datacenter: str, trust: str) -> Identity:
+def _validate_identity(id: SpiffeID, datacenter: str, trust: str) -> Identity:
     """Return the id if it belongs to this cluster. A new agent does not know the trust domain yet; it is inserted."""
     if isinstance(id, AuthorityID) or not isinstance(id, Identity):
         raise BadCertificate("SPIFFE ID in CSR must be a service, mesh-gateway, or agent ID")

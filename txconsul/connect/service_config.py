@@ -54,11 +54,11 @@ def resolve(request: ServiceConfigRequest, read: Read) -> ServiceConfigResponse:
     everywhere: Any = read(*PROXY_DEFAULTS)
     own: Any = read(DEFAULTS, request.name)
     common = ServiceConfigResponse() if everywhere is None else _for_all(everywhere)
-    found = common if own is None else _for_service(common, own)
-    if not request.upstream_service_names and "transparent" not in (request.mode, found.mode):
-        return found
-    upstreams = [*_upstreams(request, found, everywhere, own, read)]
-    return replace(found, upstream_configs=tuple(upstreams) or None)
+    resolved = common if own is None else _for_service(common, own)
+    if not request.upstream_service_names and "transparent" not in (request.mode, resolved.mode):
+        return resolved
+    upstreams = [*_upstreams(request, resolved, everywhere, own, read)]
+    return replace(resolved, upstream_configs=tuple(upstreams) or None)
 
 
 def _for_all(defaults: ProxyConfigEntry) -> ServiceConfigResponse:
@@ -108,13 +108,13 @@ def _upstreams(
     configured = (None if own is None else own.upstream_config) or UpstreamConfiguration()
     everywhere = everywhere or ProxyConfigEntry()
     overrides = {
-        _named(override.peer, override.name): override
+        _peered_name(override.peer, override.name): override
         for override in configured.overrides or ()
         if override is not None and override.name
     }
     defaults = {} if configured.defaults is None else _reached_by(configured.defaults, found.mesh_gateway)
-    inherited = {"mesh_gateway": _shown(found.mesh_gateway)} if found.mesh_gateway.mode else {}
-    gateway = {"mesh_gateway": _shown(request.mesh_gateway)} if request.mesh_gateway.mode else {}
+    inherited = {"mesh_gateway": _to_config_map(found.mesh_gateway)} if found.mesh_gateway.mode else {}
+    gateway = {"mesh_gateway": _to_config_map(request.mesh_gateway)} if request.mesh_gateway.mode else {}
     opaque = {name: value for name, value in (everywhere.config or {}).items() if name == "mesh_gateway"}
     common = {**opaque, **inherited, **defaults, **gateway}
     if common or configured.defaults is not None:
@@ -144,7 +144,7 @@ def _protocol(name: str) -> dict[str, str]:
     return {"protocol": name} if name else {}
 
 
-def _named(peer: str, name: str) -> PeeredServiceName:
+def _peered_name(peer: str, name: str) -> PeeredServiceName:
     return PeeredServiceName(peer=peer, service_name=ServiceName(name=name))
 
 
@@ -153,9 +153,9 @@ def _reached_by(upstream: UpstreamConfig, gateway: MeshGatewayConfig) -> dict[st
     values = {name: getattr(upstream, name) for name in _REACHED_BY}
     if not upstream.mesh_gateway.mode:
         values["mesh_gateway"] = gateway
-    return {name: _shown(value) for name, value in values.items() if value and value != _NO_GATEWAY}
+    return {name: _to_config_map(value) for name, value in values.items() if value and value != _NO_GATEWAY}
 
 
-def _shown(value: Any) -> Any:
+def _to_config_map(value: Any) -> Any:
     """Convert a record to the form of the proxy's configuration map."""
     return to_json(type(value))(value) if isinstance(value, Record) else value

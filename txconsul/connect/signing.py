@@ -82,7 +82,7 @@ def root(key: PrivateKey, serial: int, name: str, id: AuthorityID, now: float, l
         .add_extension(_authority_key(key), critical=False)
         .add_extension(x509.SubjectAlternativeName([x509.UniformResourceIdentifier(str(id))]), critical=False)
     )
-    return _signed(builder, key)
+    return _sign(builder, key)
 
 
 def cross_signed(
@@ -98,7 +98,7 @@ def cross_signed(
     for copied in certificate.extensions:
         if not isinstance(copied.value, x509.AuthorityKeyIdentifier):
             builder = builder.add_extension(copied.value, copied.critical)
-    return _signed(builder.add_extension(_authority_key(key), critical=False), key)
+    return _sign(builder.add_extension(_authority_key(key), critical=False), key)
 
 
 def intermediate(
@@ -128,7 +128,7 @@ def intermediate(
     )
     if names is not None:
         builder = builder.add_extension(names, critical=False)
-    return _signed(builder, key)
+    return _sign(builder, key)
 
 
 def leaf(
@@ -158,7 +158,7 @@ def leaf(
         .add_extension(_authority_key(key), critical=False)
         .add_extension(names, critical=True)  # critical, because the subject is empty (RFC 5280, 4.2.1.6)
     )
-    return _signed(builder, key)
+    return _sign(builder, key)
 
 
 def new_request(
@@ -171,7 +171,7 @@ def new_request(
         x509.UniformResourceIdentifier(str(id)),
     ]
     builder = x509.CertificateSigningRequestBuilder(x509.Name([]))
-    return _signed(builder.add_extension(x509.SubjectAlternativeName(names), critical=True), key)
+    return _sign(builder.add_extension(x509.SubjectAlternativeName(names), critical=True), key)
 
 
 def new_intermediate_request(id: AuthorityID, key: PrivateKey, name: str) -> str:
@@ -187,7 +187,7 @@ def new_intermediate_request(id: AuthorityID, key: PrivateKey, name: str) -> str
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
         .add_extension(names, critical=False)
     )
-    return _signed(builder, key)
+    return _sign(builder, key)
 
 
 # ---- helpers ----
@@ -228,15 +228,15 @@ def _issuer_key(issuer: x509.Certificate, key: PrivateKey) -> x509.AuthorityKeyI
     return _authority_key(key) if own is None else x509.AuthorityKeyIdentifier(own.digest, None, None)
 
 
-def _signed(builder: x509.CertificateBuilder | x509.CertificateSigningRequestBuilder, key: PrivateKey) -> str:
+def _sign(builder: x509.CertificateBuilder | x509.CertificateSigningRequestBuilder, key: PrivateKey) -> str:
     """
     Sign and encode as PEM. If the library supports it, signatures with elliptic curves are deterministic (RFC 6979), so
     that equal randomness gives equal results.
     """
-    made: x509.Certificate | x509.CertificateSigningRequest
+    signed: x509.Certificate | x509.CertificateSigningRequest
     try:
         deterministic = True if isinstance(key, ec.EllipticCurvePrivateKey) else None
-        made = builder.sign(key, SHA256(), ecdsa_deterministic=deterministic)
+        signed = builder.sign(key, SHA256(), ecdsa_deterministic=deterministic)
     except (TypeError, UnsupportedAlgorithm):
-        made = builder.sign(key, SHA256())
-    return made.public_bytes(Encoding.PEM).decode()
+        signed = builder.sign(key, SHA256())
+    return signed.public_bytes(Encoding.PEM).decode()

@@ -134,12 +134,12 @@ class _Parser:
             self.text.encode()
         except UnicodeEncodeError as error:
             raise BadExpression(f"{self._place(error.start)}: invalid encoding") from None
-        found = self._input()
+        expression = self._input()
         if self.errors:
             raise BadExpression("\n".join(self.errors))
-        if found is None:
-            raise BadExpression(f"{self._place(self.furthest)}: no match found, expected: {self._wanted()}")
-        return found
+        if expression is None:
+            raise BadExpression(f"{self._place(self.furthest)}: no match found, expected: {self._format_expected()}")
+        return expression
 
     # ---- errors ----
 
@@ -150,7 +150,7 @@ class _Parser:
         offset = len(self.text[:at].encode("utf-8", "surrogateescape"))
         return f"{line}:{column} ({offset})"
 
-    def _wanted(self) -> str:
+    def _format_expected(self) -> str:
         words = sorted(self.expected - {"!."})
         if "!." in self.expected:
             words.append("EOF")
@@ -204,10 +204,10 @@ class _Parser:
         """Negative look-ahead: true where C{rule} does not match."""
         at = self.at
         self.inverted = not self.inverted
-        found = rule()
+        result = rule()
         self.inverted = not self.inverted
         self.at = at
-        return not found
+        return not result
 
     def _words(self, words: tuple[str, ...]) -> bool:
         """Match words with space before each."""
@@ -218,7 +218,7 @@ class _Parser:
                 return False
         return True
 
-    def _spaced(self, words: tuple[str, ...]) -> bool:
+    def _match_words(self, words: tuple[str, ...]) -> bool:
         """Match words with space before each and after the last."""
         at = self.at
         if self._words(words) and self._space():
@@ -232,13 +232,13 @@ class _Parser:
         self._space()
         if self._literal("("):
             self._space()
-            found = self._or()
-            if found is not None and self._closed() and self._finished():
-                return found
+            expression = self._or()
+            if expression is not None and self._closed() and self._finished():
+                return expression
         self.at = 0
         self._space()
-        found = self._or()
-        return found if found is not None and self._finished() else None
+        expression = self._or()
+        return expression if expression is not None and self._finished() else None
 
     def _closed(self) -> bool:
         self._space()
@@ -257,23 +257,23 @@ class _Parser:
             parts = self._chain(lambda: self._chain(self._not, "and", And), "or", Or)
             self.depth -= 1
             self.kept[at] = parts, self.at
-        found, self.at = self.kept[at]
-        return found
+        expression, self.at = self.kept[at]
+        return expression
 
     def _chain(
         self, rule: Callable[[], Expression | None], word: str, kind: Callable[[tuple[Expression, ...]], Expression]
     ) -> Expression | None:
         """Match one or more operands with a word between them. A word that no operand follows is not consumed."""
-        found = rule()
-        if found is None:
+        expression = rule()
+        if expression is None:
             return None
-        parts = [found]
+        parts = [expression]
         while True:
             at = self.at
-            following = rule() if self._spaced((word,)) else None
+            following = rule() if self._match_words((word,)) else None
             if following is None:
                 self.at = at
-                return kind(tuple(parts)) if parts[1:] else found
+                return kind(tuple(parts)) if parts[1:] else expression
             parts.append(following)
 
     def _not(self) -> Expression | None:
@@ -285,18 +285,18 @@ class _Parser:
             places.append(self.at)
         while places:
             self.at = places.pop()
-            found = self._group()
-            if found is not None:
-                return Not(found) if len(places) % 2 else found
+            expression = self._group()
+            if expression is not None:
+                return Not(expression) if len(places) % 2 else expression
         return None
 
     def _group(self) -> Expression | None:
         at = self.at
         if self._literal("("):
             self._space()
-            found = self._or()
-            if found is not None and self._closed():
-                return found
+            expression = self._or()
+            if expression is not None and self._closed():
+                return expression
         self.at = at
         match = self._match()
         if match is not None:
@@ -315,15 +315,15 @@ class _Parser:
     def _match(self) -> Match | None:
         at = self.at
         for rule in (self._selector_value, self._selector_alone, self._value_selector):
-            found = rule()
-            if found is not None:
-                return found
+            result = rule()
+            if result is not None:
+                return result
             self.at = at
         return None
 
     def _selector_value(self) -> Match | None:
         selector = self._selector()
-        operator = None if selector is None else self._comparison() or self._operator(_WORDED, self._spaced)
+        operator = None if selector is None else self._comparison() or self._operator(_WORDED, self._match_words)
         value = None if operator is None else self._value()
         return None if selector is None or operator is None or value is None else Match(selector, operator, value)
 
@@ -335,12 +335,16 @@ class _Parser:
     def _value_selector(self) -> Match | None:
         at = self.at
         value = self._value()
-        operator = None if value is None else self._operator(_MEMBERSHIP, self._spaced)
+        operator = None if value is None else self._operator(_MEMBERSHIP, self._match_words)
         selector = None if operator is None else self._selector()
         if operator is not None and selector is not None:
             return Match(selector, operator, value)
         self.at = at
-        if self._value() is not None and self._operator(_MEMBERSHIP, self._spaced) and self._without(self._selector):
+        if (
+            self._value() is not None
+            and self._operator(_MEMBERSHIP, self._match_words)
+            and self._without(self._selector)
+        ):
             self._complain("match", "Invalid selector", self.at)
         return None
 
@@ -398,9 +402,9 @@ class _Parser:
         self.at = at
         if self._literal("["):
             self._space()
-            if self._without(self._quoted):
+            if self._without(self._match_quoted):
                 self._complain("index", "Invalid index", self.at)
-            elif self._quoted():
+            elif self._match_quoted():
                 self._space()
                 if self._without(lambda: self._literal("]")):
                     self._complain("index", "Unclosed index expression", self.at)
@@ -417,9 +421,9 @@ class _Parser:
     def _number(self) -> str | None:
         at = self.at
         if self._digits():
-            found = self.text[at : self.at]
+            literal = self.text[at : self.at]
             if self._after_number():
-                return found
+                return literal
         self.at = at
         if self._digits() and self._without(self._after_number):
             self._complain("number", "Invalid number literal", self.at)
@@ -440,21 +444,21 @@ class _Parser:
     def _after_number(self) -> bool:
         """Look ahead for space, the end or a parenthesis."""
         at = self.at
-        found = self._space() or self._end() or self._literal(")")
+        matched = self._space() or self._end() or self._literal(")")
         self.at = at
-        return found
+        return matched
 
     def _string(self) -> str | None:
         at = self.at
-        if not self._quoted():
+        if not self._match_quoted():
             return None
-        found = unquote(self.text[at : self.at])
-        if found is None:
+        string = unquote(self.text[at : self.at])
+        if string is None:
             self._complain("string", "invalid syntax", at)
             return ""
-        return found
+        return string
 
-    def _quoted(self) -> bool:
+    def _match_quoted(self) -> bool:
         """Match a text in back quotes or double quotes."""
         at = self.at
         for closing in "`", '"':

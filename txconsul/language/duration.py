@@ -72,17 +72,17 @@ def check_nanoseconds(number: float) -> None:
     @raise BadDuration: it is less than a millisecond, and not 0.
     """
     if 0 < number < MILLISECOND:
-        shown = f"{number:g}" if number < 1 else int(number)
-        raise BadDuration(f'time: missing unit in duration {shown}: write "{shown}s" for seconds')
+        formatted = f"{number:g}" if number < 1 else int(number)
+        raise BadDuration(f'time: missing unit in duration {formatted}: write "{formatted}s" for seconds')
 
 
 def _quote(text: str) -> str:
     """Quote a text like Go's time package: bytes that are not printable ASCII are escaped one by one."""
-    shown = [
+    escaped = [
         f"\\{chr(byte)}" if byte in b'"\\' else chr(byte) if 0x20 <= byte < 0x80 else f"\\x{byte:02x}"
         for byte in text.encode("utf-8", "surrogateescape")
     ]
-    return '"' + "".join(shown) + '"'
+    return '"' + "".join(escaped) + '"'
 
 
 def format_duration(nanoseconds: int) -> str:
@@ -100,8 +100,8 @@ def format_duration(nanoseconds: int) -> str:
             return f"{sign}{_decimal(rest, unit)}{name}"
     hours, rest = divmod(rest, HOUR)
     minutes, rest = divmod(rest, MINUTE)
-    shown = f"{hours}h{minutes}m" if hours else f"{minutes}m" if minutes else ""
-    return f"{sign}{shown}{_decimal(rest, SECOND)}s"
+    formatted = f"{hours}h{minutes}m" if hours else f"{minutes}m" if minutes else ""
+    return f"{sign}{formatted}{_decimal(rest, SECOND)}s"
 
 
 def _decimal(value: int, unit: int) -> str:

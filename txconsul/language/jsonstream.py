@@ -106,10 +106,10 @@ class _Text:
 
     def _more(self, characters: int) -> bool:
         """Read this many more characters, and drop the parsed ones. Return whether there were any."""
-        found: list[str] = []
+        parts: list[str] = []
         taken = 0
         while taken < characters and (piece := next(self._pieces, None)) is not None:
-            found.append(piece)
+            parts.append(piece)
             taken += len(piece)
         if not taken:
             return False
@@ -117,6 +117,6 @@ class _Text:
         lines = read.count("\n")
         self._line += lines
         self._column = len(read) - read.rfind("\n") if lines else self._column + len(read)
-        self._text = "".join((self._text[self.at :], *found))
+        self._text = "".join((self._text[self.at :], *parts))
         self.at = 0
         return True

@@ -82,12 +82,12 @@ def json_kind(value: object) -> str:
 
 def _unique(warn: Callable[[str], object], pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     """Make an object from keys and values, with a warning for repeated keys."""
-    found = dict(pairs)
-    if len(found) < len(pairs):
+    members = dict(pairs)
+    if len(members) < len(pairs):
         for name, times in Counter(name for name, _ in pairs).items():
             if times > 1:
                 warn(f"key {quote(name)} stands {times} times in one object: its last value counts")
-    return found
+    return members
 
 
 def refuse_constant(word: str) -> NoReturn:
@@ -96,7 +96,7 @@ def refuse_constant(word: str) -> NoReturn:
 
     @raise ValueError: with Go's text.
     """
-    raise ValueError(f"invalid character {_shown(word.lstrip('-')[0])} looking for beginning of value")
+    raise ValueError(f"invalid character {_quote_char(word.lstrip('-')[0])} looking for beginning of value")
 
 
 def explain(text: str, error: json.JSONDecodeError, line: int = 1, column: int = 1) -> str:
@@ -118,9 +118,9 @@ def explain(text: str, error: json.JSONDecodeError, line: int = 1, column: int =
     else:
         words = _WORDS.get(message, message)
     if message == "Invalid \\escape":
-        return f"invalid character {_shown(text[at])} {words}{place}; a backslash is written as \\\\"
+        return f"invalid character {_quote_char(text[at])} {words}{place}; a backslash is written as \\\\"
     hint = "; JSON has no comments" if text[at] == "#" or text.startswith(("//", "/*"), at) else ""
-    return f"invalid character {_shown(text[at])} {words}{place}{hint}"
+    return f"invalid character {_quote_char(text[at])} {words}{place}{hint}"
 
 
 def _in_array(text: str) -> bool:
@@ -139,7 +139,7 @@ def _in_array(text: str) -> bool:
     return bool(opened) and opened[-1] == "["
 
 
-def _shown(char: str) -> str:
+def _quote_char(char: str) -> str:
     """Format a character as Go's C{%q} does."""
     if char == "'":
         return "'\\''"

@@ -170,7 +170,7 @@ def _bad(position: Position, what: str) -> BadEvaluation:
     return BadEvaluation(f"at column {position.column}, line {position.line}: {what}")
 
 
-def _converted(given: _Typed, wanted: type) -> _Typed | None:
+def _convert(given: _Typed, wanted: type) -> _Typed | None:
     """Convert the expression to another type; None if HIL has no such conversion."""
     if given.type is wanted:
         return given
@@ -225,14 +225,14 @@ def _compile(node: Node) -> _Typed:
         return _choice(node)
     if isinstance(node, Operation):
         return _operation(node)
-    parts = [_converted(_compile(part), str) for part in node.parts]  # all types are converted to text
+    parts = [_convert(_compile(part), str) for part in node.parts]  # all types are converted to text
     evaluates = [part.evaluate for part in parts if part is not None]
     return _Typed(str, lambda scope: "".join([evaluate(scope) for evaluate in evaluates]))
 
 
 def _call(node: Call) -> _Typed:
     given = _compile(node.arguments[0])
-    number = _converted(given, int)
+    number = _convert(given, int)
     if number is None:
         raise _bad(node.position, f"{node.name}: argument 1 should be type int, got {_PRINTED[given.type]}")
     evaluate = number.evaluate
@@ -246,12 +246,12 @@ def _call(node: Call) -> _Typed:
 
 def _choice(node: Choice) -> _Typed:
     given, yes, no = _compile(node.condition), _compile(node.yes), _compile(node.no)
-    condition = _converted(given, bool)
+    condition = _convert(given, bool)
     if condition is None:
         raise _bad(node.position, f"condition must be type bool, not {_PRINTED[given.type]}")
     # a string is converted to the type of the other side, otherwise the first side decides
     wanted = no.type if yes.type is str else yes.type
-    first, second = _converted(yes, wanted), _converted(no, wanted)
+    first, second = _convert(yes, wanted), _convert(no, wanted)
     if first is None or second is None:
         both = f"{_PRINTED[yes.type]} and {_PRINTED[no.type]}"
         raise _bad(node.position, f"true and false expression types must match; have {both}")
@@ -269,34 +269,34 @@ def _operation(node: Operation) -> _Typed:
     if node.operator in ("&&", "||"):
         operands = []
         for side in sides:
-            operand = _converted(side, bool)
+            operand = _convert(side, bool)
             if operand is None:
                 raise _bad(node.position, f"logical operators require boolean operands, not {_NAMES[side.type]}")
             operands.append(operand)
-        return _applied(bool, _LOGICAL[node.operator], operands)
+        return _binary_operation(bool, _LOGICAL[node.operator], operands)
     has_float = float in (sides[0].type, sides[1].type)
     if node.operator in ("==", "!="):
-        return _applied(bool, _COMPARED[node.operator], _operands(node, sides, sides[0].type))
+        return _binary_operation(bool, _COMPARED[node.operator], _operands(node, sides, sides[0].type))
     wanted: type = float if has_float else int
     operands = _operands(node, sides, wanted)
     if node.operator in _COMPARED:
-        return _applied(bool, _COMPARED[node.operator], operands)
+        return _binary_operation(bool, _COMPARED[node.operator], operands)
     if has_float and node.operator == "%":
         raise _bad(node.position, "modulo cannot be used with floats")
-    return _applied(wanted, (_FRACTIONS if has_float else _WHOLES)[node.operator], operands)
+    return _binary_operation(wanted, (_FRACTIONS if has_float else _WHOLES)[node.operator], operands)
 
 
 def _operands(node: Operation, sides: tuple[_Typed, _Typed], wanted: type) -> list[_Typed]:
-    found = []
+    operands = []
     for number, side in enumerate(sides, 1):
-        operand = _converted(side, wanted)
+        operand = _convert(side, wanted)
         if operand is None:
             raise _bad(node.position, f"operand {number} should be {_NAMES[wanted]}, got {_NAMES[side.type]}")
-        found.append(operand)
-    return found
+        operands.append(operand)
+    return operands
 
 
-def _applied(result: type, apply: Callable[[Any, Any], Any], operands: list[_Typed]) -> _Typed:
+def _binary_operation(result: type, apply: Callable[[Any, Any], Any], operands: list[_Typed]) -> _Typed:
     left, right = operands[0].evaluate, operands[1].evaluate
     return _Typed(result, lambda scope: apply(left(scope), right(scope)))
 
@@ -304,12 +304,12 @@ def _applied(result: type, apply: Callable[[Any, Any], Any], operands: list[_Typ
 # ---- arithmetic ----
 
 
-def _wrapped(value: int) -> int:
+def _wrap_int64(value: int) -> int:
     """Reduce the number to 64 bits."""
     return (value + _INT_END) % (2 * _INT_END) - _INT_END
 
 
-def _divided(left: int, right: int) -> tuple[int, int]:
+def _divide(left: int, right: int) -> tuple[int, int]:
     """Return quotient and remainder. The quotient is rounded towards zero."""
     if right == 0:
         raise BadEvaluation("__builtin_IntMath: divide by zero")
@@ -330,11 +330,11 @@ def _fraction(left: float, right: float) -> float:
 _LOGICAL: dict[str, Callable[[Any, Any], Any]] = {"&&": lambda a, b: a and b, "||": lambda a, b: a or b}
 _COMPARED: dict[str, Callable[[Any, Any], Any]] = {"==": eq, "!=": ne, "<": lt, "<=": le, ">": gt, ">=": ge}
 _WHOLES: dict[str, Callable[[int, int], int]] = {
-    "+": lambda a, b: _wrapped(a + b),
-    "-": lambda a, b: _wrapped(a - b),
-    "*": lambda a, b: _wrapped(a * b),
-    "/": lambda a, b: _wrapped(_divided(a, b)[0]),
-    "%": lambda a, b: _divided(a, b)[1],
+    "+": lambda a, b: _wrap_int64(a + b),
+    "-": lambda a, b: _wrap_int64(a - b),
+    "*": lambda a, b: _wrap_int64(a * b),
+    "/": lambda a, b: _wrap_int64(_divide(a, b)[0]),
+    "%": lambda a, b: _divide(a, b)[1],
 }
 _FRACTIONS: dict[str, Callable[[float, float], float]] = {
     "+": lambda a, b: a + b,

@@ -181,8 +181,8 @@ class _Scanner:
     def _outside(self) -> _Token:
         """Read plain text, or the sign that ends it."""
         text, at, quoted = self._text, self._at, self._nesting > 0
-        found = (_STRING if quoted else _TEXT).match(text, at)
-        end = at if found is None else found.end()
+        match = (_STRING if quoted else _TEXT).match(text, at)
+        end = at if match is None else match.end()
         if quoted and end == len(text):
             return self._token("invalid", end - at)
         if end > at:
@@ -195,9 +195,9 @@ class _Scanner:
 
     def _inside(self) -> _Token:
         """Read a token in C{${...}}."""
-        found = _BLANK.match(self._text, self._at)
-        if found is not None:
-            self._token("", found.end() - self._at)
+        match = _BLANK.match(self._text, self._at)
+        if match is not None:
+            self._token("", match.end() - self._at)
         if self._at == len(self._text):
             return self._token("end", 0)
         letter = self._text[self._at]
@@ -208,10 +208,10 @@ class _Scanner:
             self._in_text = True
             self._nesting = max(self._nesting - 1, 0)
             return self._token("}", 1)
-        if found := _SIGN.match(self._text, self._at):
-            return self._token(found[0], len(found[0]))
-        if found := _NUMBER.match(self._text, self._at):
-            return self._token("float" if "." in found[0] else "integer", len(found[0]))
+        if match := _SIGN.match(self._text, self._at):
+            return self._token(match[0], len(match[0]))
+        if match := _NUMBER.match(self._text, self._at):
+            return self._token("float" if "." in match[0] else "integer", len(match[0]))
         if _is_name_letter(letter, True):
             return self._name()
         return self._token("invalid", 1)
@@ -279,7 +279,7 @@ class _Parser:
             if token.kind == end:
                 break
             if token.kind == literal:
-                parts.append(Literal(self._unescaped(token), token.position))
+                parts.append(Literal(self._unescape(token), token.position))
             elif token.kind == "${":
                 parts.append(self._expression())
                 self._require("}")
@@ -292,7 +292,7 @@ class _Parser:
             return first
         return Output(tuple(parts), position)
 
-    def _unescaped(self, token: _Token) -> str:
+    def _unescape(self, token: _Token) -> str:
         """Replace the escapes in a text."""
         if token.kind == "text":
             return token.content.replace("$$", "$")
@@ -356,7 +356,7 @@ class _Parser:
             start = Literal(0, token.position) if token.kind == "-" else Literal(False, token.position)
             return Operation("-" if token.kind == "-" else "==", start, operand, token.position)
         if token.kind == "name":
-            return self._named()
+            return self._parse_name()
         raise self._expected("expression", token)
 
     def _value(self, token: _Token) -> int | float | bool:
@@ -369,7 +369,7 @@ class _Parser:
         except NumError as error:
             raise self._bad(token.position, f"invalid integer: {error}") from None
 
-    def _named(self) -> Node:
+    def _parse_name(self) -> Node:
         """Parse a variable, a subscript, or a call."""
         token = self._take()
         if self._ahead.kind == "(":

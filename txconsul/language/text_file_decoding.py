@@ -68,13 +68,13 @@ def decode_pieces(pieces: Iterable[bytes], name: str) -> Iterator[str]:
     @raise BadText: see L{decode_text}.
     """
     rest = iter(pieces)
-    begin = b""
-    while len(begin) < len(codecs.BOM_UTF32_LE) and (piece := next(rest, b"")):
-        begin += piece
-    mark, encoding = _encoding(begin)
+    start = b""
+    while len(start) < len(codecs.BOM_UTF32_LE) and (piece := next(rest, b"")):
+        start += piece
+    mark, encoding = _encoding(start)
     decoder = codecs.getincrementaldecoder(encoding)()
     line = 1
-    for data in chain((begin[len(mark) :],), rest, (b"",)):
+    for data in chain((start[len(mark) :],), rest, (b"",)):
         try:
             text = decoder.decode(data, final=not data)
         except UnicodeDecodeError as error:

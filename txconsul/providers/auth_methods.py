@@ -58,16 +58,16 @@ class AuthMethods:
 
     def _make(self, method: ACLAuthMethod) -> _AuthMethod:
         module, _, name = _TYPES[method.type].partition(":")
-        made: _AuthMethod = getattr(import_module(module), name)(method, self._network, self._environment)
-        return made
+        instance: _AuthMethod = getattr(import_module(module), name)(method, self._network, self._environment)
+        return instance
 
     def _method(self, method: ACLAuthMethod) -> _AuthMethod:
         if method.type not in _TYPES:
             raise InvalidRequest(f"no auth method registered with type: {method.type}")
-        kept = self._methods.get(method.name)
-        if kept is None or kept[0] != method:
-            kept = self._methods[method.name] = (method, self._make(method))
-        return kept[1]
+        cached = self._methods.get(method.name)
+        if cached is None or cached[0] != method:
+            cached = self._methods[method.name] = (method, self._make(method))
+        return cached[1]
 
     def check(self, method: ACLAuthMethod) -> Deferred[None]:
         """See L{txconsul.door.acl_context.AuthMethods}."""

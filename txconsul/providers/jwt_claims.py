@@ -103,16 +103,16 @@ def _claim(claims: Mapping[str, Any], name: str) -> Any:
     """A claim by its name or, if that starts with a slash, by a JSON pointer; None if it is missing."""
     if not name.startswith("/"):
         return claims.get(name)
-    found: Any = claims
+    value: Any = claims
     for part in name[1:].split("/"):
         part = part.replace("~1", "/").replace("~0", "~")
-        if isinstance(found, Mapping):
-            found = found.get(part)
-        elif isinstance(found, list) and part.isascii() and part.isdigit() and int(part) < len(found):
-            found = found[int(part)]
+        if isinstance(value, Mapping):
+            value = value.get(part)
+        elif isinstance(value, list) and part.isascii() and part.isdigit() and int(part) < len(value):
+            value = value[int(part)]
         else:
             return None
-    return found
+    return value
 
 
 def _text(value: Any) -> str | None:
@@ -130,15 +130,15 @@ def map_claims(claims: Mapping[str, Any], mappings: Mapping[str, str]) -> dict[s
 
     @raise InvalidRequest: a claim is not a scalar.
     """
-    found = {}
+    mapped = {}
     for source, target in mappings.items():
         value = _claim(claims, source)
         if value is not None:
             text = _text(value)
             if text is None:
                 raise InvalidRequest(f"error converting claim '{source}' to string from unknown type")
-            found[target] = text
-    return found
+            mapped[target] = text
+    return mapped
 
 
 def map_list_claims(claims: Mapping[str, Any], mappings: Mapping[str, str]) -> dict[str, tuple[str, ...]]:
@@ -147,7 +147,7 @@ def map_list_claims(claims: Mapping[str, Any], mappings: Mapping[str, str]) -> d
 
     @raise InvalidRequest: a claim is not a list of scalars.
     """
-    found = {}
+    mapped = {}
     for source, target in mappings.items():
         value = _claim(claims, source)
         if value is None:
@@ -155,5 +155,5 @@ def map_list_claims(claims: Mapping[str, Any], mappings: Mapping[str, str]) -> d
         texts = [_text(item) for item in (value if isinstance(value, list) else [value])]
         if None in texts:
             raise InvalidRequest(f"{quote(source)} list claim could not be converted to string list")
-        found[target] = tuple([text for text in texts if text])
-    return found
+        mapped[target] = tuple([text for text in texts if text])
+    return mapped

@@ -94,7 +94,7 @@ def _supported_algorithms(about: dict[str, Any]) -> tuple[str, ...]:
     return tuple([algorithm for algorithm in algorithms if algorithm in known]) if isinstance(algorithms, list) else ()
 
 
-def _verified(token: str, keys: list[Any], allowed: tuple[str, ...] = ()) -> dict[str, Any] | None:
+def _verify(token: str, keys: list[Any], allowed: tuple[str, ...] = ()) -> dict[str, Any] | None:
     """
     The claims of a token, if its signature is valid for one of the keys; None otherwise.
 
@@ -220,14 +220,14 @@ class JWTMethod:
 
     async def _claims(self, token: str) -> dict[str, Any]:
         if self._config.jwt_validation_pub_keys:
-            claims = _verified(token, self._keys)
+            claims = _verify(token, self._keys)
             if claims is None:
                 raise InvalidRequest("no known key successfully validated the token signature")
             return claims
-        claims = _verified(token, self._keys, self._allowed)
+        claims = _verify(token, self._keys, self._allowed)
         if claims is None:  # the keys may have changed
             await self._fetch_keys()
-            claims = _verified(token, self._keys, self._allowed)
+            claims = _verify(token, self._keys, self._allowed)
         if claims is None:
             raise InvalidRequest("error verifying token: failed to verify id token signature")
         return claims
@@ -247,8 +247,8 @@ class JWTMethod:
                 raise InvalidRequest("oidc: the provider names no keys")
             self._issuer, self._key_set = base, where
             self._allowed = self._config.jwt_supported_algs or _supported_algorithms(about) or ("RS256",)
-        found = await self._fetcher.document(self._key_set)
-        given = found.get("keys") if isinstance(found, dict) else None
+        document = await self._fetcher.document(self._key_set)
+        given = document.get("keys") if isinstance(document, dict) else None
         if not isinstance(given, list):
             raise InvalidRequest("oidc: failed to decode keys: there are none")
         keys = []

@@ -152,5 +152,5 @@ def _explanation(response: Response) -> str:
 
 def _part(of: Any, name: str) -> dict[str, Any]:
     """An object within a document; empty if it is missing."""
-    found = of.get(name) if isinstance(of, dict) else None
-    return found if isinstance(found, dict) else {}
+    value = of.get(name) if isinstance(of, dict) else None
+    return value if isinstance(value, dict) else {}

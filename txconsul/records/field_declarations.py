@@ -82,7 +82,7 @@ def fields_of(record: type[Record]) -> tuple[Field, ...]:
     @raise TypeError: a field has an unsupported type.
     """
     hints = typing.get_type_hints(record, include_extras=True)
-    found = []
+    fields = []
     for info in msgspec.structs.fields(record):
         remarks: tuple[Any, ...] = ()
         hint = hints[info.name]
@@ -92,7 +92,7 @@ def fields_of(record: type[Record]) -> tuple[Field, ...]:
         default = info.default
         if default is msgspec.NODEFAULT and info.default_factory is not msgspec.NODEFAULT:
             default = info.default_factory()  # type: ignore[operator,unused-ignore]
-        found.append(
+        fields.append(
             Field(
                 info.name,
                 info.encode_name,
@@ -110,7 +110,7 @@ def fields_of(record: type[Record]) -> tuple[Field, ...]:
                 LOWER_JSON in remarks,
             )
         )
-    return tuple(found)
+    return tuple(fields)
 
 
 def _shape(hint: Any, where: str) -> Shape:

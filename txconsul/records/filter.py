@@ -97,9 +97,9 @@ class Filter:
         for group in groups:
             with self._patterns:
                 allowance.spent = spent
-                found = [row for row in group if matches(record(row))]
+                matching = [row for row in group if matches(record(row))]
                 spent = allowance.spent
-            yield found
+            yield matching
 
 
 class _Patterns:
@@ -228,7 +228,7 @@ def _compile_match(match: Match, record: type[Record], patterns: _Patterns) -> T
     operator = _CONTRARY.get(match.operator, match.operator)
     test = _test(operator, last, value, patterns)
     if operator is not match.operator:
-        test = _negated(test, operator, value)
+        test = _negate(test, operator, value)
     return _reaching(path, test, _MISSING[match.operator])
 
 
@@ -238,11 +238,11 @@ def _path(selector: tuple[str, ...], record: type[Record]) -> list[Selectable]:
     within: Mapping[str, Selectable] = selectable_fields(record)
     every: Selectable | None = None
     for place, name in enumerate(selector, 1):
-        found = within.get(name, every)
-        if found is None:
+        step = within.get(name, every)
+        if step is None:
             raise BadExpression(f"Selector {quote('.'.join(selector[:place]))} is not valid")
-        path.append(found if every is None else found._replace(attribute=name))
-        within, every = found.within, found.every
+        path.append(step if every is None else step._replace(attribute=name))
+        within, every = step.within, step.every
     return path
 
 
@@ -261,7 +261,7 @@ def _test(operator: Operator, last: Selectable, value: Any, patterns: _Patterns)
     return lambda found: search(found or "")
 
 
-def _negated(test: Test, operator: Operator, value: Any) -> Test:
+def _negate(test: Test, operator: Operator, value: Any) -> Test:
     if operator is Operator.EQUAL:
         return lambda found: bool(found != value)
     if operator is Operator.IS_EMPTY:
@@ -285,17 +285,17 @@ def _reaching(path: list[Selectable], test: Test, missing: bool) -> Test:
 
     def ask(record: Any) -> bool:
         try:
-            found = read(record)
+            value = read(record)
         except AttributeError:  # a record on the path is None
             return slow(record)
-        return test(found) if found is not None else slow(record)
+        return test(value) if value is not None else slow(record)
 
     return ask
 
 
 def _step(step: Selectable, holder: Selectable | None, inner: Test, missing: bool) -> Test:
     """Return the test of C{holder} (None: the record itself), given the test of its part C{step}."""
-    inner = _filled(step, inner)
+    inner = _with_zero_default(step, inner)
     name = step.attribute
     if holder is not None and holder.every is not None:
         return lambda found: inner(found[name]) if found and name in found else missing
@@ -312,7 +312,7 @@ def _any(items: Iterable[Any] | None, read: Callable[[Any], Any], inner: Test) -
     return False
 
 
-def _filled(step: Selectable, inner: Test) -> Test:
+def _with_zero_default(step: Selectable, inner: Test) -> Test:
     """Return a test that uses the zero value where there is no value."""
     shape = step.shape
     if not shape.optional or shape.kind in (Kind.LIST, Kind.MAP):

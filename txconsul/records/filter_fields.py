@@ -69,11 +69,11 @@ class Selectable(NamedTuple):
 def selectable_fields(record: type[Record]) -> Mapping[str, Selectable]:
     """Return what can be selected in a record, by JSON name."""
     hidden = _INDEXES.union(*[HIDDEN.get(base, ()) for base in record.__mro__])
-    found = {}
+    selectable = {}
     for field in fields_of(record):
         if field.attribute not in hidden and field.shape.kind is not Kind.ANY:
-            found[field.wire] = _of_field(field)
-    return found
+            selectable[field.wire] = _of_field(field)
+    return selectable
 
 
 def _of_field(field: Field) -> Selectable:
@@ -112,11 +112,11 @@ def _coercion(kind: type, unsigned: bool) -> Callable[[str], Any]:
     return _PARSED[kind]
 
 
-def _encoded(text: str) -> bytes:
+def _encode(text: str) -> bytes:
     return text.encode("utf-8", "surrogateescape")
 
 
-_PARSED: Mapping[type, Callable[[str], Any]] = {bool: parse_bool, float: parse_float, str: str, bytes: _encoded}
+_PARSED: Mapping[type, Callable[[str], Any]] = {bool: parse_bool, float: parse_float, str: str, bytes: _encode}
 
 
 def _byte(text: str) -> int:

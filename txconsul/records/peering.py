@@ -132,12 +132,12 @@ class PeeringSecrets(Record, frozen=True):
     def ids(self) -> tuple[str, ...]:
         """The ids of all secrets."""
         stream = self.stream or StreamSecrets()
-        found = (
+        secret_ids = (
             (self.establishment or EstablishmentSecret()).secret_id,
             stream.active_secret_id,
             stream.pending_secret_id,
         )
-        return tuple([secret for secret in found if secret])
+        return tuple([secret for secret in secret_ids if secret])
 
 
 class GenerateTokenSecret(Record, frozen=True):

@@ -16,8 +16,8 @@ def same_secret(known: str, given: str) -> bool:
     >>> same_secret("sécret", "sécret"), same_secret("sécret", "secret"), same_secret("", "")
     (True, False, False)
     """
-    return bool(known) and compare_digest(_encoded(known), _encoded(given))
+    return bool(known) and compare_digest(_encode(known), _encode(given))
 
 
-def _encoded(secret: str) -> bytes:
+def _encode(secret: str) -> bytes:
     return secret.encode("utf-8", "surrogatepass")

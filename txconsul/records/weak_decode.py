@@ -45,9 +45,9 @@ def from_mapping(record: type[R], raw: dict[str, Any], weak: bool = True) -> tup
     @raise BadValue: values have the wrong type; the message has all of them.
     """
     reader = _Reader(weak)
-    found: R = reader.record(record, raw, "")
+    decoded: R = reader.record(record, raw, "")
     reader.refuse()
-    return found, reader.unknown
+    return decoded, reader.unknown
 
 
 def mapping_steps(record: type[R], raw: dict[str, Any]) -> Generator[None, None, tuple[R, list[str]]]:
@@ -70,8 +70,8 @@ def mapping_steps(record: type[R], raw: dict[str, Any]) -> Generator[None, None,
 def _names(record: type[Record]) -> dict[str, Field]:
     """The fields by both spellings of their names, in lower case, and by the original one."""
     fields = fields_of(record)
-    found = {field.attribute: field for field in fields} | {field.wire.lower(): field for field in fields}
-    return {field.wire: field for field in fields} | found
+    by_name = {field.attribute: field for field in fields} | {field.wire.lower(): field for field in fields}
+    return {field.wire: field for field in fields} | by_name
 
 
 class _Reader:
@@ -102,7 +102,7 @@ class _Reader:
         names = _names(record)
         chosen = [(names.get(name) or names.get(name.lower()), value) for name, value in raw.items()]
         if None in [field for field, _ in chosen] or len({field and field.attribute for field, _ in chosen}) < len(raw):
-            chosen = self._known(names, raw, where)
+            chosen = self._present_fields(names, raw, where)
         return [(field, value) for field, value in chosen if field is not None and value is not None]
 
     def field(self, field: Field, raw: Any, where: str) -> Any:
@@ -111,7 +111,9 @@ class _Reader:
             return raw
         return self.value(field, field.shape, raw, f"{where}.{field.wire}" if where else field.wire)
 
-    def _known(self, names: dict[str, Field], raw: dict[str, Any], where: str) -> list[tuple[Field | None, Any]]:
+    def _present_fields(
+        self, names: dict[str, Field], raw: dict[str, Any], where: str
+    ) -> list[tuple[Field | None, Any]]:
         """The present fields, each once; the original spelling has priority. Unknown names are collected."""
         chosen: dict[str, tuple[Field | None, Any]] = {}
         for name in sorted(raw, key=lambda name: (name.lower() in names and names[name.lower()].wire != name, name)):
@@ -149,14 +151,14 @@ class _Reader:
 
     def map(self, field: Field, shape: Shape, raw: Any, where: str) -> Any:
         parts = raw if isinstance(raw, list) else [raw]  # repeated blocks are one map
-        found = {}
+        decoded = {}
         for part in parts:
             if not isinstance(part, dict):
                 self.errors.append(f"'{where}' expected a map, got '{go_kind(part)}'")
                 continue
             for name, value in part.items():
-                found[name] = self.element(field, shape, value, f"{where}[{name}]")
-        return found
+                decoded[name] = self.element(field, shape, value, f"{where}[{name}]")
+        return decoded
 
     def scalar(self, field: Field, wanted: type, raw: Any, where: str) -> Any:
         if raw is None:
@@ -263,8 +265,8 @@ _BRIEF = 200
 
 def brief(value: Any) -> str:
     """As L{go_value}, shortened if it is long."""
-    shown = go_value(value)
-    return shown if len(shown) <= _BRIEF else f"{shown[:_BRIEF]}... ({len(shown)} characters)"
+    formatted = go_value(value)
+    return formatted if len(formatted) <= _BRIEF else f"{formatted[:_BRIEF]}... ({len(formatted)} characters)"
 
 
 def go_value(value: Any) -> str:

@@ -197,7 +197,7 @@ class Peerings:
                 raise InvalidRequest("invalid request when persisting stream secret for dialing peer")
             changed = PeeringSecrets(stream=StreamSecrets(active_secret_id=request.establish.active_stream_secret))
         elif request.generate_token is not None:
-            fresh = self._unused(request.generate_token.establishment_secret)
+            fresh = self._require_unused(request.generate_token.establishment_secret)
             changed = replace(present, establishment=EstablishmentSecret(secret_id=fresh))
         elif request.exchange_secret is not None:
             known = present.establishment
@@ -205,7 +205,7 @@ class Peerings:
                 raise InvalidRequest("invalid establishment secret: peering was already established")
             if not same_secret(known.secret_id, request.exchange_secret.establishment_secret):
                 raise InvalidRequest("invalid establishment secret")
-            fresh = self._unused(request.exchange_secret.pending_stream_secret)
+            fresh = self._require_unused(request.exchange_secret.pending_stream_secret)
             changed = PeeringSecrets(stream=replace(stream, pending_secret_id=fresh))
         elif request.promote_pending is not None:
             promoted = request.promote_pending.active_stream_secret
@@ -216,7 +216,7 @@ class Peerings:
             raise InvalidRequest("invalid secret write request: unexpected request type")
         self._tables.peering_secrets.put(digits(peering.id), replace(changed, peer_id=request.peer_id))
 
-    def _unused(self, secret: str) -> str:
+    def _require_unused(self, secret: str) -> str:
         if not secret:
             raise InvalidRequest("invalid secret write request: missing secret ID")
         if self.is_secret(secret):

@@ -87,28 +87,28 @@ class PreparedQueries:
                     raise InvalidRequest("prepared query templates can only be resolved up by name, not by ID")
                 return query
         name = id_or_name.lower()
-        key = self._named(name) or self._template_for(name)
+        key = self._id_by_name(name) or self._template_for(name)
         if key is None:
             return None
         query = rows[key]
         return self._template(key, query).render(id_or_name, segment) if query.template.type else query
 
-    def _named(self, name: str) -> str | None:
+    def _id_by_name(self, name: str) -> str | None:
         keys = self._tables.prepared_queries_by_name.keys(name)
         return keys[0] if keys else None
 
     def _template_for(self, name: str) -> str | None:
         """The template whose name is the longest prefix of C{name}."""
         templates, lengths = self._tables.query_templates_by_name, self._tables.query_templates_by_length.names()
-        found = [name[:length] for length in lengths if isinstance(length, int) and length <= len(name)]
-        longest = max((prefix for prefix in found if prefix in templates), key=len, default=None)
+        prefixes = [name[:length] for length in lengths if isinstance(length, int) and length <= len(name)]
+        longest = max((prefix for prefix in prefixes if prefix in templates), key=len, default=None)
         return None if longest is None else templates.keys(longest)[0]
 
     def _template(self, key: str, query: PreparedQuery) -> QueryTemplate:
-        kept = self._compiled.get(key)
-        if kept is None or kept[0] is not query:
-            kept = self._compiled[key] = (query, QueryTemplate(query))
-        return kept[1]
+        cached = self._compiled.get(key)
+        if cached is None or cached[0] is not query:
+            cached = self._compiled[key] = (query, QueryTemplate(query))
+        return cached[1]
 
     # ---- writing ----
 
@@ -127,7 +127,7 @@ class PreparedQueries:
         present = rows.get(key)
         name = query.name.lower()
         if name:
-            other = self._named(name)
+            other = self._id_by_name(name)
             if other is not None and other != key:
                 raise InvalidRequest(f"name '{query.name}' aliases an existing query name")
         elif query.template.type:

@@ -107,12 +107,12 @@ def _query(query: PreparedQuery) -> str:
         raise Corrupt(f"the id of the prepared query {query.id!r:.80} is no UUID") from None
 
 
-def _addressed(row: ServiceVirtualIP) -> tuple[str, str]:
+def _virtual_ip_key(row: ServiceVirtualIP) -> tuple[str, str]:
     return row.service.peer.lower(), row.service.service_name.name.lower()
 
 
 STORED: dict[int, Stored] = {
-    Command.SERVICE_VIRTUAL_IP: Stored("service-virtual-ips", ServiceVirtualIP, _addressed),
+    Command.SERVICE_VIRTUAL_IP: Stored("service-virtual-ips", ServiceVirtualIP, _virtual_ip_key),
     Command.FREE_VIRTUAL_IP: Stored("free-virtual-ips", FreeVirtualIP, attrgetter("is_counter"), has_index=False),
     Command.SESSION: Stored("sessions", Session, lambda session: session.id.lower(), has_index=False),
     Command.ACL_TOKEN_SET: Stored("acl-tokens", ACLToken, _secret),
@@ -148,12 +148,14 @@ def freeze(store: Store) -> Iterator[bytes]:
     tables = store.tables
     copies = {table.name: dict(table.rows) for table in tables.all() if not isinstance(table, OrderedTable)}
     entries, stones = tables.kv.ordered.range(), tables.tombstones.ordered.range()
-    kept = {type_: list(values) for type_, values in tables.kept.items()}
+    preserved = {type_: list(values) for type_, values in tables.kept.items()}
     imported = {
         peer: {table.name: dict(table.rows) for table in (theirs.nodes, theirs.services, theirs.checks, theirs.indexes)}
         for peer, theirs in sorted(tables.imported.items())
     }
-    return _pieces(store.index, _kinds(copies, entries, stones, tables.reaped, tables.chunks.frozen(), kept, imported))
+    return _pieces(
+        store.index, _kinds(copies, entries, stones, tables.reaped, tables.chunks.frozen(), preserved, imported)
+    )
 
 
 #: The values of one type, each with its approximate size in bytes.

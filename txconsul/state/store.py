@@ -70,10 +70,10 @@ class Store:
         key = name.lower()
         if not key:
             return self
-        found = self._peers.get(key)
-        if found is None:
-            found = self._peers[key] = self._with(self.tables.imported.setdefault(key, Tables(self.tables, key)))
-        return found
+        store = self._peers.get(key)
+        if store is None:
+            store = self._peers[key] = self._with(self.tables.imported.setdefault(key, Tables(self.tables, key)))
+        return store
 
     def seen_of_peer(self, name: str) -> Store:
         """The same for reading. No store is created for an unknown name, because requests can have any name."""
@@ -84,10 +84,10 @@ class Store:
 
     def _with(self, tables: Tables) -> Store:
         """A store for imported data."""
-        found = Store.__new__(Store)
-        found.watches, found.derived = self.watches, self.derived
-        found._take(tables, self.virtual_ips)
-        return found
+        store = Store.__new__(Store)
+        store.watches, store.derived = self.watches, self.derived
+        store._take(tables, self.virtual_ips)
+        return store
 
     def _take(self, tables: Tables, virtual_ips: VirtualIPs | None = None) -> None:
         self._peers: dict[str, Store] = {}

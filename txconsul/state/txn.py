@@ -92,8 +92,8 @@ def transact(store: Store, index: int, operations: Iterable[TxnOp]) -> TxnRespon
     if errors:
         tables.rollback(mark)
         return TxnResponse(errors=tuple(errors))
-    found: Any = Results(results) if Range in map(type, results) else tuple(results)
-    return TxnResponse(results=found)
+    all_results: Any = Results(results) if Range in map(type, results) else tuple(results)
+    return TxnResponse(results=all_results)
 
 
 def _run(store: Store, index: int, operation: TxnOp) -> Found:
@@ -135,8 +135,8 @@ def _kv(store: Store, index: int, operation: TxnKVOp) -> Found:
         case "delete-tree":
             kv.delete_tree(index, key)
         case "get-tree":
-            found = kv.list(key)[1]
-            return [found] if isinstance(found, Range) else [TxnResult(kv=row) for row in found]
+            entries = kv.list(key)[1]
+            return [entries] if isinstance(entries, Range) else [TxnResult(kv=row) for row in entries]
         case _:
             return _kv_read(kv.get(key)[1], entry, verb)
     return []
@@ -201,8 +201,8 @@ def _node(store: Store, index: int, operation: TxnNodeOp) -> Found:
         return []
     if verb != "get":
         _write(verb, store.registrations.ensure_node, index, node)
-    found = tables.node_by_id(node.id) if node.id else tables.nodes.rows.get(node.node.lower())
-    return _missing(verb, what) if found is None else [TxnResult(node=found)]
+    stored = tables.node_by_id(node.id) if node.id else tables.nodes.rows.get(node.node.lower())
+    return _missing(verb, what) if stored is None else [TxnResult(node=stored)]
 
 
 def _service(store: Store, index: int, operation: TxnServiceOp) -> Found:
@@ -215,8 +215,8 @@ def _service(store: Store, index: int, operation: TxnServiceOp) -> Found:
         return []
     if verb != "get":
         store.registrations.ensure_service(index, node, service)
-    found = store.catalog.service(node, service.id)
-    return _missing(verb, what) if found is None else [TxnResult(service=found)]
+    stored = store.catalog.service(node, service.id)
+    return _missing(verb, what) if stored is None else [TxnResult(service=stored)]
 
 
 def _check(store: Store, index: int, operation: TxnCheckOp) -> Found:
@@ -232,8 +232,8 @@ def _check(store: Store, index: int, operation: TxnCheckOp) -> Found:
     if verb != "get":
         _write(verb, store.registrations.ensure_check, index, check)
     _require_check_name(check, "failed check lookup")
-    found = store.catalog.check(check.node, check.check_id)
-    return _missing(verb, what) if found is None else [TxnResult(check=found)]
+    stored = store.catalog.check(check.node, check.check_id)
+    return _missing(verb, what) if stored is None else [TxnResult(check=stored)]
 
 
 def _compare(verb: str, kind: str, what: str, given: Row, present: Row | None) -> None:

@@ -88,13 +88,13 @@ class _Parameters:
         return bool(self._take(name, False, lambda value: isinstance(value, bool), "a boolean"))
 
     def texts(self, name: str) -> tuple[str, ...]:
-        found = self._take(name, (), lambda value: isinstance(value, str | list | tuple), "a string or []string")
-        if isinstance(found, str):
-            return (found,)
-        for place, item in enumerate(found):
+        strings = self._take(name, (), lambda value: isinstance(value, str | list | tuple), "a string or []string")
+        if isinstance(strings, str):
+            return (strings,)
+        for place, item in enumerate(strings):
             if not isinstance(item, str):
                 raise BadWatch(f"Index {place} of {name} expected to be string")
-        return tuple(found)
+        return tuple(strings)
 
     def anything(self, name: str) -> Any:
         return self._left.pop(name, None)
@@ -141,7 +141,7 @@ def _stale(parameters: _Parameters) -> dict[str, str]:
     return {"stale": ""} if parameters.truth("stale") else {}
 
 
-def _filtered(parameters: _Parameters) -> dict[str, str]:
+def _filter_params(parameters: _Parameters) -> dict[str, str]:
     params = _stale(parameters)
     expression = parameters.text("filter")
     return {**params, "filter": expression} if expression else params
@@ -164,15 +164,15 @@ def _key_prefix(parameters: _Parameters) -> dict[str, Any]:
 
 
 def _services(parameters: _Parameters) -> dict[str, Any]:
-    return {"path": "/v1/catalog/services", "params": _filtered(parameters), "shape": result_fields.AS_IS}
+    return {"path": "/v1/catalog/services", "params": _filter_params(parameters), "shape": result_fields.AS_IS}
 
 
 def _nodes(parameters: _Parameters) -> dict[str, Any]:
-    return {"path": "/v1/catalog/nodes", "params": _filtered(parameters), "shape": result_fields.NODES}
+    return {"path": "/v1/catalog/nodes", "params": _filter_params(parameters), "shape": result_fields.NODES}
 
 
 def _service(parameters: _Parameters) -> dict[str, Any]:
-    params: dict[str, Any] = dict(_filtered(parameters))
+    params: dict[str, Any] = dict(_filter_params(parameters))
     service = parameters.text("service")
     if not service:
         raise BadWatch("Must specify a single service to watch")
@@ -185,7 +185,7 @@ def _service(parameters: _Parameters) -> dict[str, Any]:
 
 
 def _checks(parameters: _Parameters) -> dict[str, Any]:
-    params = _filtered(parameters)
+    params = _filter_params(parameters)
     service, state = parameters.text("service"), parameters.text("state")
     if service and state:
         raise BadWatch("Cannot specify service and state")
@@ -235,12 +235,12 @@ def _http_handler(value: Any) -> HTTPHandler:
     if value is None:
         raise BadWatch("Handler type 'http' requires 'http_handler_config' to be set")
     try:
-        return _handler_of(_unwrapped(value))
+        return _handler_of(_unwrap_block(value))
     except BadWatch as error:
         raise BadWatch(f"Failed to parse 'http_handler_config': {error}") from None
 
 
-def _unwrapped(value: Any) -> Any:
+def _unwrap_block(value: Any) -> Any:
     """HCL reads a block as a list with one object."""
     return value[0] if isinstance(value, list | tuple) and len(value) == 1 else value
 
@@ -251,7 +251,7 @@ def _handler_of(value: Any) -> HTTPHandler:
     # unknown keys are ignored, as in Consul
     parameters = _Parameters({str(name).lower(): item for name, item in value.items()})
     url, method, wait = (parameters.text(name) for name in ("path", "method", "timeout"))
-    verify, headers = not parameters.truth("tls_skip_verify"), _unwrapped(parameters.anything("header"))
+    verify, headers = not parameters.truth("tls_skip_verify"), _unwrap_block(parameters.anything("header"))
     if headers is not None and not isinstance(headers, Mapping):
         raise BadWatch("'header' expected a map")
     named = _Parameters(headers or {})

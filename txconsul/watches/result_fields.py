@@ -42,13 +42,13 @@ def record(*fields: Field) -> Shape:
     def shape(value: Any) -> Any:
         if not isinstance(value, Mapping):
             return value
-        found = {}
+        converted = {}
         for field in fields:
             item = value.get(field.name)
             if field.omitted and item in (None, "", 0, [], {}) and not (item == {} and field.zero is None):
                 continue
-            found[field.name] = field.zero if item is None else field.shape(item)
-        return found
+            converted[field.name] = field.zero if item is None else field.shape(item)
+        return converted
 
     return shape
 

@@ -65,7 +65,7 @@ def _replication(api: API, call: Call, request: Request) -> Response | Deferred[
 # ---- templates ----
 
 
-def _shown(name: str, template: Template) -> dict[str, Any]:
+def _template_json(name: str, template: Template) -> dict[str, Any]:
     return {
         "TemplateName": name,
         "Schema": schema(template),
@@ -75,7 +75,9 @@ def _shown(name: str, template: Template) -> dict[str, Any]:
 
 
 def _render_templates(api: API, call: Call, found: dict[str, Template]) -> Response:
-    return json_value(api.settings, {name: _shown(name, template) for name, template in found.items()}, call.pretty)
+    return json_value(
+        api.settings, {name: _template_json(name, template) for name, template in found.items()}, call.pretty
+    )
 
 
 def _template(api: API, call: Call, request: Request) -> ACLTemplatedPolicyRequest:
@@ -84,7 +86,7 @@ def _template(api: API, call: Call, request: Request) -> ACLTemplatedPolicyReque
 
 def _render_template(api: API, call: Call, found: dict[str, Template]) -> Response:
     ((name, template),) = found.items()
-    return json_value(api.settings, _shown(name, template), call.pretty)
+    return json_value(api.settings, _template_json(name, template), call.pretty)
 
 
 def _preview(api: API, call: Call, request: Request) -> ACLTemplatedPolicyRequest:

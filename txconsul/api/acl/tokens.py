@@ -76,18 +76,18 @@ def body_of(record: type[R], what: str, body: bytes, ignored: tuple[str, ...] = 
     return read_body(record, body, what, change, explains_namespaces=True)
 
 
-def _not_found(api: API, call: Call, answer: Answer, missing: str) -> Response:
+def _not_found(api: API, call: Call, result: Answer, missing: str) -> Response:
     message = f"Requested {missing} does not exist: ACL not found"
-    return plain(api.settings, 404, message, gzip_meta_head(call, answer))
+    return plain(api.settings, 404, message, gzip_meta_head(call, result))
 
 
 def found_or(missing: str) -> Callable[[API, Call, Answer], Response]:
     """The value as JSON. @param missing: names it in the error if there is none."""
 
-    def render(api: API, call: Call, answer: Answer) -> Response:
-        if answer.value is None:
-            return _not_found(api, call, answer, missing)
-        return render_value(api, call, answer)
+    def render(api: API, call: Call, result: Answer) -> Response:
+        if result.value is None:
+            return _not_found(api, call, result, missing)
+        return render_value(api, call, result)
 
     return render
 
@@ -102,12 +102,12 @@ def deletes(method: str, what: str, build: Callable[[API, Call], Any]) -> Action
 
     def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
         try:
-            answer = api.door.call(method, build(api, call), call.context)
+            result = api.door.call(method, build(api, call), call.context)
         except TxconsulError:
             refused(Failure()).raiseException()
-        if type(answer) is Deferred:
-            answer.addErrback(refused)
-        return done(api, answer, call, render_true)
+        if type(result) is Deferred:
+            result.addErrback(refused)
+        return done(api, result, call, render_true)
 
     return Action(serve)
 
@@ -126,8 +126,8 @@ def _bootstrap(api: API, call: Call, request: Request) -> Response | Deferred[Re
             raise PermissionDenied(f"Permission denied: {reason.value}")
         return reason
 
-    made = api.door.call("ACL.BootstrapTokens", record, NO_TOKEN)
-    return done(api, made.addErrback(refused), call, _render_bootstrap)
+    result = api.door.call("ACL.BootstrapTokens", record, NO_TOKEN)
+    return done(api, result.addErrback(refused), call, _render_bootstrap)
 
 
 class _BootstrapBody(Record, frozen=True):
@@ -151,22 +151,22 @@ def _token(api: API, target: Target, rest: bytes) -> ACLTokenGetRequest:
     )
 
 
-def _render_token(api: API, call: Call, answer: Answer) -> Response:
-    found = answer.value
-    if found.token is None:
-        return _not_found(api, call, answer, "token")
-    shown = json.to_json(ACLToken)(found.token)
+def _render_token(api: API, call: Call, result: Answer) -> Response:
+    token_response = result.value
+    if token_response.token is None:
+        return _not_found(api, call, result, "token")
+    body = json.to_json(ACLToken)(token_response.token)
     if getattr(call.prepared, "expanded", False):
-        shown |= {
-            "ExpandedPolicies": found.expanded_policies,
-            "ExpandedRoles": found.expanded_roles,
-            "NamespaceDefaultPolicyIDs": found.namespace_default_policy_ids,
-            "NamespaceDefaultRoleIDs": found.namespace_default_role_ids,
-            "AgentACLDefaultPolicy": found.agent_acl_default_policy,
-            "AgentACLDownPolicy": found.agent_acl_down_policy,
-            "ResolvedByAgent": found.resolved_by_agent,
+        body |= {
+            "ExpandedPolicies": token_response.expanded_policies,
+            "ExpandedRoles": token_response.expanded_roles,
+            "NamespaceDefaultPolicyIDs": token_response.namespace_default_policy_ids,
+            "NamespaceDefaultRoleIDs": token_response.namespace_default_role_ids,
+            "AgentACLDefaultPolicy": token_response.agent_acl_default_policy,
+            "AgentACLDownPolicy": token_response.agent_acl_down_policy,
+            "ResolvedByAgent": token_response.resolved_by_agent,
         }
-    return json_value(api.settings, shown, call.pretty, meta_head(answer))
+    return json_value(api.settings, body, call.pretty, meta_head(result))
 
 
 def _self(api: API, call: Call, request: Request) -> Response | Deferred[Response]:

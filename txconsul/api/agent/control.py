@@ -53,7 +53,7 @@ def _monitor(api: API, target: Target, rest: bytes) -> MonitorRequest:
     return MonitorRequest(level=target.get("loglevel") or "INFO", json=target.has("logjson"))
 
 
-def _streamed(api: API, call: Call, pieces: Iterator[Any]) -> Response:
+def _stream_response(api: API, call: Call, pieces: Iterator[Any]) -> Response:
     """A response that ends when the client closes it. Like Consul's, it has no content type."""
     return Response(200, api.settings.common_head, pieces)
 
@@ -65,8 +65,8 @@ def _gets(method: str, prepare: Prepare = of_nothing, tenancy: Tenancy = IGNORED
 def _metrics(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     context = call.context
     if prometheus.is_wanted(call.target.get("format"), (request.header(b"accept") or b"").decode("latin-1")):
-        answer = api.door.call("Agent.ExposedMetrics", DCSpecificRequest(), context)
-        return done(api, answer, call, _render_prometheus)
+        result = api.door.call("Agent.ExposedMetrics", DCSpecificRequest(), context)
+        return done(api, result, call, _render_prometheus)
     return done(api, api.door.call("Agent.Metrics", DCSpecificRequest(), context), call, render_value)
 
 
@@ -90,7 +90,7 @@ def _profile(api: API, target: Target, rest: bytes) -> ProfileRequest:
     return ProfileRequest(name=name, seconds=int(seconds or 0), as_text=target.get("debug") not in ("", "0"))
 
 
-def _profiled(api: API, call: Call, profile: bytes) -> Response:
+def _render_profile(api: API, call: Call, profile: bytes) -> Response:
     asked = call.prepared
     is_text = asked.as_text or asked.name in ("", "cmdline", "symbol")
     kind = b"text/plain; charset=utf-8" if is_text else b"application/octet-stream"
@@ -100,7 +100,7 @@ def _profiled(api: API, call: Call, profile: bytes) -> Response:
     return Response(200, api.settings.common_head + head, profile)
 
 
-_PROFILES = reads("Agent.Profile", _profile, _profiled, IGNORED, uses_cache_control=False)
+_PROFILES = reads("Agent.Profile", _profile, _render_profile, IGNORED, uses_cache_control=False)
 
 
 ROUTES = [
@@ -111,10 +111,12 @@ ROUTES = [
     Route(b"/v1/agent/version", _gets("Agent.Version")),
     Route(b"/v1/agent/host", _gets("Agent.Host")),
     Route(
-        b"/v1/agent/monitor", {"GET": reads("Agent.Monitor", _monitor, _streamed, IGNORED, uses_cache_control=False)}
+        b"/v1/agent/monitor",
+        {"GET": reads("Agent.Monitor", _monitor, _stream_response, IGNORED, uses_cache_control=False)},
     ),
     Route(
-        b"/v1/agent/metrics/stream", {"GET": reads("Agent.MetricsStream", of_nothing, _streamed, IGNORED, False, False)}
+        b"/v1/agent/metrics/stream",
+        {"GET": reads("Agent.MetricsStream", of_nothing, _stream_response, IGNORED, False, False)},
     ),
     Route(b"/v1/agent/metrics", {"GET": Action(_metrics, tenancy=IGNORED)}),
 ]

@@ -39,11 +39,11 @@ _ASK_FIRE = asks("Event.Fire", _fire, tenancy=IGNORED)
 
 
 def _serve_fire(api: API, call: Call, request: Request) -> Deferred[Response]:
-    answered: Deferred[Any] = maybeDeferred(_ASK_FIRE.serve, api, call, request)
-    return answered.addErrback(_refused)
+    deferred: Deferred[Any] = maybeDeferred(_ASK_FIRE.serve, api, call, request)
+    return deferred.addErrback(_translate_refusal)
 
 
-def _refused(failure: Failure) -> Failure:
+def _translate_refusal(failure: Failure) -> Failure:
     """An unknown token has another status here than elsewhere, as in Consul."""
     unknown = failure.check(PermissionDenied) and PermissionDenied.text not in str(failure.value)
     return Failure(InvalidRequest(str(failure.value))) if unknown else failure
@@ -54,10 +54,10 @@ def _list(api: API, target: Target, rest: bytes) -> EventListRequest:
     return EventListRequest(name=target.get("name"), options=QueryOptions(min_query_index=index, max_query_time=wait))
 
 
-def _render_list(api: API, call: Call, answer: Answer) -> Response:
+def _render_list(api: API, call: Call, result: Answer) -> Response:
     """The agent's own events have only an index, and no other headers."""
-    head = b"X-Consul-Index: %d\r\n" % answer.index
-    return json_value(api.settings, answer.value, call.pretty, head + HIDDEN if answer.hidden else head)
+    head = b"X-Consul-Index: %d\r\n" % result.index
+    return json_value(api.settings, result.value, call.pretty, head + HIDDEN if result.hidden else head)
 
 
 ROUTES = [

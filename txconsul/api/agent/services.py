@@ -72,7 +72,7 @@ def _register_check(api: API, call: Call, request: Request) -> RegisterCheckRequ
 # ---- other requests ----
 
 
-def _listed(api: API, target: Target, rest: bytes) -> LocalRequest:
+def _list_request(api: API, target: Target, rest: bytes) -> LocalRequest:
     return LocalRequest(options=QueryOptions(filter=target.get("filter")))
 
 
@@ -83,7 +83,7 @@ def _one(api: API, target: Target, rest: bytes) -> LocalRequest:
     )
 
 
-def _named(api: API, call: Call, request: Request) -> LocalRequest:
+def _request_by_id(api: API, call: Call, request: Request) -> LocalRequest:
     return LocalRequest(id=text(call.path_suffix))
 
 
@@ -152,11 +152,11 @@ def _maintenance(api: API, call: Call, request: Request) -> MaintenanceRequest:
 
 def _render_checks(api: API, call: Call, found: LocalAnswer) -> Response:
     """Checks, whose lists are never null."""
-    shown = {
+    body = {
         id: msgspec.structs.replace(service, service_tags=()) if service.service_tags is None else service
         for id, service in found.value.items()
     }
-    return json_value(api.settings, shown, call.pretty, shown_head(found))
+    return json_value(api.settings, body, call.pretty, shown_head(found))
 
 
 def _render_service(api: API, call: Call, found: AgentService) -> Response:
@@ -224,7 +224,7 @@ def _health(method: str, missing: str, single: bool) -> dict[str, Action]:
             if word:
                 data = verdict.status.encode("utf-8", "replace")
                 return Response(status, api.settings.common_head + head + b"Content-Type: text/plain\r\n", data)
-            shown = [
+            summaries = [
                 {
                     "AggregatedStatus": instance.aggregated_status,
                     "Service": instance.service,
@@ -232,9 +232,9 @@ def _health(method: str, missing: str, single: bool) -> dict[str, Action]:
                 }
                 for instance in verdict.health
             ]
-            answer = json_value(api.settings, shown[0] if single else shown, call.pretty, head)
-            answer.status = status
-            return answer
+            response = json_value(api.settings, summaries[0] if single else summaries, call.pretty, head)
+            response.status = status
+            return response
 
         return done(api, api.door.call(method, record, call.context), call, render)
 
@@ -256,18 +256,18 @@ def _token(api: API, call: Call, request: Request) -> TokenRequest:
 
 ROUTES = [
     Route(b"/v1/agent/token/", {"PUT": asks("Agent.Token", _token, render_nothing, tenancy=IGNORED)}),
-    Route(b"/v1/agent/reload", _puts("Agent.Reload", _named)),
-    Route(b"/v1/agent/services", _gets("Agent.Services", _listed, render_value)),
-    Route(b"/v1/agent/checks", _gets("Agent.Checks", _listed, _render_checks)),
+    Route(b"/v1/agent/reload", _puts("Agent.Reload", _request_by_id)),
+    Route(b"/v1/agent/services", _gets("Agent.Services", _list_request, render_value)),
+    Route(b"/v1/agent/checks", _gets("Agent.Checks", _list_request, _render_checks)),
     Route(b"/v1/agent/service/", _gets("Agent.Service", _one, _render_service)),
     Route(b"/v1/agent/health/service/id/", _health("Agent.ServiceHealth", "Missing serviceID", True)),
     Route(b"/v1/agent/health/service/name/", _health("Agent.ServicesHealth", "Missing service Name", False)),
     Route(b"/v1/agent/service/register", _puts("Agent.RegisterService", _register_service)),
-    Route(b"/v1/agent/service/deregister/", _puts("Agent.DeregisterService", _named)),
+    Route(b"/v1/agent/service/deregister/", _puts("Agent.DeregisterService", _request_by_id)),
     Route(b"/v1/agent/service/maintenance/", _puts("Agent.Maintenance", _service_maintenance)),
     Route(b"/v1/agent/maintenance", _puts("Agent.Maintenance", _maintenance)),
     Route(b"/v1/agent/check/register", _puts("Agent.RegisterCheck", _register_check)),
-    Route(b"/v1/agent/check/deregister/", _puts("Agent.DeregisterCheck", _named)),
+    Route(b"/v1/agent/check/deregister/", _puts("Agent.DeregisterCheck", _request_by_id)),
     Route(b"/v1/agent/check/pass/", _puts("Agent.UpdateCheck", _sets_status(PASSING))),
     Route(b"/v1/agent/check/warn/", _puts("Agent.UpdateCheck", _sets_status(WARNING))),
     Route(b"/v1/agent/check/fail/", _puts("Agent.UpdateCheck", _sets_status(CRITICAL))),

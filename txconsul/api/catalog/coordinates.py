@@ -76,16 +76,16 @@ def _of_segment(target: Target, found: Iterable[Coordinate]) -> list[Coordinate]
     return [entry for entry in found if entry.segment == segment]
 
 
-def _render_all(api: API, call: Call, answer: Answer) -> Response:
-    return json_value(api.settings, _of_segment(call.target, answer.value), call.pretty, meta_head(answer))
+def _render_all(api: API, call: Call, result: Answer) -> Response:
+    return json_value(api.settings, _of_segment(call.target, result.value), call.pretty, meta_head(result))
 
 
-def _render_node(api: API, call: Call, answer: Answer) -> Response:
+def _render_node(api: API, call: Call, result: Answer) -> Response:
     """The coordinates of a node; status 404 if it has none, as in Consul."""
-    found = _of_segment(call.target, answer.value)
-    if not found:
-        return empty(api.settings, 404, gzip_meta_head(call, answer))
-    return json_value(api.settings, found, call.pretty, meta_head(answer))
+    coordinates = _of_segment(call.target, result.value)
+    if not coordinates:
+        return empty(api.settings, 404, gzip_meta_head(call, result))
+    return json_value(api.settings, coordinates, call.pretty, meta_head(result))
 
 
 ROUTES = [

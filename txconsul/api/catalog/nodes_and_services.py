@@ -61,37 +61,37 @@ _FRESHNESS = frozenset({"stale", "consistent", "leader", "cached", "max_stale"})
 _BLOCKING, _STREAMING = b"Query-Backend: blocking-query", b"Query-Backend: streaming"
 
 
-def _consistency_head(call: Call, answer: Answer) -> bytes:
+def _consistency_head(call: Call, result: Answer) -> bytes:
     """The headers with the freshness of the answer, and the consistency mode of the read."""
-    return meta_head(answer) + consistency_head(call.prepared.options, answer)
+    return meta_head(result) + consistency_head(call.prepared.options, result)
 
 
-def _render(api: API, call: Call, answer: Answer) -> Response:
-    return shown(api, call, answer, _as_it_is, _consistency_head(call, answer))
+def _render(api: API, call: Call, result: Answer) -> Response:
+    return shown(api, call, result, _as_it_is, _consistency_head(call, result))
 
 
-def _render_nodes(api: API, call: Call, answer: Answer) -> Response:
-    return _show_rows(api, call, answer, _as_it_is)
+def _render_nodes(api: API, call: Call, result: Answer) -> Response:
+    return _show_rows(api, call, result, _as_it_is)
 
 
-def _show_rows(api: API, call: Call, answer: Answer, show: Callable[[Any], Any]) -> Response:
+def _show_rows(api: API, call: Call, result: Answer, show: Callable[[Any], Any]) -> Response:
     show = showing(api.settings, call.prepared.datacenter, show)
-    return shown(api, call, answer, show, _consistency_head(call, answer))
+    return shown(api, call, result, show, _consistency_head(call, result))
 
 
 def _as_it_is(value: Any) -> Any:
     return value
 
 
-def _render_datacenters(api: API, call: Call, answer: Any) -> Response:
+def _render_datacenters(api: API, call: Call, result: Any) -> Response:
     """Names, without an index."""
-    if type(answer) is Answer and answer.cached is not None:
-        return json_value(api.settings, answer.value, call.pretty, cache_head(answer.cached))
-    return json_value(api.settings, answer, call.pretty)
+    if type(result) is Answer and result.cached is not None:
+        return json_value(api.settings, result.value, call.pretty, cache_head(result.cached))
+    return json_value(api.settings, result, call.pretty)
 
 
-def _render_checks(api: API, call: Call, answer: Answer) -> Response:
-    return shown(api, call, answer, _show_checks, _consistency_head(call, answer))
+def _render_checks(api: API, call: Call, result: Answer) -> Response:
+    return shown(api, call, result, _show_checks, _consistency_head(call, result))
 
 
 def _show_checks(checks: Iterable[HealthCheck]) -> Iterable[HealthCheck]:
@@ -100,33 +100,33 @@ def _show_checks(checks: Iterable[HealthCheck]) -> Iterable[HealthCheck]:
 
 
 def _show_check(check: HealthCheck) -> HealthCheck:
-    return _filled(check, service_tags=())  # type: ignore[no-any-return]
+    return _fill_empty(check, service_tags=())  # type: ignore[no-any-return]
 
 
-def _render_instances(api: API, call: Call, answer: Answer) -> Response:
-    return _show_rows(api, call, answer, _show_instances)
+def _render_instances(api: API, call: Call, result: Answer) -> Response:
+    return _show_rows(api, call, result, _show_instances)
 
 
 def _show_instances(instances: Iterable[ServiceNode]) -> Iterable[ServiceNode]:
     """Instances of a service, whose lists and maps are never null."""
-    return each(lambda instance: _filled(instance, service_tags=(), service_meta={}), instances)
+    return each(lambda instance: _fill_empty(instance, service_tags=(), service_meta={}), instances)
 
 
-def _render_health(api: API, call: Call, answer: Answer) -> Response:
-    head = _consistency_head(call, answer)
+def _render_health(api: API, call: Call, result: Answer) -> Response:
+    head = _consistency_head(call, result)
     how = _show_health
-    if _streamed(api, call):
+    if _uses_streaming(api, call):
         head, how = head.replace(_BLOCKING, _STREAMING), _show_streamed
         if call.prepared.connect:
             how = _show_streamed_mesh
         if call.prepared.connect and call.prepared.service_tags:
-            tagged = [instance for instance in answer.value if _has_tags(instance.service, call.prepared.service_tags)]
-            answer = msgspec.structs.replace(answer, value=tagged, view=None)
+            tagged = [instance for instance in result.value if _has_tags(instance.service, call.prepared.service_tags)]
+            result = msgspec.structs.replace(result, value=tagged, view=None)
     show = showing(api.settings, call.prepared.datacenter, how)
-    return shown(api, call, answer, show, head)
+    return shown(api, call, result, show, head)
 
 
-def _streamed(api: API, call: Call) -> bool:
+def _uses_streaming(api: API, call: Call) -> bool:
     """Whether Consul would answer from a view that servers keep current by streaming."""
     request = call.prepared
     return (
@@ -143,7 +143,7 @@ def _show_health(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, An
 
 def _show_instance(instance: CheckServiceNode) -> dict[str, Any]:
     checks = [_show_check(check) for check in instance.checks or ()]
-    return {"Node": instance.node, "Service": _filled(instance.service, tags=()), "Checks": checks}
+    return {"Node": instance.node, "Service": _fill_empty(instance.service, tags=()), "Checks": checks}
 
 
 def _show_streamed(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, Any]]:
@@ -183,42 +183,42 @@ def _without_empty(record: Any, *names: str) -> Any:
     return msgspec.structs.replace(record, **empty) if empty else record
 
 
-def _filled(record: Any, **empties: Any) -> Any:
+def _fill_empty(record: Any, **empties: Any) -> Any:
     """The record with empty lists and maps instead of null."""
     missing = {name: empty for name, empty in empties.items() if getattr(record, name) is None}
     return msgspec.structs.replace(record, **missing) if missing else record
 
 
-def _render_node(api: API, call: Call, answer: Answer) -> Response:
+def _render_node(api: API, call: Call, result: Answer) -> Response:
     """A node with its services by ID; null if there is none."""
 
     def make() -> Any:
-        if answer.value is None:
+        if result.value is None:
             return None
-        node, services = answer.value
-        shown = each(lambda item: (item[0], _shown_service(api, call, item[1])), services.items())
+        node, services = result.value
+        services_json = each(lambda item: (item[0], _service_json(api, call, item[1])), services.items())
         return {
             "Node": reached(node) if is_far(api.settings, call.prepared.datacenter) else node,
-            "Services": dict(shown) if isinstance(shown, list) else Members(shown),
+            "Services": dict(services_json) if isinstance(services_json, list) else Members(services_json),
         }
 
-    return remembered(api, call, answer.value, make, _consistency_head(call, answer))
+    return remembered(api, call, result.value, make, _consistency_head(call, result))
 
 
-def _render_node_list(api: API, call: Call, answer: Answer) -> Response:
+def _render_node_list(api: API, call: Call, result: Answer) -> Response:
     """A node with a list of its services."""
-    node, services = answer.value or (None, {})
-    shown = each(lambda service: _shown_service(api, call, service), services.values())
+    node, services = result.value or (None, {})
+    services_json = each(lambda service: _service_json(api, call, service), services.values())
     body = {
         "Node": reached(node) if is_far(api.settings, call.prepared.datacenter) else node,
-        "Services": shown if services or (node and answer.hidden) else None,
+        "Services": services_json if services or (node and result.hidden) else None,
     }
-    return json_value(api.settings, body, call.pretty, _consistency_head(call, answer))
+    return json_value(api.settings, body, call.pretty, _consistency_head(call, result))
 
 
-def _shown_service(api: API, call: Call, service: NodeService) -> NodeService:
+def _service_json(api: API, call: Call, service: NodeService) -> NodeService:
     """A service whose lists are never null."""
-    filled: NodeService = _filled(service, tags=())
+    filled: NodeService = _fill_empty(service, tags=())
     return reached(filled) if is_far(api.settings, call.prepared.datacenter) else filled  # type: ignore[no-any-return]
 
 
@@ -339,15 +339,15 @@ def _reads_health(prepare: Any) -> dict[str, Action]:
     action = _reads("Health.ServiceNodes", prepare, _render_health, meta_on_error=False, cached=True)["GET"]
 
     def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-        if not (call.prepared.options.use_cache and _streamed(api, call)):
+        if not (call.prepared.options.use_cache and _uses_streaming(api, call)):
             return action.serve(api, call, request)
-        answered: Deferred[Any] = maybeDeferred(action.serve, api, call, request)
-        return answered.addErrback(_not_streamed)
+        deferred: Deferred[Any] = maybeDeferred(action.serve, api, call, request)
+        return deferred.addErrback(_translate_stream_error)
 
     return {"GET": action._replace(serve=serve)}
 
 
-def _not_streamed(failure: Failure) -> Failure:
+def _translate_stream_error(failure: Failure) -> Failure:
     """Replace errors of an unreachable server. C{NoLeader} stays: a server returned it."""
     error = failure.value
     if (isinstance(error, Unavailable) and not isinstance(error, NoLeader)) or (

@@ -56,9 +56,9 @@ _EXECUTE, _EXPLAIN = b"/execute", b"/explain"
 # ---- all queries ----
 
 
-def _render_queries(api: API, call: Call, answer: Answer) -> Response:
-    head = meta_head(answer) + consistency_head(call.prepared.options, answer)
-    return json_value(api.settings, answer.value, call.pretty, head)
+def _render_queries(api: API, call: Call, result: Answer) -> Response:
+    head = meta_head(result) + consistency_head(call.prepared.options, result)
+    return json_value(api.settings, result.value, call.pretty, head)
 
 
 def _create(api: API, call: Call, request: Request) -> PreparedQueryRequest:
@@ -125,10 +125,10 @@ def _serve_one(api: API, call: Call, request: Request) -> Response | Deferred[Re
     if method != "PreparedQuery.Execute":
         return done(api, api.door.call(method, record, call.context), call, _RENDER[method])
     if record.options.use_cache:  # one answer for all who ask: it is near none of them
-        answer = api.cache.call(method, record, call.context)
-        if isinstance(answer, Deferred):
-            answer.addErrback(_not_found_in_cache)
-        return done(api, answer, call, _render_executed)
+        result = api.cache.call(method, record, call.context)
+        if isinstance(result, Deferred):
+            result.addErrback(_not_found_in_cache)
+        return done(api, result, call, _render_executed)
     record = replace(record, source=replace(record.source, ip=_asker(request)))
     return done(api, api.door.call(method, record, call.context), call, _render_executed)
 
@@ -151,28 +151,28 @@ def _asker(request: Request) -> str:
     return request.client.rpartition(":")[0].strip("[]")
 
 
-def _render_one(api: API, call: Call, answer: Answer) -> Response:
-    head = meta_head(answer) + consistency_head(call.prepared.record.options, answer)
-    return json_value(api.settings, answer.value, call.pretty, head)
+def _render_one(api: API, call: Call, result: Answer) -> Response:
+    head = meta_head(result) + consistency_head(call.prepared.record.options, result)
+    return json_value(api.settings, result.value, call.pretty, head)
 
 
-def _known(call: Call, answer: Answer, **changed: Any) -> tuple[bytes, Any]:
+def _with_query_meta(call: Call, result: Answer, **changed: Any) -> tuple[bytes, Any]:
     """The headers with the freshness of an answer, and its value, which has that, too."""
     options = call.prepared.record.options
     value = replace(
-        answer.value,
-        index=answer.index,
-        last_contact=int(answer.last_contact * SECOND),
-        known_leader=answer.known_leader,
-        results_filtered_by_acls=answer.hidden,
-        consistency_level=consistency(options, answer),
+        result.value,
+        index=result.index,
+        last_contact=int(result.last_contact * SECOND),
+        known_leader=result.known_leader,
+        results_filtered_by_acls=result.hidden,
+        consistency_level=consistency(options, result),
         **changed,
     )
-    return meta_head(replace(answer, index=answer.index or 1)) + consistency_head(options, answer), value
+    return meta_head(replace(result, index=result.index or 1)) + consistency_head(options, result), value
 
 
-def _render_explained(api: API, call: Call, answer: Answer) -> Response:
-    head, value = _known(call, answer)
+def _render_explained(api: API, call: Call, result: Answer) -> Response:
+    head, value = _with_query_meta(call, result)
     return json_value(api.settings, value, call.pretty, head)
 
 
@@ -181,17 +181,17 @@ _rendered = RenderedInstances()
 WHOLE_INSTANCES_MAX = 50
 
 
-def _render_executed(api: API, call: Call, answer: Answer) -> Response:
+def _render_executed(api: API, call: Call, result: Answer) -> Response:
     """The answer. Its order differs each time, so only the JSON of single instances is cached."""
-    head, shown = _known(call, answer, nodes=None)
-    if len(answer.value.nodes or ()) > WHOLE_INSTANCES_MAX:
-        far = is_far(api.settings, answer.value.datacenter)
-        made = (Raw(_rendered((reached(node) if far else node,))[0]) for node in answer.value.nodes)
-        return json_value(api.settings, replace(shown, nodes=made), call.pretty, head)
+    head, shown = _with_query_meta(call, result, nodes=None)
+    if len(result.value.nodes or ()) > WHOLE_INSTANCES_MAX:
+        far = is_far(api.settings, result.value.datacenter)
+        rendered = (Raw(_rendered((reached(node) if far else node,))[0]) for node in result.value.nodes)
+        return json_value(api.settings, replace(shown, nodes=rendered), call.pretty, head)
     before, name, after = json.encode(shown).partition(b'"Nodes":null')
     assert name
-    instances = answer.value.nodes or ()
-    if is_far(api.settings, answer.value.datacenter):
+    instances = result.value.nodes or ()
+    if is_far(api.settings, result.value.datacenter):
         instances = map(reached, instances)
     nodes = _rendered(instances) or [b""]
     nodes[0] = before + b'"Nodes":[' + nodes[0]

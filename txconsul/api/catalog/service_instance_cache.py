@@ -29,13 +29,14 @@ class RenderedInstances:
         """The JSON of each instance. A list of checks that is empty becomes null."""
         find = self._kept.get
         return [
-            found[1] if (found := find(id(instance))) is not None else self._render(instance) for instance in instances
+            cached[1] if (cached := find(id(instance))) is not None else self._render(instance)
+            for instance in instances
         ]
 
     def _render(self, instance: CheckServiceNode) -> bytes:
         if len(self._kept) >= self._instances_kept:
             del self._kept[next(iter(self._kept))]
-        shown = {"Node": instance.node, "Service": instance.service, "Checks": instance.checks or None}
-        data = json.encode(shown)
+        fields = {"Node": instance.node, "Service": instance.service, "Checks": instance.checks or None}
+        data = json.encode(fields)
         self._kept[id(instance)] = (instance, data)
         return data

@@ -135,12 +135,12 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
         if first is not None:
             return self._take(first)
         try:
-            found: Any = self._api.door.call(_METHOD, self._asked, self._context)
+            result: Any = self._api.door.call(_METHOD, self._asked, self._context)
         except TxconsulError:
             raise StopIteration from None
-        if type(found) is Deferred:
-            return found.addCallbacks(self._take, self._end)
-        return self._take(found)
+        if type(result) is Deferred:
+            return result.addCallbacks(self._take, self._end)
+        return self._take(result)
 
     def _take(self, found: KVEvents) -> bytes:
         self._asked = _after(self._asked, found.index)

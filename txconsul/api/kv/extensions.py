@@ -68,8 +68,8 @@ def call_extension(api: API, method: str, record: Any, context: Context, otherwi
             raise NotYetUpgraded(otherwise)
         return failure
 
-    answer = api.door.call(method, record, context)
-    return answer.addErrback(explain) if type(answer) is Deferred else answer
+    result = api.door.call(method, record, context)
+    return result.addErrback(explain) if type(result) is Deferred else result
 
 
 def _prepare_page(api: API, target: Target, rest: bytes) -> KeyPageRequest:
@@ -90,25 +90,25 @@ def _prepare_page(api: API, target: Target, rest: bytes) -> KeyPageRequest:
 def _get(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     check_cache_control(call)
     otherwise = "The servers run Consul, which has no pages of keys"
-    answer = call_extension(api, "KVS.Page", call.prepared, call.context, otherwise)
-    return done(api, answer, call, _render_page)
+    result = call_extension(api, "KVS.Page", call.prepared, call.context, otherwise)
+    return done(api, result, call, _render_page)
 
 
-def _render_page(api: API, call: Call, answer: Answer) -> Response:
-    page: KeyPage = answer.value
+def _render_page(api: API, call: Call, result: Answer) -> Response:
+    page: KeyPage = result.value
     asked: KeyPageRequest = call.prepared
-    head, last = meta_head(answer), page.entries[-1].key if page.entries and page.more else b""
+    head, last = meta_head(result), page.entries[-1].key if page.entries and page.more else b""
     if last:
         head += b'Link: <%b>; rel="next"\r\n' % _link(call.target, last)
-    shown = {"After": last.decode("utf-8", "replace"), "Count": page.count}
+    body = {"After": last.decode("utf-8", "replace"), "Count": page.count}
     keys = each(_with_value if asked.values else _without_value, page.entries)
-    return json_value(api.settings, {**shown, "Keys": keys}, call.pretty, head)
+    return json_value(api.settings, {**body, "Keys": keys}, call.pretty, head)
 
 
 def _link(target: Target, last: bytes) -> bytes:
     """The address of the next page. Unlike JSON, it can have keys that are not UTF-8."""
-    kept = [(name, values[0]) for name, values in target.query.items() if name not in ("after", "index", "token")]
-    query = urlencode([*kept, ("after", last.decode("utf-8", "surrogateescape"))], errors="surrogateescape")
+    parameters = [(name, values[0]) for name, values in target.query.items() if name not in ("after", "index", "token")]
+    query = urlencode([*parameters, ("after", last.decode("utf-8", "surrogateescape"))], errors="surrogateescape")
     return b"%b?%b" % (target.path, query.encode())
 
 
@@ -127,8 +127,8 @@ def _fields(entry: DirEntry) -> dict[str, Any]:
 def _replications(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     check_cache_control(call)
     otherwise = "The servers run Consul, which does not replicate keys"
-    answer = call_extension(api, "KVS.Replications", call.prepared, call.context, otherwise)
-    return done(api, answer, call, lambda api, call, found: json_value(api.settings, found.replications, call.pretty))
+    result = call_extension(api, "KVS.Replications", call.prepared, call.context, otherwise)
+    return done(api, result, call, lambda api, call, found: json_value(api.settings, found.replications, call.pretty))
 
 
 #: For each route below this path, since a key may have its name.

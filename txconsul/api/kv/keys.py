@@ -68,13 +68,13 @@ def _prepare_read(api: API, target: Target, key: bytes) -> _Read:
 def _get(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     check_cache_control(call)
     asked: _Read = call.prepared
-    answer = api.door.call(asked.method, asked.record, call.context)
-    return done(api, answer, call, _RENDER[asked.method])
+    result = api.door.call(asked.method, asked.record, call.context)
+    return done(api, result, call, _RENDER[asked.method])
 
 
-def _render_entry(api: API, call: Call, answer: Answer) -> Response:
-    entry: DirEntry | None = answer.value
-    head = meta_head(answer)
+def _render_entry(api: API, call: Call, result: Answer) -> Response:
+    entry: DirEntry | None = result.value
+    head = meta_head(result)
     if entry is None:
         return empty(api.settings, 404, head)
     if call.prepared.raw:
@@ -89,18 +89,18 @@ def _render_entry(api: API, call: Call, answer: Answer) -> Response:
     return value(api.settings, data, head + JSON)
 
 
-def _render_entries(api: API, call: Call, answer: Answer) -> Response:
-    rows = answer.value
+def _render_entries(api: API, call: Call, result: Answer) -> Response:
+    rows = result.value
     if not rows:
-        return empty(api.settings, 404, meta_head(answer))
-    return remembered(api, call, rows, lambda: rows, meta_head(answer))
+        return empty(api.settings, 404, meta_head(result))
+    return remembered(api, call, rows, lambda: rows, meta_head(result))
 
 
-def _render_keys(api: API, call: Call, answer: Answer) -> Response:
-    keys = answer.value
+def _render_keys(api: API, call: Call, result: Answer) -> Response:
+    keys = result.value
     if not keys and call.prepared.record.prefix:
-        return empty(api.settings, 404, meta_head(answer))
-    return remembered(api, call, keys, lambda: each(_name, keys), meta_head(answer))
+        return empty(api.settings, 404, meta_head(result))
+    return remembered(api, call, keys, lambda: each(_name, keys), meta_head(result))
 
 
 _RENDER = {"KVS.Get": _render_entry, "KVS.List": _render_entries, "KVS.ListKeys": _render_keys}
@@ -110,8 +110,8 @@ def _conflict(target: Target, *names: str) -> None:
     """@raise BadRequest: two parameters exclude each other."""
     if sum(target.has(name) for name in names) > 1:
         pairs = [(name, text) for name, values in sorted(target.query.items()) for text in values]
-        shown = urlencode(pairs, encoding="utf-8", errors="surrogateescape")
-        raise BadRequest(f"Conflicting flags: {shown}\n")
+        query = urlencode(pairs, encoding="utf-8", errors="surrogateescape")
+        raise BadRequest(f"Conflicting flags: {query}\n")
 
 
 def _uint(target: Target, name: str) -> int:

@@ -143,10 +143,10 @@ def _list(api: API, target: Target, rest: bytes) -> SessionSpecificRequest:
     return SessionSpecificRequest(options=options_of(api, target), datacenter=datacenter(api, target))
 
 
-def _render_renewed(api: API, call: Call, answer: Answer) -> Response:
-    if not answer.value:
+def _render_renewed(api: API, call: Call, result: Answer) -> Response:
+    if not result.value:
         raise NotFound(f"Session id '{text(call.path_suffix)}' not found")
-    return json_value(api.settings, answer.value, call.pretty)
+    return json_value(api.settings, result.value, call.pretty)
 
 
 ROUTES = [

@@ -62,12 +62,12 @@ def _wants_pem(target: Target) -> bool:
         raise BadRequest("The 'pem' query parameter must be a boolean value") from None
 
 
-def _render_roots(api: API, call: Call, answer: Answer) -> Response:
+def _render_roots(api: API, call: Call, result: Answer) -> Response:
     if not _wants_pem(call.target):
-        return render_value(api, call, answer)
-    roots: IndexedCARoots = answer.value
+        return render_value(api, call, result)
+    roots: IndexedCARoots = result.value
     chain = "".join("".join((root.root_cert, *(root.intermediate_certs or ()))) for root in roots.roots)
-    return value(api.settings, chain.encode(), gzip_meta_head(call, answer) + _PEM)
+    return value(api.settings, chain.encode(), gzip_meta_head(call, result) + _PEM)
 
 
 def _kept_roots(api: API, target: Target, rest: bytes) -> DCSpecificRequest:
@@ -87,10 +87,10 @@ def _with_token(api: API, call: Call, request: Request) -> LeafRequest:
     return msgspec.structs.replace(wanted, token=token) if token else wanted
 
 
-def _render_leaf(api: API, call: Call, answer: Answer) -> Response:
-    assert answer.cached is not None
-    head = b"X-Consul-Index: %d\r\n" % answer.index
-    return json_value(api.settings, answer.value, call.pretty, head + cache_head(answer.cached))
+def _render_leaf(api: API, call: Call, result: Answer) -> Response:
+    assert result.cached is not None
+    head = b"X-Consul-Index: %d\r\n" % result.index
+    return json_value(api.settings, result.value, call.pretty, head + cache_head(result.cached))
 
 
 class _Given(Record, frozen=True):
@@ -114,10 +114,10 @@ def _configure(api: API, call: Call, request: Request) -> Response | Deferred[Re
         force_without_cross_signing=given.force_without_cross_signing or given.forced,
     )
     wanted = CARequest(datacenter=datacenter(api, call.target), config=config)
-    answer = api.door.call("ConnectCA.ConfigurationSet", wanted, call.context)
-    if type(answer) is Deferred:
-        answer.addErrback(_not_configured)
-    return done(api, answer, call, render_nothing)
+    result = api.door.call("ConnectCA.ConfigurationSet", wanted, call.context)
+    if type(result) is Deferred:
+        result.addErrback(_not_configured)
+    return done(api, result, call, render_nothing)
 
 
 def _not_configured(reason: Failure) -> NoReturn:

@@ -47,7 +47,7 @@ from txconsul.records.config_entry.requests import (
 )
 
 
-def _compared(entry: ConfigEntry, target: Target) -> tuple[ConfigEntry, str]:
+def _with_cas_index(entry: ConfigEntry, target: Target) -> tuple[ConfigEntry, str]:
     """The entry with the index of C{?cas}, and the suffix of the operation's name for it."""
     given = target.get("cas")
     if not given:
@@ -79,7 +79,7 @@ def _entry(body: bytes) -> Steps[ConfigEntry]:
 
 
 def _write(api: API, call: Call, entry: ConfigEntry) -> Response | Deferred[Response]:
-    entry, compared = _compared(entry, call.target)
+    entry, compared = _with_cas_index(entry, call.target)
     change = ConfigEntryRequest(datacenter=datacenter(api, call.target), op=f"upsert{compared}", entry=entry)
     return done(api, api.door.call("ConfigEntry.Apply", change, call.context), call, render_value)
 
@@ -87,10 +87,10 @@ def _write(api: API, call: Call, entry: ConfigEntry) -> Response | Deferred[Resp
 def _all_as_floats(given: Any) -> Steps[Any]:
     if type(given) is not dict:
         return _as_floats(given)
-    found = {}
+    converted = {}
     for name, value in given.items():
-        found[name] = (yield from make(_as_floats, value)) if type(value) is list else _as_floats(value)
-    return found
+        converted[name] = (yield from make(_as_floats, value)) if type(value) is list else _as_floats(value)
+    return converted
 
 
 def _as_floats(value: Any) -> Any:
@@ -111,13 +111,13 @@ def _delete(api: API, call: Call, request: Request) -> ConfigEntryRequest:
     except InvalidRequest as error:
         raise BadRequest(str(error)) from None
     named = record(name=name) if "name" in record.__struct_fields__ else record()
-    entry, compared = _compared(named, call.target)
+    entry, compared = _with_cas_index(named, call.target)
     return ConfigEntryRequest(datacenter=datacenter(api, call.target), op=f"delete{compared}", entry=entry)
 
 
-def _render_deleted(api: API, call: Call, answer: ConfigEntryDeleteResponse) -> Response:
+def _render_deleted(api: API, call: Call, result: ConfigEntryDeleteResponse) -> Response:
     """Only with C{?cas} does the response say whether it was deleted."""
-    return json_value(api.settings, answer.deleted if call.target.get("cas") else {}, call.pretty)
+    return json_value(api.settings, result.deleted if call.target.get("cas") else {}, call.pretty)
 
 
 # ---- reading ----
@@ -139,12 +139,12 @@ def _read(api: API, call: Call, request: Request) -> Response | Deferred[Respons
     return done(api, api.door.call("ConfigEntry.Get", call.prepared, call.context), call, _render_entry)
 
 
-def _render_entry(api: API, call: Call, answer: Answer) -> Response:
-    if answer.value is not None:
-        return render_value(api, call, answer)
+def _render_entry(api: API, call: Call, result: Answer) -> Response:
+    if result.value is not None:
+        return render_value(api, call, result)
     wanted: ConfigEntryQuery = call.prepared
     missing = f"Config entry not found for {quote(wanted.kind)} / {quote(wanted.name)}"
-    return plain(api.settings, 404, missing, meta_head(answer))
+    return plain(api.settings, 404, missing, meta_head(result))
 
 
 ROUTES = [

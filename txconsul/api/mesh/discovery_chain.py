@@ -66,9 +66,9 @@ def _with_overrides(request: DiscoveryChainRequest, body: bytes) -> DiscoveryCha
     return replace(request, **{name: getattr(given, name) for name in given.__struct_fields__})
 
 
-def _render(api: API, call: Call, answer: Answer) -> Response:
-    head = meta_head(answer) + consistency_head(call.prepared.options, answer)
-    return shown(api, call, answer, _show, head)
+def _render(api: API, call: Call, result: Answer) -> Response:
+    head = meta_head(result) + consistency_head(call.prepared.options, result)
+    return shown(api, call, result, _show, head)
 
 
 def _show(value: list[CompiledDiscoveryChain]) -> dict[str, CompiledDiscoveryChain]:

@@ -22,21 +22,21 @@ def _of_one(api: API, target: Target, rest: bytes) -> FederationStateOf:
     return FederationStateOf(options=options_of(api, target), datacenter=datacenter(api, target), name=name)
 
 
-def _render_one(api: API, call: Call, answer: Answer) -> Response:
+def _render_one(api: API, call: Call, result: Answer) -> Response:
     """The body has the freshness of the answer, too."""
-    if answer.value is None:
-        return empty(api.settings, 404, gzip_meta_head(call, answer))
-    shown = {
-        "State": to_json(FederationState)(answer.value),
-        "Index": answer.index,
-        "LastContact": int(answer.last_contact * SECOND),
-        "KnownLeader": answer.known_leader,
+    if result.value is None:
+        return empty(api.settings, 404, gzip_meta_head(call, result))
+    body = {
+        "State": to_json(FederationState)(result.value),
+        "Index": result.index,
+        "LastContact": int(result.last_contact * SECOND),
+        "KnownLeader": result.known_leader,
         "ConsistencyLevel": "",
         "NotModified": False,
         "Backend": 0,
         "ResultsFilteredByACLs": False,
     }
-    return json_value(api.settings, shown, call.pretty, meta_head(answer))
+    return json_value(api.settings, body, call.pretty, meta_head(result))
 
 
 ROUTES = [

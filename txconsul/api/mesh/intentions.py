@@ -77,7 +77,7 @@ def _parse(given: str, *, peers: bool = False) -> _Named:
     return _Named(rest[-1], rest[-2] if len(rest) == 2 else first) if rest else _Named(first)
 
 
-def _named(target: Target, parameter: str, *, peers: bool = False, filled: bool = False) -> _Named:
+def _parse_name(target: Target, parameter: str, *, peers: bool = False, filled: bool = False) -> _Named:
     """
     The service in a parameter.
 
@@ -109,7 +109,7 @@ def _with_id(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
 
 
 def _exact(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
-    source, destination = _named(target, "source", peers=True), _named(target, "destination")
+    source, destination = _parse_name(target, "source", peers=True), _parse_name(target, "destination")
     exact = IntentionQueryExact(
         source_peer=source.peer,
         source_ns=source.namespace,
@@ -141,9 +141,9 @@ def _match(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
 def _check(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
     kind = target.get("source-type") or "consul"
     if len(target.query.get("source", [])) != 1 or len(target.query.get("destination", [])) != 1:
-        _named(target, "source"), _named(target, "destination")
-    source = _named(target, "source") if kind == "consul" else _Named(target.get("source"))
-    destination = _named(target, "destination")
+        _parse_name(target, "source"), _parse_name(target, "destination")
+    source = _parse_name(target, "source") if kind == "consul" else _Named(target.get("source"))
+    destination = _parse_name(target, "destination")
     pair = IntentionQueryCheck(
         source_ns=source.namespace,
         source_name=source.name,
@@ -154,28 +154,29 @@ def _check(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
     return _query(api, target, check=pair)
 
 
-def _shown(intention: Intention) -> Intention:
+def _for_json(intention: Intention) -> Intention:
     """Times are shown only if they are set."""
     times = {name: b"" for name in ("created_at", "updated_at") if getattr(intention, name) == NO_TIME}
     return replace(intention, **times) if times else intention
 
 
-def render_intentions(api: API, call: Call, answer: Answer) -> Response:
+def render_intentions(api: API, call: Call, result: Answer) -> Response:
     """A list of them, with its headers."""
-    return json_value(api.settings, each(_shown, answer.value), call.pretty, meta_head(answer))
+    return json_value(api.settings, each(_for_json, result.value), call.pretty, meta_head(result))
 
 
-def _render_one(api: API, call: Call, answer: Answer) -> Response:
-    return json_value(api.settings, _shown(answer.value[0]), call.pretty)
+def _render_one(api: API, call: Call, result: Answer) -> Response:
+    return json_value(api.settings, _for_json(result.value[0]), call.pretty)
 
 
-def _render_matches(api: API, call: Call, answer: Answer) -> Response:
+def _render_matches(api: API, call: Call, result: Answer) -> Response:
     names = call.target.query["name"]
-    found = {
-        name: [_shown(intention) for intention in some] or None for name, some in zip(names, answer.value, strict=True)
+    matches = {
+        name: [_for_json(intention) for intention in some] or None
+        for name, some in zip(names, result.value, strict=True)
     }
-    head = meta_head(answer) + consistency_head(call.prepared.options, answer)
-    return json_value(api.settings, found, call.pretty, head)
+    head = meta_head(result) + consistency_head(call.prepared.options, result)
+    return json_value(api.settings, matches, call.pretty, head)
 
 
 def _get_with_id(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
@@ -238,7 +239,7 @@ def _delete_exact(api: API, call: Call, request: Request) -> IntentionRequest:
 
 
 def _names(target: Target) -> dict[str, Any]:
-    source, destination = _named(target, "source", filled=True), _named(target, "destination", filled=True)
+    source, destination = _parse_name(target, "source", filled=True), _parse_name(target, "destination", filled=True)
     return {"source_name": source.name, "destination_name": destination.name}
 
 
@@ -250,9 +251,9 @@ def _authorize(api: API, call: Call, request: Request) -> Response | Deferred[Re
     return done(api, api.door.call("Agent.ConnectAuthorize", wanted, call.context), call, _render_verdict)
 
 
-def _render_verdict(api: API, call: Call, answer: Answer) -> Response:
-    head = b"" if answer.cached is None else cache_head(answer.cached)
-    return json_value(api.settings, answer.value, call.pretty, head)
+def _render_verdict(api: API, call: Call, result: Answer) -> Response:
+    head = b"" if result.cached is None else cache_head(result.cached)
+    return json_value(api.settings, result.value, call.pretty, head)
 
 
 ROUTES = [

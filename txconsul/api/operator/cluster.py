@@ -49,8 +49,8 @@ from txconsul.records.operator.raft import (
 
 
 def _render_autopilot(api: API, call: Call, config: AutopilotConfig) -> Response:
-    shown = AutopilotConfiguration(**{name: getattr(config, name) for name in AutopilotConfiguration.__struct_fields__})
-    return json_value(api.settings, shown, call.pretty)
+    body = AutopilotConfiguration(**{name: getattr(config, name) for name in AutopilotConfiguration.__struct_fields__})
+    return json_value(api.settings, body, call.pretty)
 
 
 def _set_autopilot(api: API, call: Call, request: Request) -> AutopilotSetConfigRequest:
@@ -130,19 +130,19 @@ def _usage(api: API, call: Call, request: Request) -> OperatorUsageRequest:
     return msgspec.structs.replace(prepared, token=call.context.token)
 
 
-def _render_usage(api: API, call: Call, answer: Answer) -> Response:
+def _render_usage(api: API, call: Call, result: Answer) -> Response:
     options = call.prepared.options
     body = {
-        "Usage": answer.value,
-        "Index": answer.index,
-        "LastContact": int(answer.last_contact * SECOND),
-        "KnownLeader": answer.known_leader,
-        "ConsistencyLevel": consistency(options, answer),
+        "Usage": result.value,
+        "Index": result.index,
+        "LastContact": int(result.last_contact * SECOND),
+        "KnownLeader": result.known_leader,
+        "ConsistencyLevel": consistency(options, result),
         "NotModified": False,
         "Backend": 0,
-        "ResultsFilteredByACLs": answer.hidden,
+        "ResultsFilteredByACLs": result.hidden,
     }
-    return json_value(api.settings, body, call.pretty, meta_head(answer) + consistency_head(options, answer))
+    return json_value(api.settings, body, call.pretty, meta_head(result) + consistency_head(options, result))
 
 
 ROUTES = [

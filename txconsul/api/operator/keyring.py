@@ -88,15 +88,15 @@ def _check(responses: Sequence[KeyringResponse]) -> None:
         raise InvalidRequest(several(problems))
 
 
-def _render_keys(api: API, call: Call, answer: Answer) -> Response:
-    responses = answer.value.responses or ()
+def _render_keys(api: API, call: Call, result: Answer) -> Response:
+    responses = result.value.responses or ()
     _check(responses)
     return json_value(api.settings, responses, call.pretty)
 
 
-def _render_done(api: API, call: Call, answer: Answer) -> Response:
-    _check(answer.value.responses or ())
-    return render_nothing(api, call, answer)
+def _render_done(api: API, call: Call, result: Answer) -> Response:
+    _check(result.value.responses or ())
+    return render_nothing(api, call, result)
 
 
 ROUTES = [

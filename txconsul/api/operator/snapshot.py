@@ -39,13 +39,13 @@ def _restore(api: API, call: Call, request: Request) -> Response | Deferred[Resp
     target = call.target
     asked = SnapshotRequest(datacenter=datacenter(api, target), allow_stale=target.has("stale"), archive=archive)
     try:
-        answer = api.door.call("Snapshot.Restore", asked, call.context)
+        result = api.door.call("Snapshot.Restore", asked, call.context)
     except Exception:
         archive.close()
         raise
-    if type(answer) is Deferred:
-        answer.addBoth(_closing, archive)
-    return done(api, answer, call, _render_restored)
+    if type(result) is Deferred:
+        result.addBoth(_closing, archive)
+    return done(api, result, call, _render_restored)
 
 
 def _closing(result: Any, archive: Any) -> Any:

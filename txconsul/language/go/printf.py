@@ -35,12 +35,12 @@ def plain(value: Any) -> str:
 
 def sprint(values: Sequence[Any]) -> str:
     """Join values, with a space between two that are both not strings."""
-    shown = ""
+    output = ""
     for at, value in enumerate(values):
         if at and not isinstance(value, str) and not isinstance(values[at - 1], str):
-            shown += " "
-        shown += plain(value)
-    return shown
+            output += " "
+        output += plain(value)
+    return output
 
 
 def sprintf(form: str, values: Sequence[Any]) -> str:
@@ -61,9 +61,9 @@ def sprintf(form: str, values: Sequence[Any]) -> str:
         if not left:
             return f"%!{verb}(MISSING)"
         value = left.pop(0)
-        text = _formatted(verb, flags, precision, value)
+        text = _format_value(verb, flags, precision, value)
         if text is None:
-            return f"%!{verb}({_typed(value)})"
+            return f"%!{verb}({_format_with_type(value)})"
         if "-" in flags:
             return text.ljust(int(width or 0))
         if "0" in flags and not isinstance(value, str):
@@ -72,15 +72,15 @@ def sprintf(form: str, values: Sequence[Any]) -> str:
 
     text = _VERB.sub(shown, form)
     if left:
-        text += f"%!(EXTRA {', '.join(map(_typed, left))})"
+        text += f"%!(EXTRA {', '.join(map(_format_with_type, left))})"
     return text
 
 
-def _typed(value: Any) -> str:
+def _format_with_type(value: Any) -> str:
     return f"{_TYPES.get(type(value), 'value')}={plain(value)}"
 
 
-def _formatted(verb: str, flags: str, precision: str | None, value: Any) -> str | None:
+def _format_value(verb: str, flags: str, precision: str | None, value: Any) -> str | None:
     """Return the value without padding, or None if the verb does not support its type."""
     if verb == "v":
         return plain(value)
@@ -88,8 +88,8 @@ def _formatted(verb: str, flags: str, precision: str | None, value: Any) -> str 
         return _TYPES.get(type(value), "value")
     if isinstance(value, str):
         if verb in "xX":
-            shown = value.encode("utf-8", "surrogateescape").hex()
-            return shown if verb == "x" else shown.upper()
+            formatted = value.encode("utf-8", "surrogateescape").hex()
+            return formatted if verb == "x" else formatted.upper()
         value = value if precision is None else value[: int(precision or 0)]
         return {"s": value, "q": quote(value)}.get(verb)
     sign = "+" if "+" in flags else " " if " " in flags else ""

@@ -20,10 +20,10 @@ def quote(text: str | bytes) -> str:
     """
     if isinstance(text, bytes):
         text = text.decode("utf-8", "surrogateescape")
-    return '"' + "".join([_shown(letter) for letter in text]) + '"'
+    return '"' + "".join([_escape_char(letter) for letter in text]) + '"'
 
 
-def _shown(letter: str) -> str:
+def _escape_char(letter: str) -> str:
     code = ord(letter)
     if code in _SHORT:
         return _SHORT[code]
@@ -60,22 +60,22 @@ def unquote(literal: str) -> str | None:
         return None
     if "\\" not in inner:
         return inner
-    found, at = bytearray(), 0
+    decoded, at = bytearray(), 0
     for escape in _ESCAPE.finditer(inner):
         plain = inner[at : escape.start()]
         if "\\" in plain:
             return None
-        found += plain.encode("utf-8", "surrogateescape")
+        decoded += plain.encode("utf-8", "surrogateescape")
         code = _code(escape)
         if code is None:
             return None
-        found += code
+        decoded += code
         at = escape.end()
     rest = inner[at:]
     if "\\" in rest:
         return None
-    found += rest.encode("utf-8", "surrogateescape")
-    return found.decode("utf-8", "surrogateescape")
+    decoded += rest.encode("utf-8", "surrogateescape")
+    return decoded.decode("utf-8", "surrogateescape")
 
 
 def _code(escape: re.Match[str]) -> bytes | None:

@@ -122,8 +122,8 @@ def format_float(value: float) -> str:
     """
     if not math.isfinite(value):
         return "NaN" if math.isnan(value) else "+Inf" if value > 0 else "-Inf"
-    shown = repr(value)
-    if abs(value) < _EXPONENT_MIN or "e" in shown:
-        return shown.removesuffix(".0")
-    digits = shown.strip("-0.").replace(".", "")
+    formatted = repr(value)
+    if abs(value) < _EXPONENT_MIN or "e" in formatted:
+        return formatted.removesuffix(".0")
+    digits = formatted.strip("-0.").replace(".", "")
     return f"{value:.{len(digits) - 1}e}"

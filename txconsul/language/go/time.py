@@ -12,6 +12,7 @@ import struct
 from datetime import UTC, datetime, timedelta
 
 from txconsul.errors import Corrupt
+from txconsul.language.duration import SECOND
 from txconsul.language.go.quote import quote
 
 _LAYOUT = struct.Struct(">bqih")
@@ -28,7 +29,7 @@ class BadTime(ValueError):
 
 def pack_time(nanoseconds: int) -> bytes:
     """Convert a Unix time in nanoseconds to the 15 bytes, in UTC."""
-    seconds, part = divmod(nanoseconds, 1_000_000_000)
+    seconds, part = divmod(nanoseconds, SECOND)
     return _LAYOUT.pack(_VERSION, seconds + _EPOCH, part, _UTC)
 
 
@@ -41,7 +42,7 @@ def unpack_time(data: bytes) -> int:
     if len(data) != _LAYOUT.size or data[0] != _VERSION:
         raise Corrupt("not a time of 15 bytes")
     _, seconds, part, _ = _LAYOUT.unpack(data)
-    return int((seconds - _EPOCH) * 1_000_000_000 + part)
+    return int((seconds - _EPOCH) * SECOND + part)
 
 
 def format_time(data: bytes) -> str:
@@ -51,7 +52,7 @@ def format_time(data: bytes) -> str:
     >>> format_time(pack_time(1_500_000_000))
     '1970-01-01T00:00:01.5Z'
     """
-    seconds, part = divmod(unpack_time(data), 1_000_000_000)
+    seconds, part = divmod(unpack_time(data), SECOND)
     whole = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=seconds)
     fraction = f".{part:09d}".rstrip("0") if part else ""
     return f"{whole.strftime('%Y').zfill(4)}{whole.strftime('-%m-%dT%H:%M:%S')}{fraction}Z"
@@ -66,13 +67,13 @@ def parse_time(text: str) -> bytes:
     >>> format_time(parse_time("1970-01-01T01:00:01.5+01:00"))
     '1970-01-01T00:00:01.5Z'
     """
-    found = _RFC3339.fullmatch(text)
-    if found is None:
+    match = _RFC3339.fullmatch(text)
+    if match is None:
         raise BadTime(f"{quote(text)} is not a time in RFC 3339 format")
-    whole, fraction, sign, hours, minutes = found.groups()
+    whole, fraction, sign, hours, minutes = match.groups()
     try:
         seconds = (datetime.fromisoformat(f"{whole}+00:00") - datetime(1970, 1, 1, tzinfo=UTC)) // timedelta(seconds=1)
     except ValueError as error:
         raise BadTime(f"{quote(text)} is not a valid time: {error}") from None
     offset = (int(hours) * 60 + int(minutes)) * (-60 if sign == "-" else 60) if sign else 0
-    return pack_time((seconds - offset) * 1_000_000_000 + int((fraction or "")[:9].ljust(9, "0")))
+    return pack_time((seconds - offset) * SECOND + int((fraction or "")[:9].ljust(9, "0")))

@@ -56,8 +56,8 @@ def _problem(text: str) -> str:
 
 
 def _escape_problem(text: str) -> str:
-    found = _BAD_ESCAPE.search(text.encode("utf-8", "surrogateescape"))
-    return f"invalid URL escape {quote(found[0])}" if found else ""
+    match = _BAD_ESCAPE.search(text.encode("utf-8", "surrogateescape"))
+    return f"invalid URL escape {quote(match[0])}" if match else ""
 
 
 def _user_problem(user: str) -> str:
@@ -77,8 +77,8 @@ def _host_problem(host: str) -> str:
     name = host[:end]
     if bracket == 0:  # a zone follows, in which anything may be escaped
         name = name.partition("%25")[0]
-    found = _BAD_IN_HOST.search(name.encode("utf-8", "surrogateescape"))
-    if found is None:
+    match = _BAD_IN_HOST.search(name.encode("utf-8", "surrogateescape"))
+    if match is None:
         return ""
-    wrong = quote(found[0])
-    return f"invalid URL escape {wrong}" if found[0][:1] == b"%" else f"invalid character {wrong} in host name"
+    wrong = quote(match[0])
+    return f"invalid URL escape {wrong}" if match[0][:1] == b"%" else f"invalid character {wrong} in host name"

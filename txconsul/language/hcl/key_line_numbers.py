@@ -69,11 +69,11 @@ def _json_line(text: str, steps: list[tuple[str, int]]) -> int:
     """Return the line of the last key of the path. Each key is searched for inside the value of the previous one."""
     at, line = text.index("{"), 0
     for name, index in steps:
-        found = _member(text, at, name)
-        if found < 0:
+        position = _member(text, at, name)
+        if position < 0:
             return 0
-        line = text.count("\n", 0, found) + 1
-        colon = _JSON.search(text, found + len(_token(text, found)))
+        line = text.count("\n", 0, position) + 1
+        colon = _JSON.search(text, position + len(_token(text, position)))
         assert colon is not None
         value = _JSON.search(text, colon.end())
         assert value is not None
@@ -85,8 +85,8 @@ def _json_line(text: str, steps: list[tuple[str, int]]) -> int:
 
 
 def _token(text: str, at: int) -> str:
-    found = _JSON.match(text, at)
-    return found[0] if found else ""
+    match = _JSON.match(text, at)
+    return match[0] if match else ""
 
 
 def _member(text: str, opening: int, name: str) -> int:

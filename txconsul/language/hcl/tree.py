@@ -83,7 +83,7 @@ def read(text: str, characters_max: int = TEXT_CHARACTERS_MAX, *, once: bool = F
 def text_of(token: Token) -> str | None:
     """Return the text of a token where a string is expected; None for booleans and floating point numbers."""
     if token.kind == "STRING":
-        return _unquoted(token)
+        return _unquote(token)
     if token.kind == "HEREDOC":
         return _heredoc(token.text)
     return token.text if token.kind in ("NUMBER", "PLAIN") else None
@@ -108,18 +108,18 @@ class _Reader:
 
     def items(self, inside: bool) -> list[Item]:
         """Parse items up to the end, or up to the closing brace, which is not consumed."""
-        found: list[Item] = []
+        items: list[Item] = []
         arguments: set[str] = set()
         while True:
             if inside:
                 kind = self._scanner.scan().kind
                 self._scanner.unscan()
                 if kind == "RBRACE":
-                    return found
+                    return items
             try:
-                found.append(self._item(arguments))
+                items.append(self._item(arguments))
             except _Ended:
-                return found
+                return items
             if self._scanner.scan().kind != "COMMA":
                 self._scanner.unscan()
 
@@ -228,14 +228,14 @@ class _Reader:
 
 
 def _key_text(token: Token) -> str:
-    return _unquoted(token) if token.kind == "STRING" else token.text
+    return _unquote(token) if token.kind == "STRING" else token.text
 
 
 _ESCAPED = re.compile(r'\\([abfnrtv\\"]|[0-7]{3}|x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8})')
 _SIMPLE = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", "\\": "\\", '"': '"'}
 
 
-def _unquoted(token: Token) -> str:
+def _unquote(token: Token) -> str:
     """Return the content of a string. C{${...}} is kept as written."""
     body = token.text[1:-1]
     if "\\" not in body:
@@ -244,7 +244,7 @@ def _unquoted(token: Token) -> str:
     while at < len(body):
         opening = body.find("${", at)
         plain = body[at:] if opening < 0 else body[at:opening]
-        parts.append(_ESCAPED.sub(lambda found: _unescaped(found[1], token), plain))
+        parts.append(_ESCAPED.sub(lambda found: _unescape(found[1], token), plain))
         if opening < 0:
             break
         at, braces = opening + 2, 1
@@ -255,7 +255,7 @@ def _unquoted(token: Token) -> str:
     return "".join(parts)
 
 
-def _unescaped(escape: str, token: Token) -> str:
+def _unescape(escape: str, token: Token) -> str:
     if escape in _SIMPLE:
         return _SIMPLE[escape]
     code = int(escape[1:], 16) if escape[0] in "xuU" else int(escape, 8)
@@ -315,20 +315,20 @@ def _node(value: Any) -> Any:
 
 def _labelled(items: list[Item], depth: int) -> list[Item]:
     return [
-        Item(inner.keys, _within(inner.value, depth + len(inner.keys))) for item in items for inner in _unfolded(item)
+        Item(inner.keys, _within(inner.value, depth + len(inner.keys))) for item in items for inner in _unfold(item)
     ]
 
 
-def _unfolded(item: Item) -> Iterator[Item]:
+def _unfold(item: Item) -> Iterator[Item]:
     value = item.value
     if isinstance(value, Body) and value.items and all(isinstance(inner.value, Body) for inner in value.items):
         for inner in value.items:
-            yield from _unfolded(Item(item.keys + inner.keys, inner.value))
+            yield from _unfold(Item(item.keys + inner.keys, inner.value))
     elif (
         isinstance(value, Elements) and value.elements and all(isinstance(element, Body) for element in value.elements)
     ):
         for inner in value.elements:
-            yield from _unfolded(Item(item.keys, inner))
+            yield from _unfold(Item(item.keys, inner))
     else:
         yield item
 

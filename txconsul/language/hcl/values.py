@@ -76,7 +76,7 @@ def _as_dict(into: dict[str, Any], items: list[Item], where: str) -> dict[str, A
             continue
         name = f"{where}.{key}"
         if len(item.keys) == 1:
-            into[key] = _merged(into.get(key), item.value, name)
+            into[key] = _merge(into.get(key), item.value, name)
             continue
         # All blocks of this key are merged, whatever the case of their first word.
         done.add(key)
@@ -95,7 +95,7 @@ def _as_dict(into: dict[str, Any], items: list[Item], where: str) -> dict[str, A
     return into
 
 
-def _merged(old: Any, node: Any, name: str) -> Any:
+def _merge(old: Any, node: Any, name: str) -> Any:
     """Return the value of a repeated key. C{old} is the earlier value, or None."""
     if isinstance(node, Token):
         value = _literal(node, name)
@@ -137,16 +137,16 @@ def _in_place_of(old: Any, node: Token, value: Any, name: str) -> Any:
 
 
 def _elements(node: Elements, name: str) -> list[Any]:
-    found: list[Any] = []
+    elements: list[Any] = []
     for index, element in enumerate(node.elements):
         inner = f"{name}[{index}]"
         if isinstance(element, Body):
-            found.append(_as_dict({}, element.items, inner))
+            elements.append(_as_dict({}, element.items, inner))
         elif isinstance(element, Elements):
-            found.append(_elements(element, inner))
+            elements.append(_elements(element, inner))
         else:
-            found.append(_literal(element, inner))
-    return found
+            elements.append(_literal(element, inner))
+    return elements
 
 
 def _literal(token: Token, name: str) -> Any:

@@ -51,7 +51,7 @@ class GroupPattern(Program[_Save]):
         places = self._search(text)
         if places is None:
             return []
-        return [text[begin:end] if begin >= 0 else "" for begin, end in zip(places[::2], places[1::2], strict=True)]
+        return [text[start:end] if start >= 0 else "" for start, end in zip(places[::2], places[1::2], strict=True)]
 
     # ---- compiling, from the end to the beginning ----
 
@@ -88,11 +88,11 @@ class GroupPattern(Program[_Save]):
     def _search(self, text: str) -> list[int] | None:
         """Return the start and end positions of the match and its groups, -1 for a group that did not take part."""
         seen: set[tuple[int, int]] = set()
-        for begin in range(len(text) + 1):
+        for start in range(len(text) + 1):
             places = [-1] * (2 * self.groups + 2)
-            end = self._match(text, begin, places, seen)
+            end = self._match(text, start, places, seen)
             if end >= 0:
-                places[:2] = begin, end
+                places[:2] = start, end
                 return places
         return None
 

@@ -127,7 +127,7 @@ class Pattern(Program[Never]):
             self.forget()
         places = self._follow(state, letter)
         if places is None:
-            found = _FOUND
+            next_state = _FOUND
         else:
             places.add(self._start)  # a match may begin anywhere
             key = tuple(sorted(places)), _kind(letter)
@@ -135,10 +135,10 @@ class Pattern(Program[Never]):
             if known is None:
                 known = self._states[key] = _State(*key)
                 self.kept += len(places) // _PLACES_A_STEP
-            found = known
-        state.steps[letter] = found
+            next_state = known
+        state.steps[letter] = next_state
         self.kept += 1
-        return found
+        return next_state
 
     def _follow(self, state: _State, letter: str) -> set[int] | None:
         """

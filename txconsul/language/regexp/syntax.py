@@ -165,8 +165,8 @@ def parse(pattern: str, categories: Collection[str] = _CATEGORIES) -> Node:
 def _cases(letter: str) -> Collection[str]:
     """Return the letter in upper, lower and title case."""
     low = letter.casefold()
-    found = {letter, letter.lower(), letter.upper(), letter.title(), low, low.upper(), _MORE_CASES.get(low, letter)}
-    return {variant for variant in found if len(variant) == 1}
+    cases = {letter, letter.lower(), letter.upper(), letter.title(), low, low.upper(), _MORE_CASES.get(low, letter)}
+    return {variant for variant in cases if len(variant) == 1}
 
 
 def _product(node: Node) -> int:
@@ -247,18 +247,18 @@ class _Parser:
         if sign in "*+?":
             self.at += 1
             return {"*": (0, -1, False), "+": (1, -1, False), "?": (0, 1, False)}[sign]
-        found = _COUNT.match(self.text, self.at) if sign == "{" else None
-        if found is None:
+        match = _COUNT.match(self.text, self.at) if sign == "{" else None
+        if match is None:
             return None
-        start, self.at = self.at, found.end()
-        digits = found[1], found[3] or "0"
+        start, self.at = self.at, match.end()
+        digits = match[1], match[3] or "0"
         if any(len(digit) > 1 and digit[0] == "0" for digit in digits):
             self.at = start  # Go treats it as plain text
             return None
         if any(len(digit) > 4 for digit in digits):
             raise self._bad("invalid repeat count", start, self.at)
-        least = int(found[1])
-        most = least if found[2] is None else int(found[3]) if found[3] else -1
+        least = int(match[1])
+        most = least if match[2] is None else int(match[3]) if match[3] else -1
         if max(least, most) > REPEAT_MAX or 0 <= most < least:
             raise self._bad("invalid repeat count", start, self.at)
         return least, most, True
@@ -319,8 +319,8 @@ class _Parser:
         end = self.text.find(">", start) + 1
         if not end:
             raise self._bad("invalid named capture", start)
-        found = _NAMED.match(self.text, start)
-        if found is None:
+        match = _NAMED.match(self.text, start)
+        if match is None:
             raise self._bad("invalid named capture", start, end)
         self.at = end
 
@@ -372,12 +372,12 @@ class _Parser:
         if not letter or letter not in "pP":
             return None
         start = self.at
-        found = _UNICODE.match(self.text, start)
-        if found is None:
+        match = _UNICODE.match(self.text, start)
+        if match is None:
             raise self._bad("invalid character class range", start)
-        self.at = found.end()
-        negated = (found[1] == "P") is not (found[2] == "^")
-        name = found[4] or found[3]
+        self.at = match.end()
+        negated = (match[1] == "P") is not (match[2] == "^")
+        name = match[4] or match[3]
         if name == "Any":
             return Members(negated=not negated)
         if name not in self.categories:
@@ -390,12 +390,12 @@ class _Parser:
         letter = self.text[start + 1 : start + 2]
         if not letter:
             raise BadRegexp("trailing backslash at end of expression", "")
-        if found := _OCTAL.match(self.text, start):
-            self.at = found.end()
-            return chr(int(found[0][1:], 8))
-        if found := _HEX.match(self.text, start):
-            self.at = found.end()
-            digits = (found[1] or found[2]).lstrip("0") or "0"
+        if match := _OCTAL.match(self.text, start):
+            self.at = match.end()
+            return chr(int(match[0][1:], 8))
+        if match := _HEX.match(self.text, start):
+            self.at = match.end()
+            digits = (match[1] or match[2]).lstrip("0") or "0"
             if len(digits) > 6 or int(digits, 16) > 0x10FFFF:
                 raise self._bad("invalid escape sequence", start, self.at)
             return chr(int(digits, 16))
@@ -430,11 +430,11 @@ class _Parser:
         end = self.text.find(":]", self.at + 2)
         if end < 0:
             return None
-        found = _POSIX_CLASS.match(self.text, self.at)
-        if found is None or found[2] not in _POSIX:
+        match = _POSIX_CLASS.match(self.text, self.at)
+        if match is None or match[2] not in _POSIX:
             raise self._bad("invalid character class range", self.at, end + 2)
-        self.at = found.end()
-        return Members(_POSIX[found[2]], negated=bool(found[1]))
+        self.at = match.end()
+        return Members(_POSIX[match[2]], negated=bool(match[1]))
 
     def _range(self, start: int) -> tuple[str, str]:
         """Parse one character, or two with a dash between them."""

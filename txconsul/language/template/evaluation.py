@@ -168,11 +168,11 @@ class _Parser:
 
         def run(scope: _Scope) -> None:
             dot, variables = scope.dot, len(scope.variables)
-            found = value(scope)
-            scope.bind(names, declared, [found])
-            if is_true(found):
+            result = value(scope)
+            scope.bind(names, declared, [result])
+            if is_true(result):
                 if word == "with":
-                    scope.dot = found
+                    scope.dot = result
                 body(scope)
             else:
                 other(scope)
@@ -193,10 +193,10 @@ class _Parser:
 
         def run(scope: _Scope) -> None:
             dot, variables = scope.dot, len(scope.variables)
-            found = value(scope)
-            if found is not None and not isinstance(found, list):
-                raise BadTemplate(f"range can't iterate over {found}")
-            for at, element in enumerate(found or ()):
+            collection = value(scope)
+            if collection is not None and not isinstance(collection, list):
+                raise BadTemplate(f"range can't iterate over {collection}")
+            for at, element in enumerate(collection or ()):
                 scope.dot = element
                 scope.bind(names, declared, [at, element] if len(names) > 1 else [element])
                 try:
@@ -208,7 +208,7 @@ class _Parser:
                 finally:
                     del scope.variables[variables:]
             scope.dot = dot
-            if not found:
+            if not collection:
                 other(scope)
 
         return run
@@ -289,29 +289,29 @@ class _Parser:
 
     def _operand(self) -> _Value | _Callable:
         word = self._words.pop(0)
-        found: _Value | _Callable
+        operand: _Value | _Callable
         if word.kind == "text":
-            found = _constant(unquote(word.text))
+            operand = _constant(unquote(word.text))
             if unquote(word.text) is None:
                 raise BadTemplate(f"{word.text} is no text")
         elif word.kind == "number":
-            found = _constant(_number(word.text))
+            operand = _constant(_number(word.text))
         elif word.kind == "variable":
-            found = self._variable(word.text)
+            operand = self._variable(word.text)
         elif word.kind == "field":
-            found = _Callable(_field(word.text[1:], lambda scope: scope.dot))
+            operand = _Callable(_field(word.text[1:], lambda scope: scope.dot))
         elif word.text == "(":
-            found = self._parenthesis()
+            operand = self._parenthesis()
         elif word.text == ".":
-            found = lambda scope: scope.dot  # noqa: E731
+            operand = lambda scope: scope.dot  # noqa: E731
         elif word.kind == "name":
-            found = self._named(word.text)
+            operand = self._resolve_name(word.text)
         else:
             raise BadTemplate(f"unexpected {word.text!r} in command")
         while self._words[0].kind == "field" and self._words[0].beside:
-            holder = found(()) if isinstance(found, _Callable) else found
-            found = _Callable(_field(self._words.pop(0).text[1:], holder))
-        return found
+            holder = operand(()) if isinstance(operand, _Callable) else operand
+            operand = _Callable(_field(self._words.pop(0).text[1:], holder))
+        return operand
 
     def _variable(self, name: str) -> _Value:
         if name not in self._names:
@@ -328,7 +328,7 @@ class _Parser:
         self._depth -= 1
         return value
 
-    def _named(self, name: str) -> _Value | _Callable:
+    def _resolve_name(self, name: str) -> _Value | _Callable:
         constants = {"true": True, "false": False, "nil": None}
         if name in constants:
             return _constant(constants[name])
@@ -377,10 +377,10 @@ def _logic(name: str, arguments: tuple[_Value, ...]) -> _Value:
 
     def value(scope: _Scope) -> Any:
         for argument in arguments:
-            found = argument(scope)
-            if is_true(found) == (name == "or"):
+            result = argument(scope)
+            if is_true(result) == (name == "or"):
                 break
-        return found
+        return result
 
     return value
 

@@ -79,11 +79,11 @@ def _index(value: Any, *places: Any) -> Any:
 def _slice(value: Any, *places: Any) -> Any:
     if not isinstance(value, str | list) or len(places) > 2:
         raise BadTemplate("can't slice this")
-    begin = places[0] if places else 0
+    start = places[0] if places else 0
     end = places[1] if len(places) > 1 else len(value)
-    if type(begin) is not int or type(end) is not int or not 0 <= begin <= end <= len(value):
-        raise BadTemplate(f"index out of range: {plain(begin)}:{plain(end)}")
-    return value[begin:end]
+    if type(start) is not int or type(end) is not int or not 0 <= start <= end <= len(value):
+        raise BadTemplate(f"index out of range: {plain(start)}:{plain(end)}")
+    return value[start:end]
 
 
 def _printf(form: Any, *values: Any) -> str:

@@ -53,29 +53,29 @@ class Reader:
         """Return the plain text before the next action, and the action's words; no words at the end of the template."""
         parts = []
         while True:
-            found = _OPENING.search(self._text, self._at)
-            parts.append(self._text[self._at : found.start() if found else len(self._text)])
-            if found is None:
+            match = _OPENING.search(self._text, self._at)
+            parts.append(self._text[self._at : match.start() if match else len(self._text)])
+            if match is None:
                 self._at = len(self._text)
                 return "".join(parts), []
-            comment = _COMMENT.match(self._text, found.end())
+            comment = _COMMENT.match(self._text, match.end())
             if comment is None:
-                return "".join(parts), self._words(found.end())
+                return "".join(parts), self._words(match.end())
             self._at = comment.end()
 
     def _words(self, at: int) -> list[Word]:
         words: list[Word] = []
         beside = False
         while at < len(self._text):
-            found = _WORD.match(self._text, at)
-            if found is None:
+            match = _WORD.match(self._text, at)
+            if match is None:
                 raise BadTemplate(f"unexpected {self._text[at]!r} in template")
-            at = found.end()
-            kind = found.lastgroup or ""
+            at = match.end()
+            kind = match.lastgroup or ""
             if kind == "closing":
                 self._at = at
                 return [*words, Word("closing", "", False)]
             if kind != "space":
-                words.append(Word(kind, found[0], beside))
+                words.append(Word(kind, match[0], beside))
             beside = kind != "space"
         raise BadTemplate("unclosed action")

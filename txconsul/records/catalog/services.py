@@ -257,4 +257,4 @@ def with_default_port(service: NodeService) -> NodeService:
     """
     if not service.ports or service.port:
         return service
-    return msgspec.structs.replace(service, port=next((one.port for one in service.ports if one.default), 0))
+    return msgspec.structs.replace(service, port=next((entry.port for entry in service.ports if entry.default), 0))

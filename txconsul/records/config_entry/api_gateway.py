@@ -82,7 +82,7 @@ class APIGatewayConfigEntry(ConfigEntry, frozen=True):
 
     def normalized(self) -> APIGatewayConfigEntry:
         """Convert protocols to lower case; certificates without a kind are inline ones."""
-        listeners = self.listeners and tuple([_normalized(listener) for listener in self.listeners])
+        listeners = self.listeners and tuple([_normalize_listener(listener) for listener in self.listeners])
         return replace(self, kind=self.KIND, listeners=listeners)
 
     def validate(self) -> None:
@@ -129,7 +129,7 @@ class BoundAPIGatewayConfigEntry(ConfigEntry, frozen=True):
         """Only the leader writes this entry, so it is valid."""
 
 
-def _normalized(listener: APIGatewayListener) -> APIGatewayListener:
+def _normalize_listener(listener: APIGatewayListener) -> APIGatewayListener:
     certificates = listener.tls.certificates and tuple(
         [
             certificate if certificate.kind else replace(certificate, kind="inline-certificate")

@@ -137,7 +137,7 @@ class ServiceIntentionsConfigEntry(ConfigEntry, frozen=True):
             legacy_update_time=source.legacy_update_time if legacy else None,
             legacy_meta=source.legacy_meta or {} if legacy else source.legacy_meta,
             permissions=source.permissions
-            and tuple([_shouted(permission) for permission in source.permissions if permission is not None]),
+            and tuple([_uppercase_methods(permission) for permission in source.permissions if permission is not None]),
         )
 
     def written_over(self, previous: ServiceIntentionsConfigEntry) -> ServiceIntentionsConfigEntry:
@@ -146,7 +146,7 @@ class ServiceIntentionsConfigEntry(ConfigEntry, frozen=True):
             return self
         before = [source for source in previous.sources or () if source is not None]
         ids = {(source.peer, source.name): source.legacy_id for source in before}
-        made = {
+        stamps = {
             source.legacy_id: source.legacy_create_time
             for source in before
             if source.legacy_id and source.legacy_create_time
@@ -158,7 +158,7 @@ class ServiceIntentionsConfigEntry(ConfigEntry, frozen=True):
                 if known != source.legacy_id:
                     other = " to a different value" if known else ""
                     raise InvalidRequest(f"Sources[{at}].LegacyID: cannot set this field{other}")
-                source = replace(source, legacy_create_time=made.get(known, source.legacy_create_time))
+                source = replace(source, legacy_create_time=stamps.get(known, source.legacy_create_time))
             sources.append(source)
         return replace(self, sources=None if self.sources is None else tuple(sources))
 
@@ -197,7 +197,7 @@ class ServiceIntentionsConfigEntry(ConfigEntry, frozen=True):
 _PARTLY_WILD = "Name: wildcard character '*' cannot be used with partial values"
 
 
-def _shouted(permission: IntentionPermission) -> IntentionPermission:
+def _uppercase_methods(permission: IntentionPermission) -> IntentionPermission:
     http = permission.http
     if http is None or not http.methods:
         return permission

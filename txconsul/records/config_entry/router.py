@@ -107,7 +107,9 @@ class ServiceRouterConfigEntry(ConfigEntry, frozen=True):
 
     def normalized(self) -> ServiceRouterConfigEntry:
         """Convert methods to upper case."""
-        return replace(self, kind=self.KIND, routes=self.routes and tuple([_shouted(route) for route in self.routes]))
+        return replace(
+            self, kind=self.KIND, routes=self.routes and tuple([_uppercase_methods(route) for route in self.routes])
+        )
 
     def validate(self) -> None:
         """@raise InvalidRequest: the entry is invalid; only the first problem is reported."""
@@ -129,7 +131,7 @@ class ServiceRouterConfigEntry(ConfigEntry, frozen=True):
                     raise InvalidRequest(f"Route[{at}] contains an invalid retry condition: {quote(condition)}")
 
 
-def _shouted(route: ServiceRoute) -> ServiceRoute:
+def _uppercase_methods(route: ServiceRoute) -> ServiceRoute:
     match = route.match
     if match is None or match.http is None or not match.http.methods:
         return route

@@ -83,7 +83,9 @@ class ServiceSplitterConfigEntry(ConfigEntry, frozen=True):
 
     def normalized(self) -> ServiceSplitterConfigEntry:
         """Round weights to hundredths of a percent."""
-        splits = self.splits and tuple([replace(split, weight=_scaled(split.weight) / 100) for split in self.splits])
+        splits = self.splits and tuple(
+            [replace(split, weight=_scale_weight(split.weight) / 100) for split in self.splits]
+        )
         return replace(self, kind=self.KIND, splits=splits)
 
     def validate(self) -> None:
@@ -105,7 +107,7 @@ class ServiceSplitterConfigEntry(ConfigEntry, frozen=True):
                         f" namespace={namespace}, partition={partition}"
                     )
                 seen.add(goal)
-        total = sum(_scaled(split.weight) for split in self.splits)
+        total = sum(_scale_weight(split.weight) for split in self.splits)
         if total != 100 * 100:
             raise InvalidRequest(
                 f"the sum of all split weights must be 100, not {_FLOAT.unpack(_FLOAT.pack(total / 100))[0]:f}"
@@ -116,7 +118,7 @@ class ServiceSplitterConfigEntry(ConfigEntry, frozen=True):
 _SCALED_MAX = 2**62
 
 
-def _scaled(weight: float) -> int:
+def _scale_weight(weight: float) -> int:
     """Hundredths of a percent, with halves rounded away from zero."""
     if not isfinite(weight) or abs(weight) * 100 > _SCALED_MAX:
         return -_SCALED_MAX
@@ -126,4 +128,4 @@ def _scaled(weight: float) -> int:
 
 def share(outer: float, inner: float) -> float:
     """Combine the weights of two nested splits, in percent, with Consul's rounding."""
-    return _single(_scaled(_single(_single(outer * inner) / 100)) / 100)
+    return _single(_scale_weight(_single(_single(outer * inner) / 100)) / 100)

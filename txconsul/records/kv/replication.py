@@ -18,8 +18,8 @@ class KeySet(NamedTuple):
         """The keys in both sets, or None."""
         prefix = max(self.prefix, other.prefix, key=len)
         exclude = {*self.exclude, *other.exclude}
-        for one in (self, other):
-            if not prefix.startswith(one.prefix) or prefix.startswith(one.exclude):
+        for replication in (self, other):
+            if not prefix.startswith(replication.prefix) or prefix.startswith(replication.exclude):
                 return None
         return KeySet(prefix, tuple(sorted(name for name in exclude if name.startswith(prefix))))
 

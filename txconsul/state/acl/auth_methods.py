@@ -68,14 +68,14 @@ class ACLLogins:
         @return: the stored auth methods.
         @raise InvalidRequest: one has no name or no type; the command is rolled back.
         """
-        found = []
+        methods = []
         for method in request.auth_methods or ():
             if not method.name:
                 raise InvalidRequest("Missing ACL Auth Method Name")
             if not method.type:
                 raise InvalidRequest("Missing ACL Auth Method Type")
-            found.append(self._tables.write(index, self._acl.auth_methods, method.name.lower(), method))
-        return tuple(found)
+            methods.append(self._tables.write(index, self._acl.auth_methods, method.name.lower(), method))
+        return tuple(methods)
 
     def delete_methods(self, index: int, request: ACLAuthMethodBatchDeleteRequest) -> None:
         """Delete auth methods with their binding rules and tokens. Unknown ones are ignored."""
@@ -97,7 +97,7 @@ class ACLLogins:
         @return: the stored binding rules.
         @raise InvalidRequest: one is refused; the command is rolled back.
         """
-        found = []
+        rules = []
         for rule in request.binding_rules or ():
             if not rule.id:
                 raise InvalidRequest("Missing ACL Binding Rule ID")
@@ -106,8 +106,8 @@ class ACLLogins:
             key = uuid_key(rule.id, "failed acl binding rule lookup")
             if rule.auth_method.lower() not in self._acl.auth_methods.rows:
                 raise InvalidRequest("failed inserting acl binding rule: auth method not found")
-            found.append(self._tables.write(index, self._acl.binding_rules, key, rule))
-        return tuple(found)
+            rules.append(self._tables.write(index, self._acl.binding_rules, key, rule))
+        return tuple(rules)
 
     def delete_rules(self, index: int, request: ACLBindingRuleBatchDeleteRequest) -> None:
         """Delete binding rules. Unknown and invalid ids are ignored."""

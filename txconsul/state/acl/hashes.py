@@ -18,17 +18,17 @@ _HASH_BYTES = 32
 def token_hash(token: ACLToken) -> bytes:
     """A token's hash; its links must have their ids."""
     links = [link.id for link in (*(token.policies or ()), *(token.roles or ()))]
-    return _hashed([token.description, "local" if token.local else "global", *links, *_identities(token)])
+    return _hash([token.description, "local" if token.local else "global", *links, *_identities(token)])
 
 
 def role_hash(role: ACLRole) -> bytes:
     """A role's hash; its links must have their ids."""
-    return _hashed([role.name, role.description, *[link.id for link in role.policies or ()], *_identities(role)])
+    return _hash([role.name, role.description, *[link.id for link in role.policies or ()], *_identities(role)])
 
 
 def policy_hash(policy: ACLPolicy) -> bytes:
     """A policy's hash."""
-    return _hashed([policy.name, policy.description, policy.rules, *(policy.datacenters or ())])
+    return _hash([policy.name, policy.description, policy.rules, *(policy.datacenters or ())])
 
 
 def _identities(of: ACLToken | ACLRole) -> list[str]:
@@ -44,5 +44,5 @@ def _identities(of: ACLToken | ACLRole) -> list[str]:
     return parts
 
 
-def _hashed(parts: Iterable[str]) -> bytes:
+def _hash(parts: Iterable[str]) -> bytes:
     return blake2b("".join(parts).encode("utf-8", "surrogateescape"), digest_size=_HASH_BYTES).digest()

@@ -28,10 +28,10 @@ _IDENTITY = re.compile(r"[a-z0-9]([a-z0-9\-_]*[a-z0-9])?")
 
 def current(links: Links, rows: Rows) -> Links:
     """The links with present names; the same object if nothing changed."""
-    found = [(link, rows.get(digits(link.id))) for link in links or ()]
-    if all(row is not None and row.name == link.name for link, row in found):
+    linked_rows = [(link, rows.get(digits(link.id))) for link in links or ()]
+    if all(row is not None and row.name == link.name for link, row in linked_rows):
         return links
-    return tuple([ACLLink(id=link.id, name=row.name) for link, row in found if row is not None])
+    return tuple([ACLLink(id=link.id, name=row.name) for link, row in linked_rows if row is not None])
 
 
 def resolved(holder: str, links: Links, kind: str, rows: Rows, *, allow_missing: bool) -> tuple[Links, int]:

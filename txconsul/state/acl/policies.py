@@ -76,8 +76,8 @@ class ACLPolicies:
 
     def _role(self, key: str) -> tuple[int, ACLRole | None]:
         role = self._acl.roles.rows.get(key)
-        shown = None if role is None else _with_names(role, self._acl.policies.rows)
-        return self._tables.index("acl-roles") or 1, shown
+        named_role = None if role is None else _with_names(role, self._acl.policies.rows)
+        return self._tables.index("acl-roles") or 1, named_role
 
     # ---- writing ----
 
@@ -89,7 +89,7 @@ class ACLPolicies:
         @raise InvalidRequest: one of them is refused; the command is rolled back.
         """
         rows = self._acl.policies.rows
-        found = []
+        policies = []
         for policy in request.policies or ():
             if not policy.id:
                 raise InvalidRequest("Missing ACL Policy ID")
@@ -106,8 +106,8 @@ class ACLPolicies:
             namesake = self.policy_by_name(policy.name)[1]
             if namesake is not None and namesake.id != policy.id:
                 raise InvalidRequest(f"A policy with name {quote(policy.name)} already exists")
-            found.append(self._tables.write(index, self._acl.policies, key, policy))
-        return tuple(found)
+            policies.append(self._tables.write(index, self._acl.policies, key, policy))
+        return tuple(policies)
 
     def delete(self, index: int, request: ACLPolicyBatchDeleteRequest) -> None:
         """
@@ -134,7 +134,7 @@ class ACLPolicies:
         @raise InvalidRequest: one of them is refused; the command is rolled back.
         """
         policies = self._acl.policies.rows
-        found = []
+        roles = []
         for role in request.roles or ():
             if not role.id:
                 raise InvalidRequest("Missing ACL Role ID")
@@ -147,8 +147,8 @@ class ACLPolicies:
             links, _ = resolved("Role", role.policies, "policy", policies, allow_missing=request.allow_missing_links)
             check_identities("Role", role)
             role = replace(role, policies=links, templated_policies=completed(role))
-            found.append(_with_names(self._tables.write(index, self._acl.roles, key, role), self._acl.policies.rows))
-        return tuple(found)
+            roles.append(_with_names(self._tables.write(index, self._acl.roles, key, role), self._acl.policies.rows))
+        return tuple(roles)
 
     def delete_roles(self, index: int, request: ACLRoleBatchDeleteRequest) -> None:
         """

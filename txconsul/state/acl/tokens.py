@@ -78,15 +78,15 @@ class ACLTokens:
         wanted = [(how, value) for how, value in filters.items() if value]
         if len(wanted) > 1:
             raise InvalidRequest("can only filter by one of policy, role, serviceName, or methodName at a time")
-        found = [*acl.tokens.rows.values()]
+        tokens = [*acl.tokens.rows.values()]
         for how, value in wanted:
             by_id = how in ("by_policy", "by_role")
             key = uuid_key(value, "failed acl token lookup: failed acl token lookup") if by_id else value.lower()
-            found = [acl.tokens.rows[secret] for secret in getattr(acl, f"tokens_{how}").keys(key)]
+            tokens = [acl.tokens.rows[secret] for secret in getattr(acl, f"tokens_{how}").keys(key)]
         if request.include_global != request.include_local:
-            found = [token for token in found if token.local == request.include_local]
+            tokens = [token for token in tokens if token.local == request.include_local]
         policies, roles = acl.policies.rows.copy(), acl.roles.rows.copy()
-        return self._tables.index("acl-tokens") or 1, (_with_names(token, policies, roles) for token in found)
+        return self._tables.index("acl-tokens") or 1, (_with_names(token, policies, roles) for token in tokens)
 
     def _of(self, accessor: str, trying: str) -> ACLToken | None:
         keys = self._acl.tokens_by_accessor.keys(uuid_key(accessor, trying))
@@ -162,7 +162,7 @@ class ACLTokens:
         present = self._of(token.accessor_id, "failed token lookup")
         if request.cas and token.modify_index != (0 if present is None else present.modify_index):
             return None
-        token = self._checked(token, request)
+        token = self._resolve_links(token, request)
         if present is not None:
             if token.accessor_id != present.accessor_id:
                 raise InvalidRequest("The ACL Token AccessorID field is immutable")
@@ -176,7 +176,7 @@ class ACLTokens:
         self._tables.raise_index(index, "acl-tokens")
         return self._with_names(token)
 
-    def _checked(self, token: ACLToken, request: ACLTokenBatchSetRequest) -> ACLToken:
+    def _resolve_links(self, token: ACLToken, request: ACLTokenBatchSetRequest) -> ACLToken:
         """Return the token with the present names of its policies and roles, if all of them exist."""
         missing = request.allow_missing_links
         policies, known = resolved("Token", token.policies, "policy", self._acl.policies.rows, allow_missing=missing)

@@ -37,8 +37,8 @@ class Coordinates:
         @param node: its name in lower case.
         """
         tables = self._tables
-        found = [tables.coordinates.rows[key] for key in tables.coordinates_by_node.keys(node)]
-        return {row.segment: row.coord for row in found if row.coord is not None}
+        coordinates = [tables.coordinates.rows[key] for key in tables.coordinates_by_node.keys(node)]
+        return {row.segment: row.coord for row in coordinates if row.coord is not None}
 
     def update(self, index: int, updates: Iterable[Coordinate], *, restoring: bool = False) -> None:
         """

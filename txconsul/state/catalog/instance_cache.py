@@ -46,15 +46,15 @@ class Instances:
         of_node = self._by_node.get(key[0])
         if of_node is None:
             of_node = self._by_node[key[0]] = {}
-        found = of_node.get(key)
-        if found is None:
+        instance = of_node.get(key)
+        if instance is None:
             tables = self._tables
-            found = of_node[key] = CheckServiceNode(
+            instance = of_node[key] = CheckServiceNode(
                 node=tables.nodes.rows[key[0]],
                 service=tables.services.rows[key],
                 checks=(*self._checks_of((key[0], "")), *self._checks_of(key)),
             )
-        return found
+        return instance
 
     def all(self, keys: Iterable[Pair]) -> list[CheckServiceNode]:
         """Return several instances."""

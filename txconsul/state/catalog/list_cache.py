@@ -136,7 +136,7 @@ class Listing:
     def making(self) -> Iterator[None]:
         """Steps that build L{rows} and all records. Later changes are excepted."""
         if self._rows is None and self._beginning is None:
-            self._beginning = self._begin()
+            self._beginning = self._start()
         if self._beginning is not None:
             for _ in self._beginning:
                 yield
@@ -145,7 +145,7 @@ class Listing:
             yield from row.making()
             yield
 
-    def _begin(self) -> Iterator[None]:
+    def _start(self) -> Iterator[None]:
         by_name: dict[str, list[Row]] = {}
         mine = self._beginning
         for name in [*self._names()]:
@@ -160,11 +160,11 @@ class Listing:
         """All rows in order. The list is shared; do not change it."""
         while self._rows is None:
             if self._beginning is None:
-                self._beginning = self._begin()
+                self._beginning = self._start()
             for _ in self._beginning:
                 pass
         if self._stale:
-            self._rows = self._renewed(self._rows.copy())
+            self._rows = self._replace_outdated(self._rows.copy())
         return self._rows
 
     def _sorted(self) -> list[Row]:
@@ -172,7 +172,7 @@ class Listing:
         self._places = [row.name for row in rows]
         return rows
 
-    def _renewed(self, rows: list[Row]) -> list[Row]:
+    def _replace_outdated(self, rows: list[Row]) -> list[Row]:
         """The rows with the outdated ones replaced. If no row was added or removed, the positions are kept."""
         same = True
         for name in self._stale:
@@ -227,8 +227,8 @@ class Listings:
         for _, some in on_it.parts():
             services += some
             yield
-        for _, found in checked.parts():
-            checks += found
+        for _, part_rows in checked.parts():
+            checks += part_rows
             yield
         meta = node.meta
         for version in [(service.meta or {}).get("version") for service in services if service.id == "consul"]:
@@ -272,7 +272,7 @@ class Listings:
             keys = sorted({*keys, *tables.services_by_mesh_name.keys(key)})
         gathered = Summaries()
         yield from gathered.adding(self._catalog.instance(key) for key in keys if key in tables.services.rows)
-        found = gathered.by_name.get(name)
-        if found is None or not tables.gateways_by_service:
-            return None if found is None else listed(found)
-        return listed(found, tables.gateways.is_linked(key), len(tables.gateways.rows(key)))
+        entry = gathered.by_name.get(name)
+        if entry is None or not tables.gateways_by_service:
+            return None if entry is None else listed(entry)
+        return listed(entry, tables.gateways.is_linked(key), len(tables.gateways.rows(key)))

@@ -43,7 +43,7 @@ _Counts = defaultdict[str, Counter[str]]
 
 
 def _summaries(counts: _Counts) -> tuple[HealthSummary, ...] | None:
-    found = [
+    summaries = [
         HealthSummary(
             name=name,
             total=sum(own.values()),
@@ -53,7 +53,7 @@ def _summaries(counts: _Counts) -> tuple[HealthSummary, ...] | None:
         )
         for name, own in sorted(counts.items())
     ]
-    return tuple(found) or None
+    return tuple(summaries) or None
 
 
 #: As in Consul, since this reads the whole catalog.

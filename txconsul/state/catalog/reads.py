@@ -76,8 +76,8 @@ class Catalog:
 
     def node_services(self, name_or_id: str) -> tuple[int, tuple[Node, dict[str, NodeService]] | None]:
         """L{services_on}, with the services by their ids."""
-        index, found = self.services_on(name_or_id)
-        return index, found and (found[0], {service.id: service for service in found[1]})
+        index, node_services = self.services_on(name_or_id)
+        return index, node_services and (node_services[0], {service.id: service for service in node_services[1]})
 
     def services_on(self, name_or_id: str) -> tuple[int, tuple[Node, Range[NodeService]] | None]:
         """
@@ -140,22 +140,22 @@ class Catalog:
         @param tags: an instance must have all of them, case-insensitively.
         @return: C{(index, instances)}, sorted by node name.
         """
-        index, found = self.service_rows(name, tags)
-        return index, [with_node(placed) for placed in found]
+        index, rows = self.service_rows(name, tags)
+        return index, [with_node(placed) for placed in rows]
 
     def service_rows(self, name: str, tags: Iterable[str] | None = None) -> tuple[int, Iterable[Placed]]:
         """The same, for L{with_node}. Long results are read lazily, but show the present state."""
-        found = self._placed(self._tables.services_in_order.of_name(name.lower()))
+        instances = self._with_nodes(self._tables.services_in_order.of_name(name.lower()))
         wanted = {tag.lower() for tag in tags or ()}
         if wanted:
-            found = (placed for placed in found if _has(placed[1], wanted))
-        return self.instances_index(name), found
+            instances = (placed for placed in instances if _has(placed[1], wanted))
+        return self.instances_index(name), instances
 
     def all_service_rows(self) -> Iterable[Placed]:
         """The same for the instances of all services."""
-        return self._placed(self._tables.services_in_order.all())
+        return self._with_nodes(self._tables.services_in_order.all())
 
-    def _placed(self, services: Range[tuple[Pair, NodeService]]) -> Iterable[Placed]:
+    def _with_nodes(self, services: Range[tuple[Pair, NodeService]]) -> Iterable[Placed]:
         nodes = self._tables.nodes.rows
         if len(services) <= FEW_ROWS:
             return [(nodes[key[0]], service) for key, service in services]

@@ -285,10 +285,10 @@ class Registrations:
         for key in tables.services_by_name.keys(gateway.lower()):
             service = tables.services.rows[key]
             given = service.tagged_addresses or {}
-            shown = {tag: address for tag, address in given.items() if not tag.startswith(f"{TAG}:")} | behind
-            if shown != service.tagged_addresses:  # None and an empty map are different
+            addresses = {tag: address for tag, address in given.items() if not tag.startswith(f"{TAG}:")} | behind
+            if addresses != service.tagged_addresses:  # None and an empty map are different
                 # as in Consul, missing tags and metadata become empty ones here
-                changed = replace(service, tagged_addresses=shown, meta=service.meta or {}, tags=service.tags or ())
+                changed = replace(service, tagged_addresses=addresses, meta=service.meta or {}, tags=service.tags or ())
                 self.ensure_service(index, key[0], changed)
 
     def delete_service(self, index: int, node: str, id: str) -> None:

@@ -147,9 +147,9 @@ class Summaries:
 
 def summarize(instances: Iterable[CheckServiceNode]) -> dict[str, Gathered]:
     """Collect the data of each service from these instances, by name."""
-    found = Summaries()
-    found.add(instances)
-    return found.by_name
+    summaries = Summaries()
+    summaries.add(instances)
+    return summaries.by_name
 
 
 def listed(gathered: Gathered, is_linked: bool = False, behind: int = 0) -> ServiceSummary:

@@ -72,7 +72,7 @@ class VirtualIPs:
     def of_service(self, name: str, peer: str = "") -> str:
         """A service's virtual address; empty if it has none."""
         row = self._tables.virtual_ips.rows.get((peer.lower(), name.lower()))
-        return "" if row is None else _shown(row.ip)
+        return "" if row is None else _format_ip(row.ip)
 
     def assign(self, index: int, name: str, peer: str = "") -> str:
         """
@@ -99,7 +99,7 @@ class VirtualIPs:
         row = ServiceVirtualIP(service=service, ip=ip, create_index=index, modify_index=index)
         tables.virtual_ips.put(key, row)
         tables.raise_index(index, "service-virtual-ips")
-        return _shown(ip)
+        return _format_ip(ip)
 
     def manual(self, name: str, peer: str = "") -> tuple[str, ...] | None:
         """The addresses that an operator assigned to a service; None if it has no virtual address at all."""
@@ -123,8 +123,8 @@ class VirtualIPs:
         changes = {key: set(rows[key].manual_ips or ()) - wanted for key in sorted(losers)}
         if set(rows[own].manual_ips or ()) != wanted:
             changes[own] = wanted
-        for key, kept in changes.items():
-            row = replace(rows[key], manual_ips=tuple(sorted(kept)) or None, modify_index=index)
+        for key, remaining in changes.items():
+            row = replace(rows[key], manual_ips=tuple(sorted(remaining)) or None, modify_index=index)
             tables.virtual_ips.put(key, row)
             tables.raise_index(index, "service-virtual-ips")
         return tuple([rows[key].service for key in sorted(losers)])
@@ -156,5 +156,5 @@ def _number(ip: bytes | None) -> int:
     return int.from_bytes((ip or b"")[-4:], "big")
 
 
-def _shown(ip: bytes | None) -> str:
+def _format_ip(ip: bytes | None) -> str:
     return ".".join(map(str, (_BEGIN + _number(ip)).to_bytes(5, "big")[-4:]))

@@ -212,12 +212,12 @@ class OrderedTable(Table[bytes, R]):
         """Update C{rows} from C{ordered} for these keys."""
         self._settling += 1
         if len(moved) > ROWS_AT_ONCE:
-            self.leftovers.append(chain(self._settled(moved), moved.clearing()))
+            self.leftovers.append(chain(self._settle_steps(moved), moved.clearing()))
         else:
-            for _ in self._settled(moved):
+            for _ in self._settle_steps(moved):
                 pass
 
-    def _settled(self, moved: Range[R]) -> Iterator[None]:
+    def _settle_steps(self, moved: Range[R]) -> Iterator[None]:
         rows, ordered = self.rows, self.ordered
         followers = [follower for follower in self._indexes if isinstance(follower, TreeFollower)]
         for keys, changed in moved.parts():

@@ -251,8 +251,8 @@ class OrderedRows(Generic[R]):
 
     def _unshare(self, at: int) -> _Block[R]:
         """Replace a shared block with a copy that may be changed."""
-        shown = self._blocks[at]
-        block = self._blocks[at] = _Block(shown.keys[:], shown.rows[:], shown.newest)
+        shared = self._blocks[at]
+        block = self._blocks[at] = _Block(shared.keys[:], shared.rows[:], shared.newest)
         return block
 
     def settling(self) -> Iterator[None]:
@@ -317,10 +317,10 @@ class OrderedRows(Generic[R]):
 
         @return: the deleted rows.
         """
-        found = self.range(prefix)
-        if not found:
-            return found
-        parts = [*found.parts()]
+        matching = self.range(prefix)
+        if not matching:
+            return matching
+        parts = [*matching.parts()]
         if len(parts) == 1:
             self.bytes_replaced += sum(map(self._weigh, parts[0][1]))
         else:  # approximately
@@ -337,23 +337,23 @@ class OrderedRows(Generic[R]):
                 _Block(blocks[last].keys[end:], blocks[last].rows[end:]),
             ],
         )
-        return found
+        return matching
 
     def put_back(self, gone: Range[R]) -> None:
         """Undo a L{discard_prefix}. There must be no row between the restored keys."""
-        shown = [
+        new_blocks = [
             block if len(keys) == len(block.keys) else _Block(keys, rows)
             for block, (keys, rows) in zip(gone.blocks, gone.parts(), strict=True)
         ]
-        lowest = shown[0].keys[0]
+        lowest = new_blocks[0].keys[0]
         at = bisect_left(self._highest, lowest)
         if at == len(self._blocks):
-            self._splice(at, at, shown)
+            self._splice(at, at, new_blocks)
             return
         around = self._blocks[at]
         place = bisect_left(around.keys, lowest)
         before = _Block(around.keys[:place], around.rows[:place])
-        self._splice(at, at + 1, [before, *shown, _Block(around.keys[place:], around.rows[place:])])
+        self._splice(at, at + 1, [before, *new_blocks, _Block(around.keys[place:], around.rows[place:])])
 
     def _splice(self, first: int, end: int, blocks: list[_Block[R]]) -> None:
         """Replace some blocks with others, without empty ones."""
@@ -393,11 +393,11 @@ class OrderedRows(Generic[R]):
             return Range(
                 self, [_Block(block.keys[start:end], block.rows[start:end])] if end > start else [], 0, end - start
             )
-        shown = blocks[first : last + 1]
+        selected = blocks[first : last + 1]
         if keep:
-            for block in shown:
+            for block in selected:
                 block.shared = True
-        return Range(self, shown, start, end)
+        return Range(self, selected, start, end)
 
     def count(self, spans: Iterable[tuple[Any, Any]]) -> int:
         """The number of rows in some ranges, each from one key up to, but not including, another one or None."""

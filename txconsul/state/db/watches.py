@@ -92,41 +92,41 @@ def prepared_query(key: str) -> Key:
     return ("query", key)
 
 
-def _named(kind: str) -> Callable[[str], Key]:
+def _key_factory(kind: str) -> Callable[[str], Key]:
     """Make the function for the keys of one kind: one for each name, in any letter case."""
     return lambda name: (kind, name.lower())
 
 
 #: All config entries of a kind.
-config_entries = _named("config-entries")
+config_entries = _key_factory("config-entries")
 #: A node, its services and its checks.
-node = _named("node")
+node = _key_factory("node")
 #: The instances of a service, their nodes and their checks.
-service = _named("service")
+service = _key_factory("service")
 #: The instances through which a service is reachable in the mesh, their nodes and their checks.
-mesh = _named("mesh")
+mesh = _key_factory("mesh")
 #: The network coordinates of a node.
-coordinate = _named("coordinate")
+coordinate = _key_factory("coordinate")
 #: The sessions of a node.
-node_sessions = _named("node-sessions")
+node_sessions = _key_factory("node-sessions")
 #: One session.
-session = _named("session")
+session = _key_factory("session")
 
 # Narrower keys, for one kind of answer each. The indexes of these answers cover more, so a check at the wrong moment
 # would see a higher index without a change.
 
 #: The instances of a service and their nodes.
-instances = _named("instances")
+instances = _key_factory("instances")
 #: The instances through which a service is reachable in the mesh, and their nodes.
-mesh_instances = _named("mesh-instances")
+mesh_instances = _key_factory("mesh-instances")
 #: A node and its services.
-node_services = _named("node-services")
+node_services = _key_factory("node-services")
 #: The checks of a node and of its services.
-node_checks = _named("node-checks")
+node_checks = _key_factory("node-checks")
 #: The checks of a service's instances.
-service_checks = _named("service-checks")
+service_checks = _key_factory("service-checks")
 #: The checks with one status.
-checks_in_state = _named("status")
+checks_in_state = _key_factory("status")
 
 #: How many callbacks are called at once. Each runs a query again, which takes about 50 us.
 WOKEN_AT_ONCE = 50

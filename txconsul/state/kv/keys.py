@@ -125,8 +125,8 @@ class KV:
 
         @return: C{(index, entries)}. Many entries are a L{Range}, which keeps their present state.
         """
-        found = self._range(prefix)
-        return self._index(prefix, found), found.rows() if len(found) <= LIST_ROWS_MAX else found
+        entries = self._range(prefix)
+        return self._index(prefix, entries), entries.rows() if len(entries) <= LIST_ROWS_MAX else entries
 
     def keys(self, prefix: bytes, separator: bytes = b"") -> tuple[int, Keys | Names]:
         """
@@ -134,21 +134,21 @@ class KV:
 
         @return: C{(index, keys)}; the index is that of L{list}. Many keys are L{Names}.
         """
-        found = self._range(prefix)
-        if len(found) <= LIST_ROWS_MAX:
-            whole = found.names()
-            return self._index(prefix, found), [*cut(whole, len(prefix), separator)] if separator else whole
-        names = Names(found, len(prefix), separator)
+        entries = self._range(prefix)
+        if len(entries) <= LIST_ROWS_MAX:
+            whole = entries.names()
+            return self._index(prefix, entries), [*cut(whole, len(prefix), separator)] if separator else whole
+        names = Names(entries, len(prefix), separator)
         first = [*islice(names, LIST_ROWS_MAX + 1)]
-        return self._index(prefix, found), first if len(first) <= LIST_ROWS_MAX else names
+        return self._index(prefix, entries), first if len(first) <= LIST_ROWS_MAX else names
 
     def under(self, prefix: bytes) -> tuple[int, Range[DirEntry]]:
         """
         What L{list} returns, but only for use at once: a later write may change the range. This costs less, since no
         row is copied.
         """
-        found = self.between(prefix, after(prefix))
-        return self._index(prefix, found), found
+        entries = self.between(prefix, after(prefix))
+        return self._index(prefix, entries), entries
 
     def between(self, lowest: bytes, above: bytes | None) -> Range[DirEntry]:
         """The entries from one key up to, but not including, another one, likewise."""
@@ -163,9 +163,9 @@ class KV:
         return self._tables.kv_by_session.keys(session_id.lower())
 
     def _range(self, prefix: bytes) -> Range[DirEntry]:
-        found = self._tables.kv.ordered.range(prefix)
-        found.bytes_replaced_max = REPLACED_BYTES_MAX
-        return found
+        entries = self._tables.kv.ordered.range(prefix)
+        entries.bytes_replaced_max = REPLACED_BYTES_MAX
+        return entries
 
     def _index(self, prefix: bytes, found: Range[DirEntry]) -> int:
         """

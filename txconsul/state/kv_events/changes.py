@@ -40,7 +40,7 @@ def events_of(
     @param record: the command.
     @raise TooManyEvents: they are too many to keep.
     """
-    found: list[tuple[bytes, bytes]] = []
+    events: list[tuple[bytes, bytes]] = []
     expired: Collection[bytes] | None = None
     room = ENTRY_BYTES_MAX
     for before, after in _changed_entries(table, changes):
@@ -56,13 +56,13 @@ def events_of(
             type_ = "put" if after.session == held else "lock" if after.session else "unlock"
         old, new = before.value if before else None, after.value if after else None
         room -= _EVENT_BYTES + len(entry.key) + (len(old or b"") + len(new or b"")) * 4 // 3
-        if found and (room < 0 or len(found) == EVENTS_MAX):
+        if events and (room < 0 or len(events) == EVENTS_MAX):
             raise TooManyEvents
         event = KVEvent(
             type=type_, key=entry.key, flags=entry.flags, old_value=old, value=new, session=entry.session or held
         )
-        found.append((entry.key, json.encode(event)))
-    return found
+        events.append((entry.key, json.encode(event)))
+    return events
 
 
 def _changed_entries(

@@ -17,6 +17,7 @@ import msgspec
 
 from txconsul.errors import Corrupt, EventsGone
 from txconsul.interfaces import ILogStore
+from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.raft.log import Entry
 
@@ -29,7 +30,6 @@ READ_BYTES_MAX = 1 << 17
 #: An estimate of the space of an entry beside its data.
 _ENTRY_BYTES = 32
 
-_NANOSECONDS = 1_000_000_000
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(list[tuple[bytes, bytes]]).decode
 
@@ -87,11 +87,11 @@ class History:
         time = pack_time(self._wall_ns())
         entries = []
         index = self.last + 1
-        for at, found in events:
+        for at, encoded in events:
             if at < index:
                 continue
             entries += [self._entry(empty, None, time) for empty in range(index, at)]
-            entries.append(self._entry(at, _encode(found), time))
+            entries.append(self._entry(at, _encode(encoded), time))
             index = at + 1
         entries += [self._entry(empty, None, time) for empty in range(index, upto + 1)]
         self._log.append(entries)
@@ -107,14 +107,14 @@ class History:
         if not log.last:
             return
         keep = max(log.first, log.last - limits.entries + 1)
-        kept = range(keep, log.last + 1)
+        retained = range(keep, log.last + 1)
         smallest = log.term(log.last) - limits.bytes // SIZE_UNIT
         if log.term(keep) < smallest:
-            keep = kept[bisect_left(kept, smallest, key=log.term)]
-        oldest = self._wall_ns() - int(limits.seconds * _NANOSECONDS)
+            keep = retained[bisect_left(retained, smallest, key=log.term)]
+        oldest = self._wall_ns() - int(limits.seconds * SECOND)
         if self._time(keep) < oldest:
-            kept = range(keep, log.last + 1)
-            keep += bisect_left(kept, oldest, key=self._time)
+            retained = range(keep, log.last + 1)
+            keep += bisect_left(retained, oldest, key=self._time)
         if keep > log.first:
             log.compact(keep - 1)
 

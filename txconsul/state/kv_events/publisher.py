@@ -82,7 +82,7 @@ class Feed:
         try:
             events = events_of(self._store.tables.kv, index, changes, record)
         except TooManyEvents:
-            self._begin(index)
+            self._start_history(index)
             return
         if events:
             self._events.append((index, events))
@@ -96,7 +96,7 @@ class Feed:
         try:
             self.history.add(index, events)
         except DiskFull:
-            self._begin(index)
+            self._start_history(index)
         except DiskFailed as error:
             self.fail(str(error))
         else:
@@ -111,9 +111,9 @@ class Feed:
         """After a snapshot has replaced the state of a running server, begin after it."""
         if self._was_replaced:
             self._was_replaced = False
-            self._begin(self._applied_index())
+            self._start_history(self._applied_index())
 
-    def _begin(self, index: int) -> None:
+    def _start_history(self, index: int) -> None:
         """Begin a new history. Those who wait must read the keys again."""
         self._events.clear()
         try:
@@ -129,7 +129,7 @@ class Feed:
 
     def restart(self) -> None:
         """The newest events were lost, because the disk is full."""
-        self._begin(self._applied_index())
+        self._start_history(self._applied_index())
 
     # ---- readers ----
 
@@ -187,8 +187,8 @@ class Feed:
     def _due(self, events: Sequence[tuple[int, Sequence[tuple[bytes, bytes]]]]) -> list[Group]:
         """The groups that wait for any of these events."""
         due: dict[Group, None] = {}
-        for index, found in events:
-            for key, _ in found:
+        for index, batch in events:
+            for key, _ in batch:
                 for length, prefixes in self._waiting.items():
                     group = prefixes.get(key[:length]) if length <= len(key) else None
                     if group is not None and group not in due:

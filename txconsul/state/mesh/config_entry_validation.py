@@ -161,7 +161,7 @@ def _check_chains(change: Change) -> None:
             _check_exports(change)
         return
     after: Any = change.after
-    touched = _touched(change)
+    touched = _affected_services(change)
     services: dict[str, None] = {}
     gateways: list[Any] = []
     intentions: list[ServiceIntentionsConfigEntry] = []
@@ -204,7 +204,7 @@ def _check_chains(change: Change) -> None:
             )
 
 
-def _touched(change: Change) -> set[str]:
+def _affected_services(change: Change) -> set[str]:
     """The services, in lower case, whose cached summaries may not hold after the change."""
     if not affects_chains(change.kind, change.before, change.after):
         return set()

@@ -72,31 +72,32 @@ class Intentions:
 
     def _with_key(self, id: str) -> ServiceIntentionsConfigEntry | None:
         keys = self._tables.intentions_by_id.keys(id)
-        found: Any = self._tables.config_entries.rows[keys[0]] if keys else None
-        return found  # type: ignore[no-any-return]
+        entry: Any = self._tables.config_entries.rows[keys[0]] if keys else None
+        return entry  # type: ignore[no-any-return]
 
     def of(self, source: str, destination: str, peer: str = "") -> Intention | None:
         """The intention for exactly these names."""
-        found = _of_entry(self.entry(destination))
+        intentions = _of_entry(self.entry(destination))
         return next(
-            (intention for intention in found if (intention.source_name, intention.source_peer) == (source, peer)), None
+            (intention for intention in intentions if (intention.source_name, intention.source_peer) == (source, peer)),
+            None,
         )
 
     def entry(self, destination: str) -> ServiceIntentionsConfigEntry | None:
         """The entry for exactly this destination."""
-        found: Any = self._entries.get(KIND, destination)
-        return found  # type: ignore[no-any-return]
+        entry: Any = self._entries.get(KIND, destination)
+        return entry  # type: ignore[no-any-return]
 
     def about_destination(self, name: str) -> list[Intention]:
         """All intentions that match a destination, sorted by precedence."""
         entries = [self.entry(destination) for destination in dict.fromkeys((name, ANY))]
-        return _ordered(intention for entry in entries for intention in _of_entry(entry))
+        return _by_precedence(intention for entry in entries for intention in _of_entry(entry))
 
     def about_source(self, name: str) -> list[Intention]:
         """All intentions that match a source, sorted by precedence."""
         keys = {key for source in (name, ANY) for key in self._tables.intentions_by_source.keys(source)}
         entries: list[Any] = [self._tables.config_entries.rows[key] for key in keys]
-        return _ordered(
+        return _by_precedence(
             intention
             for entry in entries
             for intention in _of_entry(entry)
@@ -112,7 +113,7 @@ class Intentions:
         @param default: the decision if no intention matches.
         """
         sources = (source, ANY)
-        found = next(
+        match = next(
             (
                 intention
                 for intention in self.about_destination(destination)
@@ -120,14 +121,14 @@ class Intentions:
             ),
             None,
         )
-        if found is None:
+        if match is None:
             return IntentionDecision(allowed=default, default_allow=default)
         return IntentionDecision(
-            allowed=found.action == "allow" and not found.permissions,
+            allowed=match.action == "allow" and not match.permissions,
             default_allow=default,
-            external_source=(found.meta or {}).get(_EXTERNAL_SOURCE, ""),
-            has_exact=ANY not in (found.source_name, found.destination_name),
-            has_permissions=bool(found.permissions),
+            external_source=(match.meta or {}).get(_EXTERNAL_SOURCE, ""),
+            has_exact=ANY not in (match.source_name, match.destination_name),
+            has_permissions=bool(match.permissions),
         )
 
     # ---- writing ----
@@ -204,7 +205,7 @@ def _of_entry(entry: Any) -> list[Intention]:
 
 
 def _intention(entry: ServiceIntentionsConfigEntry, source: SourceIntention) -> Intention:
-    found = Intention(
+    intention = Intention(
         action=source.action,
         create_index=entry.create_index,
         created_at=source.legacy_create_time or NO_TIME,
@@ -224,7 +225,7 @@ def _intention(entry: ServiceIntentionsConfigEntry, source: SourceIntention) -> 
         source_type=source.type,
         updated_at=source.legacy_update_time or NO_TIME,
     )
-    return replace(found, hash=_hash(found)) if found.id else found
+    return replace(intention, hash=_hash(intention)) if intention.id else intention
 
 
 def _hash(intention: Intention) -> bytes:
@@ -250,7 +251,7 @@ def _hash(intention: Intention) -> bytes:
     return digest.digest()
 
 
-def _ordered(found: Iterable[Intention]) -> list[Intention]:
+def _by_precedence(found: Iterable[Intention]) -> list[Intention]:
     return sorted(found, key=precedence_order)
 
 

@@ -50,7 +50,9 @@ def service_neighbours(store: Store, name: str, kind: str, default_allow: bool) 
     downstreams = dict.fromkeys((*_downstreams(tables, name), *_gateways_before(tables, name)), _REGISTERED)
 
     def decide(source: str, destination: str) -> IntentionDecision:
-        return store.intentions.decision(_spelled(tables, source), _spelled(tables, destination), default_allow)
+        return store.intentions.decision(
+            _registered_name(tables, source), _registered_name(tables, destination), default_allow
+        )
 
     if any(_reaches_all(service) for service in own):
         _add_allowed(upstreams, _reachable(tables), name, lambda other: decide(name, other))
@@ -67,7 +69,7 @@ def service_neighbours(store: Store, name: str, kind: str, default_allow: bool) 
     )
 
 
-def _spelled(tables: Tables, name: str) -> str:
+def _registered_name(tables: Tables, name: str) -> str:
     """The registered spelling of a service's name, which intentions use."""
     keys = tables.services_by_name.keys(name.lower())
     return tables.services.rows[keys[0]].service if keys else name
@@ -165,12 +167,12 @@ def _add_allowed(
 
 def _instances(catalog: Catalog, names: Iterable[str]) -> tuple[CheckServiceNode, ...]:
     """The instances of services and of their proxies."""
-    found: dict[tuple[str, str], CheckServiceNode] = {}
+    instances: dict[tuple[str, str], CheckServiceNode] = {}
     for name in names:
         for instance in (*catalog.check_service_nodes(name)[1], *catalog.mesh_instances(name)[1]):
             assert instance.node is not None and instance.service is not None
-            found[instance.node.node, instance.service.id] = instance
-    return tuple([found[key] for key in sorted(found)])
+            instances[instance.node.node, instance.service.id] = instance
+    return tuple([instances[key] for key in sorted(instances)])
 
 
 _UNDECIDED = IntentionDecision()
@@ -184,11 +186,11 @@ def _summaries(
     """Summaries of services by name, each with the source of the relation. Names are case-insensitive."""
     known = {name.lower(): source for name, source in (sources or {}).items()}
     decided = {name.lower(): decision for name, decision in (decisions or {}).items()}
-    shown = [
+    summaries = [
         summary.summary(
             TopologySummary, intention=decided.get(summary.name.lower(), _UNDECIDED), source=known[summary.name.lower()]
         )
         for summary in summarize(instances or ()).values()
         if summary.kind in _SHOWN_KINDS and summary.name.lower() in known
     ]
-    return tuple(sorted(shown, key=lambda summary: summary.name))  # type: ignore[arg-type]
+    return tuple(sorted(summaries, key=lambda summary: summary.name))  # type: ignore[arg-type]

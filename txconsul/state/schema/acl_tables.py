@@ -67,13 +67,13 @@ class ACLTables:
             "acl-policies", journal, indexes=(self.policies_by_name,), touches=_touching("acl-policies")
         )
         self.roles_by_name: Index[str, ACLRole] = Index(lambda key, role: (role.name.lower(),))
-        self.roles_by_policy: Index[str, ACLRole] = Index(lambda key, role: _linked(role.policies))
+        self.roles_by_policy: Index[str, ACLRole] = Index(lambda key, role: _link_ids(role.policies))
         self.roles: Table[str, ACLRole] = Table(
             "acl-roles", journal, indexes=(self.roles_by_name, self.roles_by_policy), touches=_touching("acl-roles")
         )
         self.tokens_by_accessor: Index[str, ACLToken] = Index(lambda key, token: (digits(token.accessor_id),))
-        self.tokens_by_policy: Index[str, ACLToken] = Index(lambda key, token: _linked(token.policies))
-        self.tokens_by_role: Index[str, ACLToken] = Index(lambda key, token: _linked(token.roles))
+        self.tokens_by_policy: Index[str, ACLToken] = Index(lambda key, token: _link_ids(token.policies))
+        self.tokens_by_role: Index[str, ACLToken] = Index(lambda key, token: _link_ids(token.roles))
         self.tokens_by_auth_method: Index[str, ACLToken] = Index(
             lambda key, token: (token.auth_method.lower(),) if token.auth_method else ()
         )
@@ -115,7 +115,7 @@ def _touching(name: str) -> Callable[[str, object, object], tuple[Key, ...]]:
     return lambda key, before, after: touched
 
 
-def _linked(links: Iterable[ACLLink] | None) -> tuple[str, ...]:
+def _link_ids(links: Iterable[ACLLink] | None) -> tuple[str, ...]:
     return tuple(dict.fromkeys([digits(link.id) for link in links or ()]))
 
 

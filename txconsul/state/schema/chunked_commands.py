@@ -41,15 +41,15 @@ def read_extensions(extensions: bytes) -> tuple[int, int, int]:
 
     @raise InvalidRequest: invalid extensions.
     """
-    found = {1: 0, 2: 0, 3: 0}
+    values = {1: 0, 2: 0, 3: 0}
     position = 0
     while position < len(extensions):
         key, position = _varint(extensions, position)
         field, kind = key >> 3, key & 7
         if kind == _VARINT:
             value, position = _varint(extensions, position)
-            if field in found:
-                found[field] = value
+            if field in values:
+                values[field] = value
         elif kind == _BYTES:
             size, position = _varint(extensions, position)
             position += size
@@ -59,7 +59,7 @@ def read_extensions(extensions: bytes) -> tuple[int, int, int]:
             raise InvalidRequest(f"error unmarshaling chunk info: wire type {kind}")
     if position != len(extensions):
         raise InvalidRequest("error unmarshaling chunk info: it is cut short")
-    return found[1], found[2], found[3]
+    return values[1], values[2], values[3]
 
 
 def _varint(data: bytes, position: int) -> tuple[int, int]:

@@ -160,19 +160,19 @@ class Gateways:
         """The services that a wildcard of this kind of gateway includes: name in lower case -> original name."""
         tables = self._tables
         listed = "typical" if kind == TERMINATING else "connect-enabled"
-        found = {}
+        links = {}
         by_kind: Any = tables.services_by_kind_and_name
         for key in by_kind.names():
             if key[0] == listed and self._is_led_to(kind, key[1]):
                 service = tables.services.rows[by_kind.keys(key)[0]]
                 proxied = service.kind == "connect-proxy"
-                found[key[1]] = service.proxy.destination_service_name if proxied else service.service
+                links[key[1]] = service.proxy.destination_service_name if proxied else service.service
         if kind == TERMINATING:
             for key in tables.config_entries_by_kind.keys("service-defaults"):
                 entry: Any = tables.config_entries.rows[key]
                 if entry.destination is not None:
-                    found.setdefault(key[1], entry.name)
-        return dict(sorted(found.items()))
+                    links.setdefault(key[1], entry.name)
+        return dict(sorted(links.items()))
 
     def _is_led_to(self, kind: str, service: str) -> bool:
         """Whether a wildcard includes this service."""

@@ -53,10 +53,10 @@ class ServiceTags:
         """C{name -> tags}, sorted by name; the tags without duplicates, in the order of the instances."""
         for name in [*self._changed]:
             self._renew(name)
-        shown = self._shown
+        tags_by_name = self._shown
         if self._names is None:
-            self._names = sorted(shown)
-        return {name: shown[name] for name in self._names}
+            self._names = sorted(tags_by_name)
+        return {name: tags_by_name[name] for name in self._names}
 
     def _renew(self, name: str) -> None:
         for _ in self._renewing(name):
@@ -72,18 +72,18 @@ class ServiceTags:
         self._changed.remove(name)
         tags: dict[str, dict[str, None]] = {}
         for place, (_, service) in enumerate(self._services.of_name(name), 1):
-            found = tags.get(service.service)
-            if found is None:
-                found = tags[service.service] = {}
+            service_tags = tags.get(service.service)
+            if service_tags is None:
+                service_tags = tags[service.service] = {}
             if service.tags:
-                found.update(dict.fromkeys(service.tags))
+                service_tags.update(dict.fromkeys(service.tags))
             if place % STEP_ROWS == 0:
                 yield
-        before, shown = self._spellings.pop(name, []), self._shown
+        before, tags_by_name = self._spellings.pop(name, []), self._shown
         for spelling in before:
-            del shown[spelling]
+            del tags_by_name[spelling]
         if tags:
             self._spellings[name] = list(tags)
-            shown.update((spelling, list(found)) for spelling, found in tags.items())
+            tags_by_name.update((spelling, list(service_tags)) for spelling, service_tags in tags.items())
         if before != list(tags):
             self._names = None

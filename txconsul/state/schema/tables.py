@@ -335,7 +335,7 @@ class Tables:
         yield ("node", key)
         yield ("node-services", key)
         for service in self._services_on(key):
-            yield from self._whole_answers_with(service)
+            yield from self._instance_keys(service)
 
     def _check_touched(self, key: Pair, before: HealthCheck | None, after: HealthCheck | None) -> Iterator[Key]:
         yield ("table", "checks")
@@ -349,10 +349,10 @@ class Tables:
                     yield ("service-checks", check.service_name.lower())
                     instance = self.services.rows.get((key[0], check.service_id.lower()))
                     if instance is not None:
-                        yield from self._health_answers_with(instance)
+                        yield from self._health_keys(instance)
                 else:
                     for service in self._services_on(key[0]):
-                        yield from self._health_answers_with(service)
+                        yield from self._health_keys(service)
 
     def _service_touched(self, key: Pair, before: NodeService | None, after: NodeService | None) -> Iterator[Key]:
         yield ("table", "services")
@@ -367,9 +367,9 @@ class Tables:
                     )
         for service in (before, after):
             if service is not None:
-                yield from self._whole_answers_with(service)
+                yield from self._instance_keys(service)
 
-    def _health_answers_with(self, service: NodeService) -> Iterator[Key]:
+    def _health_keys(self, service: NodeService) -> Iterator[Key]:
         """
         The answers that include an instance's checks: those about its own name, and about the services that it makes
         reachable in the mesh.
@@ -380,7 +380,7 @@ class Tables:
         for name in self.mesh_names(service):
             yield ("mesh", name)
 
-    def _whole_answers_with(self, service: NodeService) -> Iterator[Key]:
+    def _instance_keys(self, service: NodeService) -> Iterator[Key]:
         """The answers that include an instance and its node."""
         name = service.service.lower()
         yield ("service", name)
@@ -409,8 +409,8 @@ class Tables:
         own = (name.lower(),) if name else ()
         if not self.gateways_by_service:
             return own
-        outside = not name and not service.kind and (TERMINATING, ANY) in self.gateways_by_service
-        names = {*own, *self.gateways.services(service.service), *([service.service.lower()] if outside else [])}
+        is_external = not name and not service.kind and (TERMINATING, ANY) in self.gateways_by_service
+        names = {*own, *self.gateways.services(service.service), *([service.service.lower()] if is_external else [])}
         return sorted(names)  # sorted, so that all servers do the same in the same order
 
     def can_reach(self, name: str) -> bool:

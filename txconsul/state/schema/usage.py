@@ -40,9 +40,9 @@ class Usage:
 
 
 def _classes(service: NodeService) -> list[str]:
-    found = [service.kind] if service.kind else []
+    classes = [service.kind] if service.kind else []
     if service.connect.native:
-        found.append(_NATIVE)
+        classes.append(_NATIVE)
     if not service.kind and service.service != _CONSUL:
-        found.append(BILLABLE)
-    return found
+        classes.append(BILLABLE)
+    return classes

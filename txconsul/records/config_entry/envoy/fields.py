@@ -117,12 +117,12 @@ class Message(NamedTuple):
 
 @cache
 def _messages() -> dict[str, Message]:
-    found = {}
+    messages = {}
     for line in _FIELDS.strip().splitlines():
         name, _, fields = line.partition(":")
         typed = [field.split() for field in fields.split(",")]
-        found[name.rpartition(".")[2]] = Message(name, {field: (of or ["string"])[0] for field, *of in typed})
-    return found
+        messages[name.rpartition(".")[2]] = Message(name, {field: (of or ["string"])[0] for field, *of in typed})
+    return messages
 
 
 def message(name: str) -> Message | None:

@@ -71,27 +71,27 @@ def _try(patch: Patch, debug: bool) -> None:
     chosen = patch.resource_filter
     if chosen == ResourceFilter():
         raise _Wrong("field ResourceFilter is required")
-    _known("ResourceType", chosen.resource_type, RESOURCES)
-    _known("TrafficDirection", chosen.traffic_direction, ("inbound", "outbound"))
+    _check_choice("ResourceType", chosen.resource_type, RESOURCES)
+    _check_choice("TrafficDirection", chosen.traffic_direction, ("inbound", "outbound"))
     if chosen.services and chosen.traffic_direction != "outbound":
         raise _Wrong(
             'patch contains non-empty ResourceFilter.Services but ResourceFilter.TrafficDirection is not "outbound"'
         )
     if any(not service.name for service in chosen.services):
         raise _Wrong("service name is required")
-    _known("Op", patch.op, ("add", "remove"))
+    _check_choice("Op", patch.op, ("add", "remove"))
     if patch.value is not None and patch.op == "remove":
         raise _Wrong("field Value is not supported for remove operation")
     resource = message(RESOURCES[chosen.resource_type])
     assert resource is not None
     if patch.path in ("", "/"):
-        raise _Wrong(f"non-empty, non-root Path is required;\n{_listed(resource, debug)}")
+        raise _Wrong(f"non-empty, non-root Path is required;\n{_format_field_names(resource, debug)}")
     field, type_ = _field_at(resource, patch.path, debug)
     if patch.op == "add":
         _check_value(type_, patch.value, field, debug)
 
 
-def _known(field: str, value: str, known: Iterable[str]) -> None:
+def _check_choice(field: str, value: str, known: Iterable[str]) -> None:
     if not value:
         raise _Wrong(f"field {field} is required")
     if value not in known:
@@ -129,20 +129,20 @@ def _type_of(within: Message | None, name: str, debug: bool) -> str:
     if within is None:
         return ""
     if name not in within.fields:
-        raise _Wrong(f"no match for field '{name}'!\n{_listed(within, debug)}")
+        raise _Wrong(f"no match for field '{name}'!\n{_format_field_names(within, debug)}")
     return within.fields[name]
 
 
-def _listed(holder: Message, debug: bool) -> str:
+def _format_field_names(holder: Message, debug: bool) -> str:
     names = list(holder.fields)
-    shown = names if debug else names[:_SHOWN_FIELDS]
-    more = len(names) > len(shown)
+    listed_names = names if debug else names[:_SHOWN_FIELDS]
+    more = len(names) > len(listed_names)
     end = (
         f"First {_SHOWN_FIELDS} fields for this message included, configure with `Debug = true` to print all."
         if more
         else ""
     )
-    return f"available {holder.name} fields:\n" + "".join(f"{name}\n" for name in shown) + end
+    return f"available {holder.name} fields:\n" + "".join(f"{name}\n" for name in listed_names) + end
 
 
 def _check_value(type_: str, value: Any, field: str, debug: bool) -> None:
