@@ -83,7 +83,7 @@ class Agent(MultiService):
     One agent, as a Twisted service.
 
     @ivar delegate: its role in the datacenter, server or client.
-    @ivar door: gets all its requests, through the rate limits; C{context} is the server context behind it.
+    @ivar door: gets all its requests, through the rate limits; C{context} is what the door needs.
     @ivar pools: its gossip pools.
     @ivar tls: the TLS settings for connections to servers.
     @ivar routing: the servers that it can call.
@@ -190,7 +190,6 @@ class Agent(MultiService):
         self.catalog = self._make_catalog_sync()
         self._user_events = self._make_user_events()
         self.context.agent = self._make_context()
-        self.context.acl_default_allow = self._configuration.acl.default_policy == "allow"
         self._api = self._make_api()
         self.listeners = self._make_listeners()
         if acl.sends_tokens:
@@ -267,6 +266,7 @@ class Agent(MultiService):
             self.routing,
             self.context,
             self._environment.wall_ns,
+            consensus=self.server.consensus if self._configuration.server else None,
             certificates=self._own_certificates,
             refused=self.catalog.anti_entropy.refused,
             syncs=self.server.consensus.recent_syncs if self._configuration.server else lambda seconds: (),
@@ -428,7 +428,7 @@ class Agent(MultiService):
                 self._clock,
                 self.context.authorizer,
             ),
-            server=self.context,
+            server=self.server.context if configuration.server else None,
             tls=self.tls,
             grpc_tls=self._grpc_tls,
             metrics=self._telemetry.metrics,

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from twisted.application.service import MultiService
-from twisted.internet.defer import Deferred, fail
+from twisted.internet.defer import Deferred
 
 from txconsul.agent import reloading
 from txconsul.agent.configuration.agent_configuration import Configuration
@@ -22,49 +22,19 @@ from txconsul.agent.requests.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.requests.routing import Routing
 from txconsul.door.agent_context import Facts
 from txconsul.door.dispatcher import Door
-from txconsul.door.leader_context import LeaderContext
+from txconsul.door.door_context import DoorContext
 from txconsul.door.request_routing import AgentStatus
 from txconsul.door.retries import RequestForwarder
-from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.methods import METHODS
-from txconsul.errors import NoKnownServers
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
-from txconsul.language.duration import SECOND
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.query import Context
-from txconsul.records.raft.log import Configuration as Group
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.serf.outputs import Event, MemberEvent
 from txconsul.serf.server_members import server_of
 from txconsul.state.store import Store
-
-
-class _NoConsensus:
-    """Stands for Raft and snapshots in a client agent, which has neither. No request reaches its methods."""
-
-    leader_id = leader_address = obstacle = ""
-    configuration = Group()
-    last_index = 0
-
-    def _refuse(self, *_: object) -> Deferred[Any]:
-        """Only servers do this."""
-        return fail(NoKnownServers())
-
-    propose = verify = remove = transfer_leadership = save = restore = _refuse
-
-    def lease_valid(self) -> bool:
-        """A client is never the leader."""
-        return False
-
-    def last_contact(self) -> float | None:
-        """A client has no contact with the leader."""
-        return None
-
-    def stats(self) -> dict[str, str]:
-        """Empty: a client has no Raft."""
-        return {}
 
 
 class ClientDelegate(MultiService):
@@ -93,33 +63,22 @@ class ClientDelegate(MultiService):
         self._datacenter = configuration.datacenter
         self._acl = "enabled" if configuration.acl.enabled else "disabled"
         self.ready: Deferred[None] = Deferred()
-        no_consensus = _NoConsensus()
 
         def ask(method: str, request: Any, context: Context) -> Any:
             return self.door.call(method, request, context)
 
-        self.context = ServerContext(
+        self.context = DoorContext(
             status=AgentStatus(configuration.datacenter, False, False, False, False),
             ask=ask,
             store=Store(),
-            consensus=no_consensus,
             clock=network.clock,
             rng=outside.fork_random(),
-            leader=LeaderContext(
-                network.clock.seconds,
-                outside.new_id,
-                int(configuration.session_ttl_min * SECOND),
-                configuration.datacenter,
-                wall=outside.wall_ns,
-            ),
             default_query_time=configuration.default_query_time,
             max_query_time=configuration.max_query_time,
             hold_timeout=configuration.performance.rpc_hold_timeout,
-            node_name=lambda id: "",
             facts=facts,
-            snapshots=no_consensus,
             own_name=configuration.node_name,
-            position=None if configuration.disable_coordinates else ORIGIN,
+            initial_position=None if configuration.disable_coordinates else ORIGIN,
             metrics=metrics,
             forwarder=forwarder,
             other_datacenters=routing.other_datacenters,
@@ -134,6 +93,7 @@ class ClientDelegate(MultiService):
             )
             if configuration.acl.enabled
             else None,
+            acl_default_allow=configuration.acl.default_policy == "allow",
         )
         self.door = Door(self.context, METHODS)
         self.gates = RateLimiters(configuration, self.door, network.clock.seconds, metrics)

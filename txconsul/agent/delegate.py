@@ -14,7 +14,7 @@ from twisted.internet.defer import Deferred
 from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.reloading import Part as ReloadedPart
 from txconsul.door.dispatcher import Door
-from txconsul.door.server_context import ServerContext
+from txconsul.door.door_context import DoorContext
 from txconsul.gossip.pool import GossipPool
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.catalog.nodes import RegisterRequest
@@ -28,13 +28,13 @@ class Delegate(Protocol):
 
     @ivar door: runs every request.
     @ivar gates: the rate limits in front of it, for all requests but the cluster's internal ones.
-    @ivar context: the server context that its requests run in.
+    @ivar context: the context that its requests run in.
     @ivar ready: fires when the servers of the datacenter can be called for the first time.
     """
 
     door: Door
     gates: RateLimiters
-    context: ServerContext
+    context: DoorContext
     ready: Deferred[None]
 
     def on_event(self, pool: GossipPool, event: Event) -> None:

@@ -21,6 +21,7 @@ from txconsul.language.duration import SECOND
 
 if TYPE_CHECKING:
     from txconsul.door.cached_reads import Found
+    from txconsul.door.door_context import DoorContext
     from txconsul.door.server_context import ServerContext
     from txconsul.records.query import Context
 
@@ -215,7 +216,7 @@ class AgentQuery:
 
     def __init__(
         self,
-        server: ServerContext,
+        server: DoorContext,
         seconds: float,
         watch: Callable[[Callable[[], object]], Callable[[], None]],
         read: Callable[[], Any],

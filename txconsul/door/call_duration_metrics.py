@@ -12,8 +12,8 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.python.failure import Failure
 
 from txconsul.door.dispatcher import Door
+from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import Endpoint
-from txconsul.door.server_context import ServerContext
 from txconsul.metrics.instruments import Sample
 from txconsul.records.query import ITSELF, Context
 
@@ -24,11 +24,11 @@ CALL = "rpc.server.call"
 class MeasuredDoor(Door):
     """A L{Door} that also measures its calls."""
 
-    def __init__(self, server: ServerContext, methods: dict[str, Endpoint]) -> None:
-        super().__init__(server, methods)
+    def __init__(self, context: DoorContext, methods: dict[str, Endpoint]) -> None:
+        super().__init__(context, methods)
         self._kinds = {name: "write" if endpoint.writes else "read" for name, endpoint in methods.items()}
         self._calls: dict[tuple[str, bool, bool, bool], Sample] = {}
-        server.metrics.sample(CALL)
+        context.metrics.sample(CALL)
 
     def call(self, method: str, request: Any, context: Context) -> Any:
         """See L{Door.call}."""
@@ -45,12 +45,12 @@ class MeasuredDoor(Door):
     def _called(self, result: Any, method: str, context: Context, began: float) -> Any:
         if method in self._kinds:  # clients can send any other name
             failed = isinstance(result, Failure) and not result.check(CancelledError)
-            key = method, failed, context is ITSELF, self.server.status.is_leader
+            key = method, failed, context is ITSELF, self.context.status.is_leader
             (self._calls.get(key) or self._sample(*key)).add((self._seconds() - began) * 1000)
         return result
 
     def _sample(self, method: str, failed: bool, internal: bool, leads: bool) -> Sample:
-        sample = self._calls[method, failed, internal, leads] = self.server.metrics.sample(
+        sample = self._calls[method, failed, internal, leads] = self.context.metrics.sample(
             CALL,
             method=method,
             errored=str(failed).lower(),

@@ -20,11 +20,12 @@ from zope.interface import implementer
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.blocking_query import BlockingQuery
 from txconsul.door.cached_reads import Found
+from txconsul.door.door_context import SLICE_SECONDS, DoorContext
 from txconsul.door.method_registry import Answer, Endpoint, NoCommit, Read, Rule, ServerMethod, Write
 from txconsul.door.request_metrics import RequestMetrics, measured
 from txconsul.door.request_routing import Destination, place
 from txconsul.door.retries import Retry, blocking_seconds, may_repeat
-from txconsul.door.server_context import SLICE_SECONDS, ServerContext
+from txconsul.door.server_context import ServerContext
 from txconsul.driver import TimeSlicer
 from txconsul.errors import (
     InvalidRequest,
@@ -59,24 +60,27 @@ _ACL_KEYS = (table("acl-tokens"), table("acl-policies"), table("acl-roles"))
 @implementer(ICaller)
 class Door:
     """
-    The door of one server.
+    The door of one agent, server or client.
 
     @param methods: every method by its name.
     @ivar counts: the metrics of the door.
     @ivar asked: the number of calls of each method.
     """
 
-    def __init__(self, server: ServerContext, methods: dict[str, Endpoint]) -> None:
-        self.server = server
+    def __init__(self, context: DoorContext, methods: dict[str, Endpoint]) -> None:
+        self.context = context
+        if isinstance(context, ServerContext):
+            #: For reads and writes of the state. A client agent forwards them all.
+            self._server = context
         self._methods = methods = dict(methods)
         self._waiting: list[Deferred[None]] = []
-        self.counts = RequestMetrics(server.metrics, methods)
+        self.counts = RequestMetrics(context.metrics, methods)
         self.asked = self.counts.asked
         self._queries = self.counts.queries
         self._timers = self.counts.timers
-        self._seconds = server.clock.seconds
+        self._seconds = context.clock.seconds
         #: The long work of forwarded calls does not wait behind that of this agent's own clients.
-        self._forwarded_slices = TimeSlicer(server.clock, SLICE_SECONDS)
+        self._forwarded_slices = TimeSlicer(context.clock, SLICE_SECONDS)
         for name, timer in self._timers.items():
             endpoint = methods[name]
             if isinstance(endpoint, Read):
@@ -107,15 +111,15 @@ class Door:
             endpoint = self._methods[method]
             touching: Iterable[Key] | None = None
             if isinstance(endpoint, Read):
-                touching = endpoint.watch_keys(self.server.store, request)
+                touching = endpoint.watch_keys(self.context.store, request)
             elif isinstance(endpoint, ServerMethod) and endpoint.watch is not None:
-                touching = endpoint.watch(self.server, request)
+                touching = endpoint.watch(self.context, request)
             if touching is None:
                 return None
             keys.extend(touching)
-        if self.server.token_resolver is not None:
+        if self.context.token_resolver is not None:
             keys.extend(_ACL_KEYS)
-        watches = self.server.store.watches
+        watches = self.context.store.watches
         wait = watches.wait(keys, callback)
         return lambda: watches.cancel(wait)
 
@@ -131,32 +135,32 @@ class Door:
 
     def close(self) -> None:
         """The server stops: blocking queries are answered at once, and no new ones wait."""
-        self.server.closing = True
+        self.context.closing = True
         self.leader_changed()
-        self.server.store.watches.wake_all()
-        if self.server.kv_events is not None:
-            self.server.kv_events.wake_all()
+        self.context.store.watches.wake_all()
+        if isinstance(self.context, ServerContext) and self.context.kv_events is not None:
+            self.context.kv_events.wake_all()
 
     # ---- placing ----
 
     def _place(self, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None) -> Any:
-        if endpoint.redirect is not None and self.server.status.is_server:
-            directed = endpoint.redirect(request, self.server)
+        if endpoint.redirect is not None and self.context.status.is_server:
+            directed = endpoint.redirect(request, self.context)
             if directed is not request:  # it must not be forwarded as it came
                 request, context = directed, Context(token=context.token, source=context.source)
         stale = endpoint.rule is _READ and request.options.allow_stale
         if stale and request.options.max_stale_duration and type(context) is not Relayed and endpoint.group.max_stale:
             return self._fresh_enough(endpoint, request, context, retry)
         if endpoint.rule is _PRIMARY:
-            request = replace(request, datacenter=self.server.primary)
-        where = place(endpoint.rule, request.datacenter, stale, self.server.status)
+            request = replace(request, datacenter=self.context.primary)
+        where = place(endpoint.rule, request.datacenter, stale, self.context.status)
         if where is _HERE:
             try:
                 if isinstance(endpoint, Write):
                     return self._write(endpoint, request, context, retry)
                 if isinstance(endpoint, Read) or endpoint.rule is _READ:
                     return self._read(endpoint, request, context, retry)
-                return self._timed(endpoint, request, self.server.authorize(context, endpoint))
+                return self._timed(endpoint, request, self.context.authorize(context, endpoint))
             except _NOT_YET:
                 return self._try_again(Failure(), endpoint, request, context, retry)
         return self._forward(endpoint, request, context, retry, where)
@@ -173,14 +177,14 @@ class Door:
         self, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None, where: Destination
     ) -> Any:
         """Forward a request. The caller gets the answer as if the method had run here."""
-        forwarder = self.server.forwarder
+        forwarder = self.context.forwarder
         if forwarder is None:
             if where is Destination.DATACENTER:
                 raise NoPathToDatacenter()
             return self._hold(endpoint, request, context, retry)
         if where is Destination.NOWHERE:
             return self._hold(endpoint, request, context, retry)
-        if where is Destination.DATACENTER and context.token and not self.server.status.caught_up:
+        if where is Destination.DATACENTER and context.token and not self.context.status.caught_up:
             return self._hold(
                 endpoint, request, context, retry
             )  # it is not known yet whether the token exists only here
@@ -197,7 +201,7 @@ class Door:
         return answer.addErrback(self._not_answered, endpoint, request, context, retry, where, began)
 
     def _is_local(self, secret: str) -> bool:
-        token = self.server.store.tables.acl.tokens.rows.get(secret)
+        token = self.context.store.tables.acl.tokens.rows.get(secret)
         return token is not None and token.local
 
     def _not_answered(
@@ -211,7 +215,7 @@ class Door:
         began: float,
     ) -> Any:
         """Try again after a pause, or as soon as there is another leader, if the request may be repeated."""
-        server = self.server
+        server = self.context
         if isinstance(failure.value, NoKnownServers) and server.clock.seconds() < server.searching_until:
             retry = retry or Retry(server.searching_until, server.hold_timeout)
             return self._hold(endpoint, request, context, retry, failure)
@@ -256,13 +260,13 @@ class Door:
 
         @param failure: why a first attempt failed. Then the request is also tried again after a pause.
         """
-        server, clock = self.server, self.server.clock
+        server, clock = self.context, self.context.clock
         now = clock.seconds()
         if retry is None:
             retry = Retry(now + server.hold_timeout, server.hold_timeout)
         if server.closing:
             raise NoLeader()
-        obstacle = server.consensus.obstacle
+        obstacle = self._obstacle()
         if obstacle and type(context) is Relayed:
             raise self._no_leader()  # another server may be able to answer
         if now >= retry.until:
@@ -291,8 +295,12 @@ class Door:
         answer: Deferred[Any] = led.addCallbacks(woken, given_up)  # type: ignore[assignment]
         return answer
 
+    def _obstacle(self) -> str:
+        """Why this server can neither lead nor apply entries; empty if it can, and in a client agent."""
+        return self.context.consensus.obstacle if isinstance(self.context, ServerContext) else ""
+
     def _no_leader(self) -> NoLeader:
-        obstacle = self.server.consensus.obstacle
+        obstacle = self._obstacle()
         return NoLeader(f"{NoLeader.text}: {obstacle}" if obstacle else None)
 
     def _paused(self, led: Deferred[None]) -> None:
@@ -306,10 +314,10 @@ class Door:
         Read when the state here is as fresh as the request wants; forward the request if this server is no longer the
         leader.
         """
-        if not self.server.status.caught_up:  # only this server can answer it, but not yet
+        if not self.context.status.caught_up:  # only this server can answer it, but not yet
             raise NotCaughtUp()
         options = request.options
-        consensus = self.server.consensus
+        consensus = self._server.consensus
         if options.require_consistent or not (options.allow_stale or consensus.lease_valid()):
             began = self._seconds()
             waiting = consensus.verify()
@@ -317,7 +325,7 @@ class Door:
                 self.counts.consistent_reads.add((self._seconds() - began) * 1000)
             else:
                 waiting.addCallback(self._measured, self.counts.consistent_reads, began)
-                waiting.addTimeout(self.server.hold_timeout, self.server.clock, _not_ready)
+                waiting.addTimeout(self._server.hold_timeout, self._server.clock, _not_ready)
                 arguments = (endpoint, request, context, retry)
                 return waiting.addCallbacks(self._verified, self._not_verified, arguments, {}, arguments)
         return self._evaluate(endpoint, request, context)
@@ -338,10 +346,10 @@ class Door:
         return self._hold(endpoint, request, context, retry, failure)
 
     def _evaluate(self, endpoint: Read | ServerMethod, request: Any, context: Context) -> Any:
-        authorizer = self.server.authorize(context, endpoint)
+        authorizer = self._server.authorize(context, endpoint)
         if isinstance(endpoint, ServerMethod):
             return self._timed(endpoint, request, authorizer)
-        server = self.server
+        server = self._server
         work = self._forwarded_slices.result if type(context) is Relayed else None
         found: Any = server.views.read(endpoint, request, authorizer, work)
         if type(found) is Deferred:
@@ -365,7 +373,7 @@ class Door:
     def _timed(self, endpoint: ServerMethod, request: Any, authorizer: Authorizer) -> Any:
         """Run a server method, and measure it if it has a timer."""
         began = self._seconds()
-        answer = endpoint.function(self.server, request, authorizer)
+        answer = endpoint.function(self.context, request, authorizer)
         timer = self._timers.get(endpoint.name)
         if type(answer) is Deferred:
             return answer.addCallback(self._measured, timer, began)
@@ -374,9 +382,9 @@ class Door:
     # ---- writing ----
 
     def _write(self, endpoint: Write, request: Any, context: Context, retry: Retry | None) -> Any:
-        server = self.server
+        server = self._server
         began = self._seconds()
-        authorizer = self.server.authorize(context, endpoint)
+        authorizer = self._server.authorize(context, endpoint)
         asked = endpoint, request, context, retry
         prepared = endpoint.function(server.store, request, authorizer, server.leader)
         if type(prepared) is GeneratorType:
@@ -390,7 +398,7 @@ class Door:
     ) -> Any:
         if type(prepared) is NoCommit:
             return prepared.value
-        server, endpoint = self.server, asked[0]
+        server, endpoint = self._server, asked[0]
         if endpoint.before is not None and (commands := endpoint.before(server.store, prepared)):
             return self._propose_first(commands, asked)
         done = server.consensus.propose(encode_command(endpoint.command, prepared), prepared)
@@ -414,7 +422,7 @@ class Door:
         self, commands: list[tuple[Command, Any]], asked: tuple[Write, Any, Context, Retry | None]
     ) -> Deferred[Any]:
         """Commit a part of a write, and then place it again. It goes on if the caller cancels the request."""
-        propose = self.server.consensus.propose
+        propose = self._server.consensus.propose
         proposals = [propose(encode_command(command, record), record) for command, record in commands]
         committed = gatherResults(proposals, consumeErrors=True)
         committed.addCallbacks(
@@ -426,8 +434,8 @@ class Door:
 
     def _record_pending(self, command: object, proposal: Deferred[Any]) -> Deferred[Any]:
         """Keep a command among the pending writes until it has a result, also if the caller cancels the request."""
-        pending = self.server.leader.pending
-        entries = [] if proposal.called else pending.add(self.server.store, command)
+        pending = self._server.leader.pending
+        entries = [] if proposal.called else pending.add(self._server.store, command)
         if not entries:
             return proposal
 
@@ -440,7 +448,7 @@ class Door:
         return done
 
     def _slices(self, context: Context) -> TimeSlicer:
-        return self._forwarded_slices if type(context) is Relayed else self.server.slices
+        return self._forwarded_slices if type(context) is Relayed else self._server.slices
 
     def _measured(self, result: Any, timer: Sample | None, began: float) -> Any:
         if timer is not None:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer, TokenAuthorizer
+from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import Rows, Rule, read, server
 from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import filters as acl_filters
@@ -302,7 +303,7 @@ def catalog_overview(server: ServerContext, request: DCSpecificRequest, authoriz
 
 
 @server("UI.MayReadMetrics", DCSpecificRequest, Rule.AGENT)
-def may_read_metrics(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> None:
+def may_read_metrics(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> None:
     """Refuse a token that may not read every node and service, because metrics show all of them."""
     for resource in ("node", "service"):
         if isinstance(authorizer, TokenAuthorizer) and not authorizer.decision.may_every("read", resource):
@@ -310,7 +311,7 @@ def may_read_metrics(server: ServerContext, request: DCSpecificRequest, authoriz
 
 
 @server("UI.Versions", DCSpecificRequest, Rule.AGENT, checks_token=False)
-def versions(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, str]:
+def versions(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, str]:
     """The version of Consul at each address, from the gossip pool."""
     members = [*(server.facts.members(True) or ()), *(server.facts.members() or ())]
     return {

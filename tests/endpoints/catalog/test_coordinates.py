@@ -128,7 +128,7 @@ class UpdateTests(SynchronousTestCase):
 
     def test_switchedOff(self) -> None:
         """A server with disabled coordinates accepts none."""
-        self.near.served.context.position = None
+        self.near.served.context.initial_position = None
         error = self.assertRaises(TxconsulError, self.update, "n1", at(1))
         self.assertEqual(str(error), "Coordinates are disabled")
 
@@ -281,5 +281,5 @@ class DatacentersTests(SynchronousTestCase):
         pools: Any = SimpleNamespace(places=lambda: found, position=None)
         server.agent = AgentContext(pools=pools)
         self.assertEqual(near.ask("Coordinate.ListDatacenters", DCSpecificRequest()), found)
-        server.position = None
+        server.initial_position = None
         self.assertEqual(near.ask("Coordinate.ListDatacenters", DCSpecificRequest()), [])

@@ -21,7 +21,8 @@ from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.introspection.host_info import DiskUsage
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.routing import Routing
-from txconsul.door.server_context import ServerContext
+from txconsul.door.door_context import DoorContext
+from txconsul.door.server_context import Consensus
 from txconsul.errors import NO_SPACE, RemoteError, Unreachable
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND
@@ -78,15 +79,17 @@ class Examiner:
         dialer: Dialer,
         pools: Pools,
         routing: Routing,
-        context: ServerContext,
+        context: DoorContext,
         wall_ns: Callable[[], int],
         *,
+        consensus: Consensus | None,
         certificates: Certificates,
         refused: Mapping[str, str],
         syncs: Callable[[float], Sequence[float]],
         disk_usage: DiskUsage,
     ) -> None:
         """
+        @param consensus: None in a client agent.
         @param certificates: those of this agent that nothing renews by itself.
         @param refused: see L{AgentReport}.
         @param syncs: how long each sync of the Raft log took that ended in so many last seconds.
@@ -97,6 +100,7 @@ class Examiner:
         self._pools = pools
         self._routing = routing
         self._context = context
+        self._consensus = consensus
         self._wall_ns = wall_ns
         self._certificates = certificates
         self._refused = refused
@@ -112,19 +116,19 @@ class Examiner:
     async def _report(self) -> AgentReport:
         closed = await self._closed_ports()
         space = await self._disk_usage.measure() or {"free": 0, "total": 0}
-        context, configuration = self._context, self._configuration
-        group = context.consensus.configuration.servers
+        consensus, configuration = self._consensus, self._configuration
+        group = () if consensus is None else consensus.configuration.servers
         syncs = self._syncs(_SYNC_AGE_SECONDS)
         own = next((server for server in self._servers() if server.name == configuration.node_name), None)
         return AgentReport(
             node=configuration.node_name,
             address=own.address if own is not None else "",
             time=self._wall_ns(),
-            leader=context.consensus.leader_address,
+            leader="" if consensus is None else consensus.leader_address,
             voters=tuple([server.address for server in group if server.suffrage == Suffrage.VOTER]),
             syncs=len(syncs),
             sync_time=int(median_high(syncs) * SECOND) if syncs else 0,
-            disk_full=context.consensus.obstacle == NO_SPACE,
+            disk_full=consensus is not None and consensus.obstacle == NO_SPACE,
             disk_free=space["free"],
             disk_total=space["total"],
             certificates=tuple([_life(name, one) for name, one in self._certificates()] + self._authority()),

@@ -69,7 +69,7 @@ class Listeners:
         *,
         dns_door: IDoor,
         proxies: ProxySources,
-        server: ServerContext,
+        server: ServerContext | None,
         tls: InternalTLS,
         grpc_tls: GRPCTLSPort,
         metrics: Metrics,
@@ -79,7 +79,7 @@ class Listeners:
         """
         @param dns_door: handles the queries of the DNS server.
         @param proxies: the data for the xDS server.
-        @param server: has the certificate authority, if this is a server.
+        @param server: has the certificate authority; None in a client agent.
         @param tls: has the certificate that the servers issued for this client.
         @param grpc_tls: the port for Envoys with TLS.
         @param log: the clients that follow the log.
@@ -123,7 +123,7 @@ class Listeners:
             await self._ports.listen("HTTP", address, http)
         if config.https_addresses:
             self._https = HTTPSOptions(config, self._tls.given)
-            if config.server and config.connect.enabled and not config.tls.https.cert_file:
+            if self._server is not None and config.connect.enabled and not config.tls.https.cert_file:
                 self._https_renewal = ServerCertificateRenewal(self._server, self._outside.now_utc, self._https.use)
                 self._https_renewal.startService()
             secure = wrap(self._https, http, self._network.clock)

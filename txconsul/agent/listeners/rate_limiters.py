@@ -24,7 +24,7 @@ class RateLimiters:
     def __init__(
         self, configuration: Configuration, door: Door, seconds: Callable[[], float], metrics: Metrics
     ) -> None:
-        server = door.server
+        server = door.context
         self._calls = ClientRateLimit(METHODS, seconds, metrics)
         self._requests = ServerRateLimits(METHODS, lambda: server.status.is_leader, seconds, metrics)
         self.own = RateLimiter(door, (self._calls, self._requests))

@@ -14,8 +14,8 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
+from txconsul.door.door_context import SLICE_SECONDS
 from txconsul.door.long_reads import Steps
-from txconsul.door.server_context import SLICE_SECONDS
 from txconsul.driver import Alarm, TimeSlicer
 
 #: A shorter list is freed at once.

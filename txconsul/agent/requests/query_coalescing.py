@@ -20,11 +20,11 @@ from txconsul.caching.single_flight import CancelQuery, Deliver, DeliverError, S
 from txconsul.codec.gomsgpack import encode
 from txconsul.door.blocking_query import bounded_seconds
 from txconsul.door.cached_reads import View
+from txconsul.door.door_context import SLICE_SECONDS
 from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import Answer, Read
 from txconsul.door.request_routing import Destination
 from txconsul.door.retries import RequestForwarder, blocking_seconds
-from txconsul.door.server_context import SLICE_SECONDS
 from txconsul.driver import Driver, TimeSlicer
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import TxconsulError

@@ -37,8 +37,8 @@ from txconsul.agent.tokens import AgentTokens
 from txconsul.door.acl_context import ACLContext
 from txconsul.door.agent_context import Facts
 from txconsul.door.authorizer import TokenResolver
+from txconsul.door.door_context import Ask
 from txconsul.door.retries import RequestForwarder
-from txconsul.door.server_context import Ask
 from txconsul.gossip.pool import GossipPool
 from txconsul.grpc.metrics import GRPCClientMetrics
 from txconsul.interfaces import INetwork
@@ -131,7 +131,8 @@ class ServerDelegate(MultiService):
             MeshTrust(self.server.store, network.clock, tls).setServiceParent(self)
         self.port.setServiceParent(self)
         self.server.setServiceParent(self)
-        self.door, self.context, self.ready = self.server.door, self.server.context, self.server.ready
+        self.door, self.ready = self.server.door, self.server.ready
+        self.context = self.door.context
 
     def _schedule_snapshots(
         self, stores: Stores, network: INetwork, environment: Environment, metrics: Metrics

@@ -13,6 +13,7 @@ from txconsul.agent.server.mesh_and_peering import Mesh
 from txconsul.agent.server.settings import ServerSettings
 from txconsul.consensus import Consensus
 from txconsul.door.dispatcher import Door
+from txconsul.door.server_context import ServerContext
 from txconsul.language.go.time import pack_time
 from txconsul.leader.acl.expiry import ACLExpiry
 from txconsul.leader.acl.initialization import ACLInitialization
@@ -45,6 +46,7 @@ class LeaderDuties(MultiService):
     def __init__(
         self,
         settings: ServerSettings,
+        server: ServerContext,
         door: Door,
         consensus: Consensus,
         autopilot: Autopilot,
@@ -54,7 +56,7 @@ class LeaderDuties(MultiService):
     ) -> None:
         super().__init__()
         self._settings, self._door, self._environment = settings, door, environment
-        server = self._server = door.server
+        self._server = server
         store, clock, datacenter = server.store, server.clock, settings.datacenter
         self.timers = server.leader.timers = SessionTTL(store, door, datacenter, clock, server.metrics)
         positions = server.leader.positions = CoordinateUpdates(consensus.propose, clock, settings.coordinate_period)

@@ -16,7 +16,7 @@ from twisted.internet.interfaces import IReactorTime
 from txconsul.agent.environment import Environment
 from txconsul.agent.server.settings import ServerSettings
 from txconsul.door.acl_context import ACLContext
-from txconsul.door.server_context import Ask
+from txconsul.door.door_context import Ask
 from txconsul.language.go.time import pack_time
 from txconsul.leader.mesh.ca import CertificateAuthority
 from txconsul.leader.mesh.secondary_ca import SecondaryAuthority

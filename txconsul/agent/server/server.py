@@ -32,12 +32,13 @@ from txconsul.door.agent_context import Facts
 from txconsul.door.authorizer import TokenResolver
 from txconsul.door.call_duration_metrics import CALL, MeasuredDoor
 from txconsul.door.dispatcher import Door
+from txconsul.door.door_context import Ask
 from txconsul.door.leader_context import LeaderContext
 from txconsul.door.method_registry import without
 from txconsul.door.new_tokens import NewTokens
 from txconsul.door.request_routing import AgentStatus
 from txconsul.door.retries import RequestForwarder
-from txconsul.door.server_context import Ask, ServerContext
+from txconsul.door.server_context import ServerContext
 from txconsul.door.token_resolver import StateTokenResolver
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints.mesh.ca import ConnectDisabled
@@ -65,7 +66,9 @@ BACKGROUND_SECONDS = 0.005
 class _Machine(MeasuredMachine):
     """The state machine, which also passes lock delays to the leader."""
 
-    leader: LeaderContext
+    def __init__(self, metrics: Metrics, seconds: Callable[[], float], leader: LeaderContext) -> None:
+        super().__init__(metrics, seconds)
+        self.leader = leader
 
     def applied(self, index: int) -> None:
         """Add the lock delays of a batch before any client is woken that could take the lock."""
@@ -122,7 +125,15 @@ class Server(MultiService, Observer):
         group = group or Alone(settings.id, settings.name, settings.address)
         metrics, acl = metrics or Metrics(), acl or ACLContext()
         (stores.counts or LogCounts()).publish(metrics)
-        self.machine = _Machine(metrics, clock.seconds)
+        self.leader = LeaderContext(
+            clock.seconds,
+            environment.new_id,
+            settings.session_ttl_min,
+            settings.datacenter,
+            any_key=settings.any_key,
+            wall=environment.wall_ns,
+        )
+        self.machine = _Machine(metrics, clock.seconds, self.leader)
         self.machine.wrote = environment.wrote
         self._slices = slices = TimeSlicer(clock, BACKGROUND_SECONDS)
         self._postponed: list[IDelayedCall] = []
@@ -146,15 +157,6 @@ class Server(MultiService, Observer):
             releases=group.releases,
             slices=slices,
         )
-        self.leader = LeaderContext(
-            clock.seconds,
-            environment.new_id,
-            settings.session_ttl_min,
-            settings.datacenter,
-            any_key=settings.any_key,
-            wall=environment.wall_ns,
-        )
-        self.machine.leader = self.leader
         self.autopilot = Autopilot(
             self.store, self.consensus, group, settings.autopilot, clock, wall, settings.timing.silence
         )
@@ -169,6 +171,13 @@ class Server(MultiService, Observer):
             clock,
             metrics,
         )
+        kv_events = None
+        if stores.kv_events is not None:
+            recorder = EventRecorder(
+                self.machine, self.consensus, stores, settings.kv_events, environment.wall_ns, clock
+            )
+            recorder.setServiceParent(self)
+            kv_events = recorder.feed
         self.context = ServerContext(
             status=AgentStatus(settings.datacenter, True, False, False, False),
             ask=self._ask,
@@ -185,15 +194,17 @@ class Server(MultiService, Observer):
             snapshots=SnapshotArchives(self.consensus, stores.snapshots, slices, self._restored),
             metrics=metrics,
             own_name=settings.name,
-            position=ORIGIN if settings.coordinates else None,
+            initial_position=ORIGIN if settings.coordinates else None,
             primary=settings.primary,
             autopilot=self.autopilot,
-            authority=self.mesh.authority,
-            peering=self.mesh.tokens,
+            mesh_authority=self.mesh.authority,
+            peering_tokens=self.mesh.tokens,
             forwarder=forwarder,
             other_datacenters=other_datacenters,
             token_resolver=self._make_token_resolver(environment.wall_ns, remote_tokens, metrics),
             acl=acl,
+            acl_default_allow=settings.acl_default_allow,
+            kv_events=kv_events,
         )
         self._new_tokens = NewTokens(self.context)
         methods = METHODS
@@ -202,14 +213,10 @@ class Server(MultiService, Observer):
         if not settings.peering:
             methods = without(methods, "peering", PeeringDisabled)
         self.door = (MeasuredDoor if metrics.reports(CALL) else Door)(self.context, methods)
-        if stores.kv_events is not None:
-            recorder = EventRecorder(
-                self.machine, self.consensus, stores, settings.kv_events, environment.wall_ns, clock
-            )
-            recorder.setServiceParent(self)
-            self.context.kv_events = recorder.feed
         self.autopilot.setServiceParent(self)
-        self.duties = LeaderDuties(settings, self.door, self.consensus, self.autopilot, group, environment, self.mesh)
+        self.duties = LeaderDuties(
+            settings, self.context, self.door, self.consensus, self.autopilot, group, environment, self.mesh
+        )
         RaftSamples(self.consensus, self.machine, environment.busy_seconds, clock, metrics).setServiceParent(self)
         self.ready: Deferred[None] = Deferred()
 

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from txconsul.acl.token_policies import policies_of, synthetic
 from txconsul.door.acl_context import at_tokens, enabled
 from txconsul.door.authorizer import Authorizer
+from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import Answer, Rows, Rule, server
 from txconsul.door.server_context import ServerContext
 from txconsul.door.token_resolver import ACLNotFound
@@ -118,7 +119,7 @@ def replication_status(
 
 
 @server("ACL.TemplatedPolicies", ACLTemplatedPolicyRequest, Rule.AGENT, redirect=enabled)
-def templates(server: ServerContext, request: ACLTemplatedPolicyRequest, authorizer: Authorizer) -> dict[str, Template]:
+def templates(server: DoorContext, request: ACLTemplatedPolicyRequest, authorizer: Authorizer) -> dict[str, Template]:
     """All templated policies, or the one with a name."""
     authorizer.require("read", "acl")
     if not request.name:
@@ -129,7 +130,7 @@ def templates(server: ServerContext, request: ACLTemplatedPolicyRequest, authori
 
 
 @server("ACL.TemplatedPolicyPreview", ACLTemplatedPolicyRequest, Rule.AGENT, redirect=enabled)
-def preview(server: ServerContext, request: ACLTemplatedPolicyRequest, authorizer: Authorizer) -> ACLPolicy:
+def preview(server: DoorContext, request: ACLTemplatedPolicyRequest, authorizer: Authorizer) -> ACLPolicy:
     """The policy that a templated policy stands for."""
     authorizer.require("read", "acl")
     template = TEMPLATES.get(request.name)

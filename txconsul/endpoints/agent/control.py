@@ -16,8 +16,8 @@ from twisted.internet.defer import Deferred
 from txconsul.door import long_reads
 from txconsul.door.agent_context import Pools, needed
 from txconsul.door.authorizer import Authorizer
+from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import LocalAnswer, Rule, server
-from txconsul.door.server_context import ServerContext
 from txconsul.errors import ACLDisabled, InvalidRequest
 from txconsul.metrics.metrics import Exposed
 from txconsul.records.agent import TokenRequest
@@ -26,62 +26,62 @@ from txconsul.records.member import ForceLeaveRequest, JoinRequest, Member
 
 
 @server("Agent.Self", DCSpecificRequest, Rule.AGENT)
-def self_(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, Any]:
+def self_(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, Any]:
     """The agent's configuration and state."""
     authorizer.require("read", "agent", server.own_name)
     return {**server.facts.document(), "Coord": server.position}
 
 
 @server("Agent.Version", DCSpecificRequest, Rule.AGENT, checks_token=False)
-def version(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, str]:
+def version(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, str]:
     """The version of the program. Anyone may read that."""
     return server.facts.version()
 
 
 @server("Agent.Host", DCSpecificRequest, Rule.AGENT)
-async def host(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, Any]:
+async def host(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, Any]:
     """The machine: memory, processors, disk."""
     authorizer.require("read", "operator")
     return await server.facts.host()
 
 
 @server("Agent.Metrics", DCSpecificRequest, Rule.AGENT)
-def metrics(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, Any]:
+def metrics(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, Any]:
     """All metrics."""
     authorizer.require("read", "agent", server.own_name)
     return server.facts.metrics()
 
 
 @server("Agent.ExposedMetrics", DCSpecificRequest, Rule.AGENT)
-def exposed_metrics(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> list[Exposed]:
+def exposed_metrics(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> list[Exposed]:
     """All metrics, for Prometheus."""
     authorizer.require("read", "agent", server.own_name)
     return server.facts.exposed_metrics()
 
 
 @server("Agent.MetricsStream", DCSpecificRequest, Rule.AGENT)
-def metrics_stream(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> Iterator[Any]:
+def metrics_stream(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> Iterator[Any]:
     """All metrics, every ten seconds: a response body that ends when the agent stops."""
     authorizer.require("read", "agent", server.own_name)
     return server.facts.follow_metrics()
 
 
 @server("Agent.Monitor", MonitorRequest, Rule.AGENT)
-def monitor(server: ServerContext, request: MonitorRequest, authorizer: Authorizer) -> Iterator[Any]:
+def monitor(server: DoorContext, request: MonitorRequest, authorizer: Authorizer) -> Iterator[Any]:
     """The log as it is written: a response body that ends when the agent stops."""
     authorizer.require("read", "agent", server.own_name)
     return server.facts.follow_log(request.level, request.json)
 
 
 @server("Agent.Profile", ProfileRequest, Rule.AGENT)
-def profile(server: ServerContext, request: ProfileRequest, authorizer: Authorizer) -> bytes | Deferred[bytes]:
+def profile(server: DoorContext, request: ProfileRequest, authorizer: Authorizer) -> bytes | Deferred[bytes]:
     """A profile of the agent's process."""
     authorizer.require("read", "operator")
     return server.facts.profile(request.name, request.seconds, request.as_text)
 
 
 @server("Agent.Members", MembersRequest, Rule.AGENT)
-def members(server: ServerContext, request: MembersRequest, authorizer: Authorizer) -> Any:
+def members(server: DoorContext, request: MembersRequest, authorizer: Authorizer) -> Any:
     """The members of a gossip pool, as this agent knows them."""
     found = server.facts.members(request.wan)
     if found is None:
@@ -112,7 +112,7 @@ def _member(shown: dict[str, Any]) -> Member:
 # ---- pools ----
 
 
-def _pools(server: ServerContext) -> Pools:
+def _pools(server: DoorContext) -> Pools:
     """@raise InvalidRequest: there is no agent around this server."""
     if server.agent.pools is None:
         raise InvalidRequest("this agent is in no gossip pool")
@@ -120,21 +120,21 @@ def _pools(server: ServerContext) -> Pools:
 
 
 @server("Agent.Join", JoinRequest, Rule.AGENT)
-def join(server: ServerContext, request: JoinRequest, authorizer: Authorizer) -> Deferred[int]:
+def join(server: DoorContext, request: JoinRequest, authorizer: Authorizer) -> Deferred[int]:
     """Join a pool by an address; returns the number of members that answered."""
     authorizer.require("write", "agent", server.own_name)
     return _pools(server).join([request.address], wan=request.wan)
 
 
 @server("Agent.ForceLeave", ForceLeaveRequest, Rule.AGENT)
-def force_leave(server: ServerContext, request: ForceLeaveRequest, authorizer: Authorizer) -> Deferred[None]:
+def force_leave(server: DoorContext, request: ForceLeaveRequest, authorizer: Authorizer) -> Deferred[None]:
     """Remove a failed member; returns when the other members know it."""
     authorizer.require("write", "operator")
     return _pools(server).force_leave(request.node, wan=request.wan, prune=request.prune)
 
 
 @server("Agent.Leave", DCSpecificRequest, Rule.AGENT)
-def leave(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> Any:
+def leave(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> Any:
     """Leave all pools, then stop the agent; returns when it has left."""
     authorizer.require("write", "agent", server.own_name)
     return server.agent.leave()
@@ -144,7 +144,7 @@ def leave(server: ServerContext, request: DCSpecificRequest, authorizer: Authori
 
 
 @server("Agent.Token", TokenRequest, Rule.AGENT)
-def token(server: ServerContext, request: TokenRequest, authorizer: Authorizer) -> Deferred[None] | None:
+def token(server: DoorContext, request: TokenRequest, authorizer: Authorizer) -> Deferred[None] | None:
     """Replace the token for one purpose."""
     if server.token_resolver is None:
         raise ACLDisabled()

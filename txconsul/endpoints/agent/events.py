@@ -21,8 +21,8 @@ from txconsul.codec.gomsgpack import encode_apart
 from txconsul.door.agent_context import EventBuffer, needed
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.blocking_query import AgentQuery, bounded_seconds
+from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import Answer, Rule, server
-from txconsul.door.server_context import ServerContext
 from txconsul.errors import (
     InvalidRequest,
     NoKnownServers,
@@ -53,7 +53,7 @@ _OF_USERS = "consul:event:"
 _ANY_SERVER = QueryOptions(allow_stale=True)
 
 
-def _events(server: ServerContext) -> EventBuffer:
+def _events(server: DoorContext) -> EventBuffer:
     return needed(server.agent.events, "This server holds no events")
 
 
@@ -78,7 +78,7 @@ def _check(event: UserEvent) -> None:
 
 
 @server("Event.Fire", FireRequest, Rule.AGENT)
-def fire(server: ServerContext, request: FireRequest, authorizer: Authorizer) -> Any:
+def fire(server: DoorContext, request: FireRequest, authorizer: Authorizer) -> Any:
     """Create an event and send it; the event, or a Deferred of it."""
     _check(request.event)
     event = msgspec.structs.replace(request.event, id=_events(server).new_id(), version=EVENT_VERSION)
@@ -105,7 +105,7 @@ def fire(server: ServerContext, request: FireRequest, authorizer: Authorizer) ->
 _NOT_ASKED = (NoKnownServers, NoLeader, Unreachable)
 
 
-def _may_spread(server: ServerContext, datacenter: str) -> bool:
+def _may_spread(server: DoorContext, datacenter: str) -> bool:
     """Whether this agent may send an event itself. With ACLs, only servers can check the token."""
     return (
         server.token_resolver is None
@@ -120,14 +120,14 @@ def _plain(error: PermissionDenied) -> PermissionDenied:
 
 
 @server("Internal.EventFire", EventFireRequest, Rule.READ, changes=True, reply=EventFireResponse)
-def event_fire(server: ServerContext, request: EventFireRequest, authorizer: Authorizer) -> Answer:
+def event_fire(server: DoorContext, request: EventFireRequest, authorizer: Authorizer) -> Answer:
     """Send an event to all agents of the datacenter."""
     authorizer.require("write", "event", request.name)
     _spread(server, request)
     return server.answer(0, EventFireResponse())
 
 
-def _spread(server: ServerContext, request: EventFireRequest) -> None:
+def _spread(server: DoorContext, request: EventFireRequest) -> None:
     """@raise InvalidRequest: the event is too long for gossip."""
     pools = needed(server.agent.pools, "This server belongs to no gossip pool")
     try:
@@ -150,7 +150,7 @@ def event_index(id: str) -> int:
     return (whole >> 64) ^ (whole & (1 << 64) - 1)
 
 
-def _listed(server: ServerContext, request: EventListRequest, authorizer: Authorizer) -> Answer:
+def _listed(server: DoorContext, request: EventListRequest, authorizer: Authorizer) -> Answer:
     """The events that the token may read; without any, the index is 1."""
     authorizer = authorizer.for_answer()
     events = authorizer.permitted(
@@ -160,7 +160,7 @@ def _listed(server: ServerContext, request: EventListRequest, authorizer: Author
 
 
 @server("Event.List", EventListRequest, Rule.AGENT)
-def list_(server: ServerContext, request: EventListRequest, authorizer: Authorizer) -> Any:
+def list_(server: DoorContext, request: EventListRequest, authorizer: Authorizer) -> Any:
     """
     The events that the agent keeps, the oldest first.
 

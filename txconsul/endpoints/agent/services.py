@@ -15,8 +15,8 @@ from twisted.internet.defer import Deferred
 from txconsul.door.agent_context import LocalServices, Stored, needed
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.blocking_query import AgentQuery, bounded_seconds
+from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import LocalAnswer, Rule, server
-from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.agent.service_content_hash import content_hash
 from txconsul.errors import NotFound
@@ -46,7 +46,7 @@ _KINDS_WITH_PROXY = frozenset(
 _MAINTENANCE_IDS = ("_node_maintenance", "_service_maintenance:")
 
 
-def _local(server: ServerContext) -> LocalServices:
+def _local(server: DoorContext) -> LocalServices:
     return needed(server.agent.services, "This server runs no services or checks")
 
 
@@ -94,7 +94,7 @@ def _all_shown(kind: type[R], records: tuple[Record, ...] | None) -> tuple[R, ..
 
 
 @server("Agent.Services", LocalRequest, Rule.AGENT)
-def services(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> LocalAnswer:
+def services(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> LocalAnswer:
     """All services of the agent, by ID."""
     authorizer = authorizer.for_answer()
     seen = authorizer.permitted(
@@ -108,7 +108,7 @@ def services(server: ServerContext, request: LocalRequest, authorizer: Authorize
 
 
 @server("Agent.Checks", LocalRequest, Rule.AGENT)
-def checks(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> LocalAnswer:
+def checks(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> LocalAnswer:
     """All checks of the agent, by ID."""
     authorizer = authorizer.for_answer()
     found = dict(authorizer.permitted([*_local(server).checks().items()], _may_see_check))
@@ -124,7 +124,7 @@ def _may_see_check(authorizer: Authorizer, pair: tuple[str, HealthCheck]) -> boo
     return authorizer.may("read", "node", check.node)
 
 
-def _hashed(server: ServerContext, id: str, authorizer: Authorizer) -> AgentService:
+def _hashed(server: DoorContext, id: str, authorizer: Authorizer) -> AgentService:
     found = _local(server).services().get(id)
     if found is None:
         raise NotFound(f"unknown service ID: {id}")
@@ -134,7 +134,7 @@ def _hashed(server: ServerContext, id: str, authorizer: Authorizer) -> AgentServ
 
 
 @server("Agent.Service", LocalRequest, Rule.AGENT)
-def service(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> Any:
+def service(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Any:
     """One service. With a hash, the call returns when the service no longer has that hash, or when the time is up."""
     found = _hashed(server, request.id, authorizer)
     if not request.hash or request.hash != found.content_hash or server.closing:
@@ -197,7 +197,7 @@ def _health(local: LocalServices, datacenter: str, wanted: list[NodeService]) ->
 
 
 @server("Agent.ServiceHealth", LocalRequest, Rule.AGENT)
-def service_health(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> Verdict:
+def service_health(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Verdict:
     """The health of one service, by its ID."""
     local = _local(server)
     wanted = local.services().get(request.id)
@@ -213,7 +213,7 @@ _WORSE = {PASSING: 0, WARNING: 1}
 
 
 @server("Agent.ServicesHealth", LocalRequest, Rule.AGENT)
-def services_health(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> Verdict:
+def services_health(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Verdict:
     """The health of all services with a name; the worst one counts."""
     authorizer.require("read", "service", request.id)
     local = _local(server)
@@ -228,7 +228,7 @@ def services_health(server: ServerContext, request: LocalRequest, authorizer: Au
 # ---- changing ----
 
 
-def _acknowledged(server: ServerContext, stored: Stored) -> Stored:
+def _acknowledged(server: DoorContext, stored: Stored) -> Stored:
     """As in Consul, the response to a change is sent when the data directory and the catalog have it."""
     if stored is None:
         return server.agent.synced()
@@ -236,7 +236,7 @@ def _acknowledged(server: ServerContext, stored: Stored) -> Stored:
 
 
 @server("Agent.RegisterService", RegisterServiceRequest, Rule.AGENT)
-def register_service(server: ServerContext, request: RegisterServiceRequest, authorizer: Authorizer) -> Stored:
+def register_service(server: DoorContext, request: RegisterServiceRequest, authorizer: Authorizer) -> Stored:
     """Register a service."""
     local, definition, replace_checks = _local(server), request.definition, request.replace_existing_checks
     local.permissions.register_service(definition, replace_checks, authorizer, server.authorizer)
@@ -244,7 +244,7 @@ def register_service(server: ServerContext, request: RegisterServiceRequest, aut
 
 
 @server("Agent.DeregisterService", LocalRequest, Rule.AGENT)
-def deregister_service(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> Stored:
+def deregister_service(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Stored:
     """Deregister a service."""
     local = _local(server)
     local.permissions.deregister_service(request.id, authorizer)
@@ -252,7 +252,7 @@ def deregister_service(server: ServerContext, request: LocalRequest, authorizer:
 
 
 @server("Agent.RegisterCheck", RegisterCheckRequest, Rule.AGENT)
-def register_check(server: ServerContext, request: RegisterCheckRequest, authorizer: Authorizer) -> Stored:
+def register_check(server: DoorContext, request: RegisterCheckRequest, authorizer: Authorizer) -> Stored:
     """Register a check."""
     local = _local(server)
     local.permissions.register_check(request.definition, authorizer)
@@ -260,7 +260,7 @@ def register_check(server: ServerContext, request: RegisterCheckRequest, authori
 
 
 @server("Agent.DeregisterCheck", LocalRequest, Rule.AGENT)
-def deregister_check(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> Stored:
+def deregister_check(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Stored:
     """Deregister a check."""
     local = _local(server)
     local.permissions.change_check(request.id, authorizer)
@@ -268,7 +268,7 @@ def deregister_check(server: ServerContext, request: LocalRequest, authorizer: A
 
 
 @server("Agent.UpdateCheck", UpdateCheckRequest, Rule.AGENT)
-def update_check(server: ServerContext, request: UpdateCheckRequest, authorizer: Authorizer) -> Stored:
+def update_check(server: DoorContext, request: UpdateCheckRequest, authorizer: Authorizer) -> Stored:
     """Set the status of a TTL check."""
     local = _local(server)
     local.permissions.change_check(request.check_id, authorizer)
@@ -276,7 +276,7 @@ def update_check(server: ServerContext, request: UpdateCheckRequest, authorizer:
 
 
 @server("Agent.Maintenance", MaintenanceRequest, Rule.AGENT)
-def maintenance(server: ServerContext, request: MaintenanceRequest, authorizer: Authorizer) -> Stored:
+def maintenance(server: DoorContext, request: MaintenanceRequest, authorizer: Authorizer) -> Stored:
     """Enable or disable maintenance mode of a service or of the node."""
     local = _local(server)
     local.permissions.set_maintenance(request.service_id, authorizer)
@@ -288,7 +288,7 @@ def maintenance(server: ServerContext, request: MaintenanceRequest, authorizer: 
 
 
 @server("Agent.Reload", LocalRequest, Rule.AGENT)
-def reload(server: ServerContext, request: LocalRequest, authorizer: Authorizer) -> Deferred[None] | None:
+def reload(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Deferred[None] | None:
     """Reload the configuration."""
     authorizer.require("write", "agent", server.own_name)
     return server.agent.reload()

@@ -19,6 +19,7 @@ from txconsul.caching.entry import CachedType
 from txconsul.door import long_reads
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.cached_reads import Found
+from txconsul.door.door_context import DoorContext
 from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import METHODS, Answer, Read, Rule, server
 from txconsul.door.rtt_sort import distance_of, instance_node
@@ -118,7 +119,7 @@ def execute_remote(
     return _run(server, request.query, request.connect, request.limit, NOWHERE, authorizer)
 
 
-def _watched(server: ServerContext, request: PreparedQueryExecuteRequest) -> tuple[Key, ...] | None:
+def _watched(server: DoorContext, request: PreparedQueryExecuteRequest) -> tuple[Key, ...] | None:
     """What the result here depends on; None if it also depends on the client."""
     queries = table("prepared-queries")
     query = server.store.prepared_queries.resolve(request.query_id_or_name, request.agent.segment)

@@ -14,6 +14,7 @@ from txconsul.caching.entry import CachedType
 from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID, trust_domain
 from txconsul.door.agent_context import needed
 from txconsul.door.authorizer import Authorizer
+from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import Answer, Rule, read, server
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import BadRequest, InvalidRequest, NotYetWritten, Unavailable
@@ -137,7 +138,7 @@ def sign_intermediate(server: ServerContext, request: CASignRequest, authorizer:
 
 
 @server("ConnectCA.Leaf", LeafRequest, Rule.AGENT)
-def leaf(server: ServerContext, request: LeafRequest, authorizer: Authorizer) -> Answer | Deferred[Answer]:
+def leaf(server: DoorContext, request: LeafRequest, authorizer: Authorizer) -> Answer | Deferred[Answer]:
     """
     A service's certificate, with its key. The agent may have it already, and the token may have lost its right since;
     so the right is checked here, too.
@@ -154,7 +155,7 @@ def leaf(server: ServerContext, request: LeafRequest, authorizer: Authorizer) ->
 
 
 @server("AutoEncrypt.Sign", CASignRequest, Rule.AGENT)
-async def sign_first(server: ServerContext, request: CASignRequest, authorizer: Authorizer) -> SignedResponse:
+async def sign_first(server: DoorContext, request: CASignRequest, authorizer: Authorizer) -> SignedResponse:
     """A certificate, and the roots to trust. Any server can be called; the leader signs."""
     if server.agent.introduction is None:
         raise InvalidRequest("AutoEncrypt.AllowTLS must be enabled in order to use this endpoint")

@@ -19,6 +19,7 @@ from txconsul.connect.envoy_validation import validate_permissions
 from txconsul.connect.spiffe import DEFAULT, BadSpiffeID, ServiceID, parse_spiffe_id
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
+from txconsul.door.door_context import DoorContext
 from txconsul.door.leader_context import LeaderContext
 from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import Answer, NoCommit, Rule, read, server, write
@@ -324,7 +325,7 @@ def check(server: ServerContext, request: IntentionQueryRequest, authorizer: Aut
 
 
 @server("Agent.ConnectAuthorize", ConnectAuthorizeRequest, Rule.AGENT)
-def authorize(server: ServerContext, request: ConnectAuthorizeRequest, authorizer: Authorizer) -> Deferred[Answer]:
+def authorize(server: DoorContext, request: ConnectAuthorizeRequest, authorizer: Authorizer) -> Deferred[Answer]:
     """
     Whether the owner of a certificate may connect to a service of this agent. This uses the agent's cached intentions,
     so that the answer comes fast, and also while no server can be reached.
@@ -350,7 +351,7 @@ def authorize(server: ServerContext, request: ConnectAuthorizeRequest, authorize
     return found.addCallback(_authorized, id, server, authorizer)
 
 
-def _authorized(answer: Answer, source: ServiceID, server: ServerContext, authorizer: Authorizer) -> Answer:
+def _authorized(answer: Answer, source: ServiceID, server: DoorContext, authorizer: Authorizer) -> Answer:
     # intentions are for the default namespace: a service with this name in another one does not match
     matches = answer.value[0] if source.namespace == DEFAULT else ()
     found = next(

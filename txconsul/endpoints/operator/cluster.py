@@ -15,6 +15,7 @@ from twisted.python.failure import Failure
 
 from txconsul.door.agent_context import needed
 from txconsul.door.authorizer import Authorizer
+from txconsul.door.door_context import DoorContext
 from txconsul.door.leader_context import LeaderContext
 from txconsul.door.method_registry import Answer, Rule, read, server, write
 from txconsul.door.server_context import ServerContext
@@ -222,7 +223,7 @@ def agent_report(server: ServerContext, request: DCSpecificRequest, authorizer: 
 
 
 @server("Operator.Diagnose", DCSpecificRequest, Rule.AGENT)
-async def diagnose_datacenter(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> Diagnosis:
+async def diagnose_datacenter(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> Diagnosis:
     """What is wrong in the datacenter, as seen from this agent."""
     authorizer.require("read", "operator")
     examination = await needed(server.agent.examiner, _STARTING).examine(authorizer.secret)
@@ -231,7 +232,7 @@ async def diagnose_datacenter(server: ServerContext, request: DCSpecificRequest,
 
 @server("Operator.RequestCounts", RequestCountsRequest, Rule.AGENT)
 def request_counts(
-    server: ServerContext, request: RequestCountsRequest, authorizer: Authorizer
+    server: DoorContext, request: RequestCountsRequest, authorizer: Authorizer
 ) -> Deferred[RequestCounts]:
     """Count the HTTP requests to this agent for some seconds."""
     authorizer.require("read", "operator")

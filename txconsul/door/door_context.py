@@ -1,0 +1,116 @@
+"""
+What the door needs in every agent, server or client: to place a request, to check its token, and to read.
+
+L{txconsul.door.server_context.ServerContext} adds what only a server has.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from random import Random
+from typing import Any
+
+from twisted.internet.interfaces import IReactorTime
+
+from txconsul.door.agent_context import AgentContext, Facts
+from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenResolver
+from txconsul.door.cached_reads import View, Views
+from txconsul.door.method_registry import Answer, Endpoint
+from txconsul.door.request_routing import AgentStatus
+from txconsul.door.retries import RequestForwarder
+from txconsul.driver import TimeSlicer
+from txconsul.metrics.metrics import Metrics
+from txconsul.records.catalog.coordinates import Position
+from txconsul.records.query import ITSELF, Context
+from txconsul.serf.coordinate import ORIGIN
+from txconsul.state.store import Store
+
+#: Seconds for all long reads together, in one turn of the reactor.
+SLICE_SECONDS = 0.004
+
+#: Calls a method of the door: C{(method, request, context)}; see L{ICaller.call<txconsul.interfaces.ICaller.call>}.
+Ask = Callable[[str, Any, Context], Any]
+
+
+#: While ACLs are disabled and C{acl.default_policy} is C{deny}: all requests are permitted, but a connection in the
+#: mesh needs an intention.
+_ONLY_INTENTIONS_DENY = Authorizer()
+_ONLY_INTENTIONS_DENY.default = False
+
+
+@dataclass(kw_only=True, eq=False, repr=False)
+class DoorContext:
+    """
+    What every agent has. Methods that run in the agent itself (C{Rule.AGENT}) may use only this.
+
+    @ivar status: replaced when the role changes.
+    @ivar ask: calls a method of the door around this context.
+    @ivar store: the state. It stays empty in a client agent.
+    @ivar default_query_time: seconds that a blocking query waits by default; C{max_query_time}: at most.
+    @ivar hold_timeout: seconds that a request waits for a leader (Consul's C{rpc_hold_timeout}).
+    @ivar own_name: the name of this agent's node.
+    @ivar initial_position: the network coordinate until gossip has one; None if C{disable_coordinates} is set.
+    @ivar metrics: the agent's metrics.
+    @ivar primary: the name of the primary datacenter; empty in that datacenter, and for clients.
+    @ivar forwarder: the way to other servers; None if there are none.
+    @ivar other_datacenters: returns the names of the other datacenters, the nearest first.
+    @ivar token_resolver: finds the permissions of a token; None while ACLs are disabled.
+    @ivar acl_default_allow: whether C{acl.default_policy} is C{allow}. For intentions it counts also while ACLs are
+        disabled.
+    @ivar agent: the other parts of the agent. They use the door, so this is set when the agent is complete.
+    @ivar slices: runs long reads in time slices.
+    @ivar views: the cached values of reads.
+    @ivar closing: the agent stops: no blocking query may wait.
+    @ivar searching_until: until then, a client agent that has just started may not have found its servers yet, and
+        requests wait for them.
+    @ivar blocking: the number of blocking queries that wait.
+    """
+
+    status: AgentStatus
+    ask: Ask
+    store: Store
+    clock: IReactorTime
+    rng: Random
+    default_query_time: float
+    max_query_time: float
+    hold_timeout: float
+    facts: Facts
+    own_name: str = ""
+    initial_position: Position | None = field(default_factory=lambda: ORIGIN)
+    metrics: Metrics = field(default_factory=Metrics)
+    primary: str = ""
+    forwarder: RequestForwarder | None = None
+    other_datacenters: Callable[[], list[str]] = list
+    token_resolver: TokenResolver | None = None
+    acl_default_allow: bool = True
+
+    def __post_init__(self) -> None:
+        self.agent = AgentContext()
+        self.slices = TimeSlicer(self.clock, SLICE_SECONDS)
+        self.views = Views(self.store, self.slices)
+        self.closing = False
+        self.searching_until = 0.0
+        self.blocking = 0
+
+    @property
+    def position(self) -> Position | None:
+        """The network coordinate of this agent; None if C{disable_coordinates} is set."""
+        if self.initial_position is None or self.agent.pools is None:
+            return self.initial_position
+        return self.agent.pools.position or self.initial_position
+
+    def authorizer(self, token: str) -> Authorizer:
+        """The permissions of a token. @raise PermissionDenied: there is no such token."""
+        authorizer = ALLOW_ALL if self.token_resolver is None else self.token_resolver.authorizer(token)
+        return _ONLY_INTENTIONS_DENY if authorizer is ALLOW_ALL and not self.acl_default_allow else authorizer
+
+    def authorize(self, context: Context, endpoint: Endpoint) -> Authorizer:
+        """What the token of a request permits. @raise PermissionDenied: there is no such token, and it matters."""
+        if context is ITSELF or not endpoint.checks_token:
+            return ALLOW_ALL
+        return self.authorizer(context.token)
+
+    def answer(self, index: int, value: Any, view: View | None = None, hidden: bool = False) -> Answer:
+        """The response to a read. Its index is at least 1."""
+        return Answer(index or 1, value, 0.0, self.status.leader_known, view, None, False, hidden)
