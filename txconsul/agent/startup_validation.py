@@ -25,7 +25,7 @@ from txconsul.agent.listeners.dns import dns_settings
 from txconsul.agent.local.check_settings import check_environment, check_limits
 from txconsul.agent.local.config_file_definitions import configured as configured_definitions
 from txconsul.agent.local.persistence import DefinitionFiles
-from txconsul.agent.local.running_checks import vet_check
+from txconsul.agent.local.running_checks import validate_check
 from txconsul.agent.logs.file import log_path
 from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.unsupported_settings import check
@@ -107,7 +107,7 @@ def _definitions(configuration: Configuration, network: INetwork, warn: Callable
         configuration.services,
         configuration.checks,
         {kept.service.id for kept in registered},
-        lambda check: vet_check(check, around, limits, configured=True),
+        lambda check: validate_check(check, around, limits, configured=True),
         warn,
     )
 
