@@ -98,7 +98,9 @@ def configuration(inputs: ConfigSnapshot) -> Configuration:
 
 def generated(inputs: ConfigSnapshot) -> dict[str, dict[str, Any]]:
     """Return all resources, as Envoy decodes them. @raise AssertionError: Envoy would refuse one."""
-    found = configuration(inputs).resources
+    result = configuration(inputs)
+    assert "internal error" not in repr(result), result
+    found = result.resources
     broken = [one for url, some in found.items() for data in some.values() for one in broken_rules(url, data)]
     assert not broken, broken
     return {url: {name: envoy_reads(url, data) for name, data in some.items()} for url, some in found.items()}

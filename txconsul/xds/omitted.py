@@ -11,7 +11,11 @@ T = TypeVar("T")
 
 
 class Omitted(NamedTuple):
-    """Stands for a resource, or a part of one, that Envoy does not get. @ivar why: for the log."""
+    """
+    Stands for a resource, or a part of one, that Envoy does not get.
+
+    @ivar why: for the log.
+    """
 
     why: str
 
@@ -23,13 +27,19 @@ ResourceSteps = Iterator[Resource | None]
 
 
 def omitted_on_error(build: Callable[P, T]) -> Callable[P, T | Omitted]:
-    """Decorate a function that builds a resource from configured values, which may be invalid in any way."""
+    """
+    Decorate a function that builds a resource from configured values, which may be invalid.
+
+    A fault of ours also costs only that resource, since it must not hold back new intentions. It is logged as ours.
+    """
 
     @wraps(build)
-    def guarded(*arguments: P.args, **keywords: P.kwargs) -> T | Omitted:
+    def wrapper(*arguments: P.args, **keywords: P.kwargs) -> T | Omitted:
         try:
             return build(*arguments, **keywords)
-        except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError) as error:
+        except (ArithmeticError, LookupError, ValueError) as error:
             return Omitted(f"invalid value: {error}")
+        except (AttributeError, TypeError) as error:
+            return Omitted(f"internal error in {build.__module__}.{build.__name__}: {error!r}")
 
-    return guarded
+    return wrapper
