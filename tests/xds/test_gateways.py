@@ -35,7 +35,7 @@ from txconsul.records.mesh.virtual_ip import ServiceName
 from txconsul.records.peering import PeerTrust
 from txconsul.xds.config_snapshot import ConfigSnapshot, IngressPort, LinkedService, PeeredService
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
-from txconsul.xds.listeners import believed
+from txconsul.xds.listeners import trusted_peers
 from txconsul.xds.unsupported_listeners import asks_for_tls
 
 EXT = "ext.default.dc1.internal.t.consul"
@@ -315,7 +315,7 @@ class PeerTests(SynchronousTestCase):
             replace(one, name="three", root_pems=("OTHER",)),
         )
         for peers, wanted in (((one,), ["one"]), ((one, pretenders[0]), ["one"]), ((one, pretenders[1]), [])):
-            self.assertEqual([peer.name for peer in believed(replace(known(), peers=peers))], wanted)
+            self.assertEqual([peer.name for peer in trusted_peers(replace(known(), peers=peers))], wanted)
 
     def test_gateway(self) -> None:
         """A mesh gateway has the names by which peers connect to exported services."""

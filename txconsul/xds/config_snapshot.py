@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode
@@ -28,7 +28,7 @@ class PeeredService(Record, frozen=True):
     """
 
     upstream: Upstream
-    instances: tuple[CheckServiceNode, ...]
+    instances: Sequence[CheckServiceNode]
     trust: PeerTrust
 
     @property
@@ -50,7 +50,7 @@ class UpstreamTarget(Record, frozen=True):
 
     upstream: Upstream
     chain: CompiledDiscoveryChain
-    instances: dict[str, tuple[CheckServiceNode, ...]]
+    instances: dict[str, Sequence[CheckServiceNode]]
     peered: dict[str, PeeredService] = {}
 
     @property
@@ -91,7 +91,7 @@ class LinkedService(Record, frozen=True):
     intentions: tuple[Intention, ...]
     protocol: str
     resolver: ServiceResolverConfigEntry
-    instances: dict[str, tuple[CheckServiceNode, ...]]
+    instances: dict[str, Sequence[CheckServiceNode]]
 
 
 class ConfigSnapshot(Record, frozen=True):
@@ -125,8 +125,8 @@ class ConfigSnapshot(Record, frozen=True):
     refused: tuple[str, ...] = ()
     peered: tuple[PeeredService, ...] = ()
     peers: tuple[PeerTrust, ...] = ()
-    behind: dict[str, tuple[CheckServiceNode, ...]] = {}
-    gateways: dict[str, tuple[CheckServiceNode, ...]] = {}
+    behind: dict[str, Sequence[CheckServiceNode]] = {}
+    gateways: dict[str, Sequence[CheckServiceNode]] = {}
 
     @property
     def looks_up_all_names(self) -> bool:

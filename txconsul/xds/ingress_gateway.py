@@ -16,7 +16,7 @@ from txconsul.xds.bind_addresses import gateway_addresses
 from txconsul.xds.config_snapshot import ConfigSnapshot, IngressPort
 from txconsul.xds.endpoints import address
 from txconsul.xds.envoy_protobuf import encoded
-from txconsul.xds.listeners import listener, routed, way_to
+from txconsul.xds.listeners import http_proxy_filter, listener, upstream_listener
 from txconsul.xds.omitted import Omitted, Resource, omitted_on_error
 from txconsul.xds.routes import changed_headers, routes_to, upstream_routes
 from txconsul.xds.unsupported_listeners import OUTBOUND, why_entrance_closed
@@ -46,10 +46,10 @@ def _listeners_at(host: str, entrance: IngressPort) -> Iterator[Resource]:
         yield name, Omitted("the address is empty")
     elif protocol == "tcp":
         for _, reached in entrance.services:
-            yield way_to(replace(reached, upstream=replace(reached.upstream, local_bind_address=host)))
+            yield upstream_listener(replace(reached, upstream=replace(reached.upstream, local_bind_address=host)))
     else:
-        leads = routed(str(port), f"ingress_upstream_{port}", protocol)
-        yield name, listener(name, address(host, port), [{"filters": [leads]}], OUTBOUND)
+        proxy_filter = http_proxy_filter(str(port), f"ingress_upstream_{port}", protocol)
+        yield name, listener(name, address(host, port), [{"filters": [proxy_filter]}], OUTBOUND)
 
 
 def routes(inputs: ConfigSnapshot) -> Iterator[Resource]:

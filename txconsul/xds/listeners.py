@@ -30,7 +30,7 @@ from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INBOUND, OUTBOU
 
 #: The beginning of the name of a sidecar's listener for the mesh.
 PUBLIC = "public_listener"
-_ODD = re.compile("[^a-zA-Z0-9]+")
+_NOT_ALPHANUMERIC = re.compile("[^a-zA-Z0-9]+")
 #: A cluster that never exists.
 _NOWHERE = "nowhere"
 _UPGRADES = [{"upgrade_type": "websocket"}]
@@ -41,7 +41,7 @@ _UNDERSCORES = {
     "DROP_HEADER": {"headers_with_underscores_action": "DROP_HEADER"},
 }
 #: Headers with the client's certificate.
-_WHO = {
+_CLIENT_CERT_HEADERS = {
     "forward_client_cert_details": "APPEND_FORWARD",
     "set_current_client_cert_details": {
         "subject": {"value": True},
@@ -72,12 +72,14 @@ def listeners(inputs: ConfigSnapshot) -> Iterator[Resource]:
     if inputs.service.port:
         yield (PUBLIC, Omitted(DEFAULTS_UNKNOWN)) if inputs.lacks_defaults else _public(inputs)
     for path in proxy.expose.paths or ():
-        name = f"exposed_path_{_ODD.sub('', path.path)}:{default_host(inputs.service)}:{path.listener_port}"
-        yield name, Omitted(DEFAULTS_UNKNOWN) if inputs.lacks_defaults else _exposed(inputs, name, path)
+        name = (
+            f"exposed_path_{_NOT_ALPHANUMERIC.sub('', path.path)}:{default_host(inputs.service)}:{path.listener_port}"
+        )
+        yield name, Omitted(DEFAULTS_UNKNOWN) if inputs.lacks_defaults else _exposed_path_listener(inputs, name, path)
     for reached in inputs.reached:
-        name, made = way_to(reached)
+        name, message = upstream_listener(reached)
         why = why_closed(proxy, OUTBOUND, reached.chain.protocol)
-        yield name, Omitted(why) if why else made
+        yield name, Omitted(why) if why else message
     for peered in inputs.peered:
         if peered.meta is not None:
             name = f"{upstream_name(peered.upstream)}:{shown_address(peered.upstream)}"
@@ -105,7 +107,7 @@ def _public_listener(inputs: ConfigSnapshot, name: str, where: dict[str, Any]) -
         return Omitted(why)
     timeouts = {"timeout": config.local_request_timeout, "idle_timeout": config.local_idle_timeout}
     action = {"cluster": LOCAL, **{key: nanoseconds(time) for key, time in timeouts.items() if time is not None}}
-    chain = guarded(inputs, inputs.leaf, inputs.intentions, config.protocol, action, PUBLIC)
+    chain = inbound_filter_chain(inputs, inputs.leaf, inputs.intentions, config.protocol, action, PUBLIC)
     if config.max_inbound_connections:
         limit = {
             "stat_prefix": "inbound_connection_limit",
@@ -115,7 +117,7 @@ def _public_listener(inputs: ConfigSnapshot, name: str, where: dict[str, Any]) -
     return listener(name, where, [chain], INBOUND)
 
 
-def guarded(
+def inbound_filter_chain(
     inputs: ConfigSnapshot,
     leaf: IssuedCert,
     intentions: Sequence[Intention],
@@ -131,7 +133,7 @@ def guarded(
     @return: Envoy's C{FilterChain}.
     """
     is_http = protocol in HTTP_LIKE
-    peers = [peer for peer in believed(inputs) if leaf.service in peer.services]
+    peers = [peer for peer in trusted_peers(inputs) if leaf.service in peer.services]
     allowed = rules(
         intentions,
         inputs.roots.trust_domain,
@@ -140,11 +142,11 @@ def guarded(
         peers={peer.name: peer.trust_domain for peer in peers},
     )
     if is_http:
-        filters = [_served(inputs.mesh.http or MeshHTTPConfig(), allowed, protocol, action, prefix)]
+        filters = [_inbound_http_filter(inputs.mesh.http or MeshHTTPConfig(), allowed, protocol, action, prefix)]
         protocols: tuple[str, ...] = ("h2", "http/1.1") if protocol != "http" else ("http/1.1",)
     else:
         filters = [_filter("network.rbac", "NetworkRBAC", rules=allowed, stat_prefix="connect_authz")]
-        filters.append(passed_on(prefix, action["cluster"]))
+        filters.append(tcp_proxy_filter(prefix, action["cluster"]))
         protocols = ()
     context = typed(
         "DownstreamTlsContext",
@@ -156,7 +158,7 @@ def guarded(
     return {"filters": filters, "transport_socket": {"name": "tls", "typed_config": context}}
 
 
-def believed(inputs: ConfigSnapshot) -> list[PeerTrust]:
+def trusted_peers(inputs: ConfigSnapshot) -> list[PeerTrust]:
     """
     The peers whose trust domain is unique. A peer with the trust domain of this cluster or of another peer could
     impersonate their services. Peers that have not sent their roots yet are left out, too.
@@ -171,23 +173,25 @@ def _trust(roots: IndexedCARoots, peers: Sequence[PeerTrust]) -> dict[str, Any]:
     if not peers:
         return trust_in(own)
     bundles = {roots.trust_domain: own, **{peer.trust_domain: peer.root_pems for peer in peers}}
-    domains = [{"name": name, "trust_bundle": {"inline_string": bundle(some)}} for name, some in bundles.items()]
+    domains = [{"name": name, "trust_bundle": {"inline_string": bundle(pems)}} for name, pems in bundles.items()]
     validator = typed("SpiffeValidator", trust_domains=domains)
     return {"custom_validator_config": {"name": "envoy.tls.cert_validator.spiffe", "typed_config": validator}}
 
 
 @omitted_on_error
-def _exposed(inputs: ConfigSnapshot, name: str, path: ExposePath) -> bytes | Omitted:
+def _exposed_path_listener(inputs: ConfigSnapshot, name: str, path: ExposePath) -> bytes | Omitted:
     """A listener for one path of the program that any client may request, such as a health check."""
     route = {"match": {"path": path.path}, "route": {"cluster": behind(path, inputs.service.proxy)}}
-    served = _filter(
+    http_filter = _filter(
         "network.http_connection_manager",
         "HttpConnectionManager",
         stat_prefix=name.partition(":")[0],
         route_config=_single_route(name, route),
         http_filters=[_ROUTER],
     )
-    return listener(name, address(default_host(inputs.service), path.listener_port), [{"filters": [served]}], INBOUND)
+    return listener(
+        name, address(default_host(inputs.service), path.listener_port), [{"filters": [http_filter]}], INBOUND
+    )
 
 
 def _single_route(name: str, route: dict[str, Any]) -> dict[str, Any]:
@@ -236,7 +240,7 @@ def usable_server_names(names: Iterable[str]) -> list[str]:
     return sorted({name.lower(): name for name in sorted(names) if "*" not in name}.values())
 
 
-def _served(
+def _inbound_http_filter(
     mesh: MeshHTTPConfig, allowed: dict[str, Any], protocol: str, action: dict[str, Any], prefix: str
 ) -> dict[str, Any]:
     """The HTTP filters for a program, with the client's certificate in a header; as in Consul, not for gRPC."""
@@ -247,7 +251,7 @@ def _served(
         stat_prefix=prefix,
         route_config=_single_route(prefix, {"match": {"prefix": "/"}, "route": action}),
         http_filters=_http_filters(protocol, _filter("http.rbac", "HttpRBAC", rules=allowed)),
-        **({} if protocol == "grpc" or mesh.sanitize_x_forwarded_client_cert else _WHO),
+        **({} if protocol == "grpc" or mesh.sanitize_x_forwarded_client_cert else _CLIENT_CERT_HEADERS),
         upgrade_configs=_UPGRADES,
         normalize_path={"value": not rules.insecure_disable_path_normalization},
         merge_slashes=rules.merge_slashes,
@@ -263,24 +267,24 @@ def _http_filters(protocol: str, *first: dict[str, Any]) -> list[dict[str, Any]]
 # ---- outbound ----
 
 
-def way_to(reached: UpstreamTarget) -> Resource:
+def upstream_listener(reached: UpstreamTarget) -> Resource:
     """The listener for an upstream, with its name."""
     name = f"{reached.name}:{shown_address(reached.upstream)}"
-    return name, _upstream_listener(name, reached)
+    return name, _encode_upstream_listener(name, reached)
 
 
 @omitted_on_error
-def _upstream_listener(name: str, reached: UpstreamTarget) -> bytes | Omitted:
+def _encode_upstream_listener(name: str, reached: UpstreamTarget) -> bytes | Omitted:
     chain = reached.chain
     prefix = f"upstream.{chain.service_name}.{chain.namespace}.{chain.partition}.{chain.datacenter}"
     if chain.protocol in HTTP_LIKE:
-        leads = routed(reached.name, prefix, chain.protocol)
+        proxy_filter = http_proxy_filter(reached.name, prefix, chain.protocol)
     else:
         resolver = (chain.nodes or {})[chain.start_node].resolver
         if resolver is None:
             return Omitted(f"the protocol {chain.protocol} cannot be routed or split")
-        leads = passed_on(prefix, end_of(reached, resolver.target))
-    return listener(name, upstream_address(reached.upstream), [{"filters": [leads]}], OUTBOUND)
+        proxy_filter = tcp_proxy_filter(prefix, end_of(reached, resolver.target))
+    return listener(name, upstream_address(reached.upstream), [{"filters": [proxy_filter]}], OUTBOUND)
 
 
 @omitted_on_error
@@ -289,7 +293,7 @@ def _peer_listener(name: str, peered: PeeredService, protocol: str) -> bytes | O
     prefix = f"upstream_peered.{upstream.destination_name}.default.{upstream.destination_peer}"
     if protocol in HTTP_LIKE:
         route = {"match": {"prefix": "/"}, "route": {"cluster": cluster}}
-        leads = _filter(
+        proxy_filter = _filter(
             "network.http_connection_manager",
             "HttpConnectionManager",
             stat_prefix=prefix,
@@ -298,21 +302,21 @@ def _peer_listener(name: str, peered: PeeredService, protocol: str) -> bytes | O
             upgrade_configs=_UPGRADES,
         )
     else:
-        leads = passed_on(prefix, cluster)
-    return listener(name, upstream_address(upstream), [{"filters": [leads]}], OUTBOUND)
+        proxy_filter = tcp_proxy_filter(prefix, cluster)
+    return listener(name, upstream_address(upstream), [{"filters": [proxy_filter]}], OUTBOUND)
 
 
-def passed_on(prefix: str, cluster: str = _NOWHERE) -> dict[str, Any]:
+def tcp_proxy_filter(prefix: str, cluster: str = _NOWHERE) -> dict[str, Any]:
     """A TCP proxy. By default it closes connections, so that a client still sees an open port."""
     return _filter("network.tcp_proxy", "TcpProxy", stat_prefix=prefix, cluster=cluster)
 
 
-def passed_on_by_name(prefix: str) -> list[dict[str, Any]]:
+def sni_proxy_filters(prefix: str) -> list[dict[str, Any]]:
     """A TCP proxy to the cluster with the server name (SNI)."""
-    return [_filter("network.sni_cluster", "SniCluster"), passed_on(prefix)]
+    return [_filter("network.sni_cluster", "SniCluster"), tcp_proxy_filter(prefix)]
 
 
-def routed(name: str, prefix: str, protocol: str) -> dict[str, Any]:
+def http_proxy_filter(name: str, prefix: str, protocol: str) -> dict[str, Any]:
     """An HTTP proxy with the routes of this name."""
     return _filter(
         "network.http_connection_manager",

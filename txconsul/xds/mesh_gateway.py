@@ -7,7 +7,7 @@ Source: Consul's documentation of mesh gateways; Envoy's API reference.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from txconsul.connect.sni import exported_name, name_within
@@ -16,7 +16,7 @@ from txconsul.xds.bind_addresses import HostPort, gateway_addresses
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.endpoints import address, instances, waits, where
 from txconsul.xds.envoy_protobuf import encoded
-from txconsul.xds.listeners import listener, passed_on, passed_on_by_name, usable_server_names
+from txconsul.xds.listeners import listener, sni_proxy_filters, tcp_proxy_filter, usable_server_names
 from txconsul.xds.omitted import Omitted, Resource, ResourceSteps, omitted_on_error
 
 
@@ -26,7 +26,7 @@ def _far(inputs: ConfigSnapshot) -> dict[str, str]:
     return {datacenter: f"{datacenter}.internal.{inputs.roots.trust_domain}" for datacenter in others}
 
 
-def _reached(inputs: ConfigSnapshot) -> Iterator[tuple[str, tuple[CheckServiceNode, ...], bool]]:
+def _reached(inputs: ConfigSnapshot) -> Iterator[tuple[str, Sequence[CheckServiceNode], bool]]:
     """The names of clusters, their instances, and whether these are in another datacenter."""
     for name, some in inputs.behind.items():
         yield name, some, False
@@ -41,7 +41,7 @@ def clusters(inputs: ConfigSnapshot) -> Iterator[Resource]:
 
 
 @omitted_on_error
-def _cluster(name: str, nodes: tuple[CheckServiceNode, ...], is_far: bool, all_names: bool) -> bytes:
+def _cluster(name: str, nodes: Sequence[CheckServiceNode], is_far: bool, all_names: bool) -> bytes:
     discovery = where(name, nodes, is_far=is_far, all_names=all_names)
     return encoded("Cluster", name=name, connect_timeout=waits(), outlier_detection={}, **discovery)
 
@@ -69,7 +69,7 @@ def _listener(inputs: ConfigSnapshot, name: str, what: str, host_port: HostPort)
     chains: list[dict[str, Any]] = [
         {
             "filter_chain_match": {"server_names": [f"*.{cluster}"]},
-            "filters": [passed_on(f"mesh_gateway_remote.{what}.{datacenter}", cluster)],
+            "filters": [tcp_proxy_filter(f"mesh_gateway_remote.{what}.{datacenter}", cluster)],
         }
         for datacenter, cluster in _far(inputs).items()
     ]
@@ -77,7 +77,7 @@ def _listener(inputs: ConfigSnapshot, name: str, what: str, host_port: HostPort)
     for server_name in usable_server_names(exported):
         service = exported[server_name]
         prefix = f"mesh_gateway_local_peered.{service}.default.default.{inputs.datacenter}"
-        leads = passed_on(prefix, name_within(trust, inputs.datacenter, service))
-        chains.append({"filter_chain_match": {"server_names": [server_name]}, "filters": [leads]})
-    chains.append({"filters": passed_on_by_name(f"mesh_gateway_local.{what}")})
+        proxy_filter = tcp_proxy_filter(prefix, name_within(trust, inputs.datacenter, service))
+        chains.append({"filter_chain_match": {"server_names": [server_name]}, "filters": [proxy_filter]})
+    chains.append({"filters": sni_proxy_filters(f"mesh_gateway_local.{what}")})
     return listener(name, address(*host_port), chains, by_name=True)

@@ -16,7 +16,7 @@ from txconsul.xds.clusters import balanced
 from txconsul.xds.config_snapshot import ConfigSnapshot, LinkedService
 from txconsul.xds.endpoints import address, instances, waits, where
 from txconsul.xds.envoy_protobuf import encoded, typed
-from txconsul.xds.listeners import guarded, listener, passed_on, usable_server_names
+from txconsul.xds.listeners import inbound_filter_chain, listener, tcp_proxy_filter, usable_server_names
 from txconsul.xds.omitted import Omitted, Resource, ResourceSteps, omitted_on_error
 from txconsul.xds.routes import hashed
 
@@ -94,7 +94,7 @@ def listeners(inputs: ConfigSnapshot) -> ResourceSteps:
 
 @omitted_on_error
 def _listener(name: str, what: str, host_port: HostPort, chains: list[dict[str, Any]]) -> bytes | Omitted:
-    unknown = {"filters": [passed_on(f"terminating_gateway.{what}")]}
+    unknown = {"filters": [tcp_proxy_filter(f"terminating_gateway.{what}")]}
     return listener(name, address(*host_port), [*chains, unknown], "INBOUND", by_name=True)
 
 
@@ -105,5 +105,5 @@ def _chain(inputs: ConfigSnapshot, linked: LinkedService, subset: str) -> dict[s
     if linked.link.auto_host_rewrite:
         action["auto_host_rewrite"] = {"value": True}
     prefix = f"upstream.{service}.default.default.{inputs.datacenter}"
-    chain = guarded(inputs, linked.leaf, linked.intentions, linked.protocol, action, prefix)
+    chain = inbound_filter_chain(inputs, linked.leaf, linked.intentions, linked.protocol, action, prefix)
     return {**chain, "filter_chain_match": {"server_names": [name]}}
