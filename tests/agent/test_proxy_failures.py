@@ -113,9 +113,9 @@ class FailedQueryTests(MeshTestCase):
         self.broken: dict[tuple[str, str], Any] = {}
         read = ProxyState._read
 
-        def read_unless_broken(state: ProxyState, method: str, request: Any, index: int) -> Any:
+        def read_unless_broken(state: ProxyState, method: Any, request: Any, index: int) -> Any:
             name = getattr(request, "name", "") or getattr(request, "service_name", "")
-            broken = self.broken.get((method, name))
+            broken = self.broken.get((method.name, name))
             return read(state, method, request, index) if broken is None else broken()
 
         self.patch(ProxyState, "_read", read_unless_broken)

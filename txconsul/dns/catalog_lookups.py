@@ -6,13 +6,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from ipaddress import IPv4Address, IPv6Address
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
 import msgspec
 from twisted.internet.defer import Deferred
 
 from txconsul.dns.query_names import ParsedName
 from txconsul.dns.settings import DNSSettings
+from txconsul.door.method_registry import Answer, Method, call_method
+from txconsul.endpoints.catalog import dns_lookups, query_execution, reads
+from txconsul.endpoints.mesh import gateways
 from txconsul.errors import TxconsulError, UnknownMethod
 from txconsul.language.duration import SECOND
 from txconsul.language.ip_addresses import canonical_address
@@ -26,6 +29,17 @@ from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificReq
 from txconsul.records.health import CRITICAL
 from txconsul.records.query import DEFAULT, NOWHERE, Context, QueryOptions, QuerySource
 
+Value = TypeVar("Value")
+Request = TypeVar(
+    "Request",
+    DCSpecificRequest,
+    NameSuffixRequest,
+    NodeSpecificRequest,
+    PreparedQueryExecuteRequest,
+    ReverseLookupRequest,
+    ServiceSpecificRequest,
+)
+
 #: A read that is further behind the leader than this is counted as stale, as in Consul.
 STALE_SECONDS = 5.0
 
@@ -37,7 +51,7 @@ class IDoor(Protocol):
     """The part of L{Door<txconsul.door.dispatcher.Door>} that DNS uses."""
 
     def call(self, method: str, request: Any, context: Context) -> Any:
-        """See L{ICaller}."""
+        """Send a request. The result is the response, or a Deferred of it."""
 
     def watch(self, asked: Iterable[tuple[str, Any]], callback: Callable[[], object]) -> Callable[[], None] | None:
         """Call back once when the result of any of these reads may have changed; None if changes cannot be watched."""
@@ -90,7 +104,7 @@ class Lookups:
         self.is_stale = False
         self.is_random = False
 
-    async def _read(self, method: str, request: Any, expression: str = "") -> Any:
+    async def _read(self, method: Method[Request, Answer[Value]], request: Request, expression: str = "") -> Value:
         """
         The value of a read. If it is too far behind the leader, it is read again there.
 
@@ -102,38 +116,36 @@ class Lookups:
         options = QueryOptions(allow_stale=stale, filter=expression) if expression else self._options
         if options is not DEFAULT:
             request = msgspec.structs.replace(request, options=options)
-        self.reads.append((method, request))
-        answer = self._door.call(method, request, Context(source="dns"))
-        if isinstance(answer, Deferred):
-            answer = await answer
-        if stale and answer.last_contact > self._settings.max_stale:
+        self.reads.append((method.name, request))
+        # not call_method: a response that is there at once needs no Deferred
+        result = self._door.call(method.name, request, Context(source="dns"))
+        response: Answer[Value] = await result if isinstance(result, Deferred) else result
+        if stale and response.last_contact > self._settings.max_stale:
             is_cacheable = False
             request = msgspec.structs.replace(request, options=QueryOptions(filter=expression))
-            answer = self._door.call(method, request, Context(source="dns"))
-            if isinstance(answer, Deferred):
-                answer = await answer
-        elif answer.last_contact > STALE_SECONDS:
+            response = await call_method(self._door.call, method, request, Context(source="dns"))
+        elif response.last_contact > STALE_SECONDS:
             self.is_stale = True
         self.is_cacheable = is_cacheable  # stays False if a read fails
-        return answer.value
+        return response.value
 
-    async def _read_own_method(self, method: str, request: Any) -> CatalogName | None:
+    async def _read_own_method(
+        self, method: Method[Request, Answer[CatalogName | None]], request: Request
+    ) -> CatalogName | None:
         """
         L{_read} for a method that Consul and older releases do not have.
 
         @raise UnknownMethod: a server does not have it.
         """
-        if not self._missing.is_missing(request.datacenter, method):
+        if not self._missing.is_missing(request.datacenter, method.name):
             try:
-                name: CatalogName | None = await self._read(method, request)
+                return await self._read(method, request)
             except TxconsulError as error:
-                if not str(error).endswith(str(UnknownMethod(method))):
+                if not str(error).endswith(str(UnknownMethod(method.name))):
                     raise
-                self._missing.add(request.datacenter, method)
-            else:
-                return name
+                self._missing.add(request.datacenter, method.name)
         self.is_cacheable = False
-        raise UnknownMethod(method)
+        raise UnknownMethod(method.name)
 
     async def instances(self, what: ParsedName, datacenter: str) -> list[CheckServiceNode]:
         """
@@ -153,10 +165,12 @@ class Lookups:
             connect=what.kind == "connect",
             ingress=what.kind == "ingress",
         )
-        found: list[CheckServiceNode] = await self._read("Health.ServiceNodes", request)
+        instances: list[CheckServiceNode] = await self._read(reads.health_service_nodes, request)
         if only_passing:
-            return [*found]
-        return [instance for instance in found if not any(check.status == CRITICAL for check in instance.checks or ())]
+            return [*instances]
+        return [
+            instance for instance in instances if not any(check.status == CRITICAL for check in instance.checks or ())
+        ]
 
     async def query(self, name: str, datacenter: str) -> PreparedQueryExecuteResponse:
         """
@@ -172,7 +186,7 @@ class Lookups:
             # a cached result is shared by clients in different places
             source=NOWHERE if self._options.use_cache else QuerySource(ip=self.client_address),
         )
-        response: PreparedQueryExecuteResponse = await self._read("PreparedQuery.Execute", request)
+        response: PreparedQueryExecuteResponse = await self._read(query_execution.execute, request)
         if response.failovers:
             self.is_cacheable = False  # changes in other datacenters cannot be watched
         return response
@@ -184,8 +198,8 @@ class Lookups:
         @param peer: the cluster peer from which it was imported; may be empty.
         """
         request = NodeSpecificRequest(datacenter=datacenter, node=name, peer_name=peer)
-        found = await self._read("Catalog.NodeServices", request)
-        node: Node | None = found[0] if found else None
+        node_services = await self._read(reads.node_services, request)
+        node: Node | None = node_services[0] if node_services else None
         if node is None or node.node.lower() != name:
             self.is_cacheable = False  # a new node could have an ID with this prefix
         return node
@@ -197,15 +211,14 @@ class Lookups:
         @param peer: the cluster peer from which the service was imported; may be empty.
         """
         request = ServiceSpecificRequest(datacenter=datacenter, service_name=service, peer_name=peer)
-        address: str = await self._read("Catalog.VirtualIPForService", request)
-        return address
+        return await self._read(gateways.virtual_ip_for_service, request)
 
     async def has_datacenter(self, name: str) -> bool:
         """Whether a datacenter is known."""
         if name == self._settings.datacenter:
             return True
         self.is_cacheable = False
-        names = self._door.call("Catalog.ListDatacenters", DCSpecificRequest(), Context(source="dns"))
+        names = self._door.call(reads.datacenters.name, DCSpecificRequest(), Context(source="dns"))
         return name in (await names if isinstance(names, Deferred) else names)
 
     async def has_names_below(self, what: ParsedName, datacenter: str) -> bool:
@@ -216,7 +229,7 @@ class Lookups:
         """
         request = NameSuffixRequest(datacenter=datacenter, kind=what.kind, suffix=what.name, peer_name=what.peer)
         try:
-            return await self._read_own_method("Catalog.NameWithSuffix", request) is not None
+            return await self._read_own_method(dns_lookups.name_with_suffix, request) is not None
         except UnknownMethod:
             return False
 
@@ -225,17 +238,17 @@ class Lookups:
         datacenter, text = self._settings.datacenter, canonical_address(str(address))
         try:
             return await self._read_own_method(
-                "Catalog.ReverseLookup", ReverseLookupRequest(datacenter=datacenter, address=text)
+                dns_lookups.reverse_lookup, ReverseLookupRequest(datacenter=datacenter, address=text)
             )
         except UnknownMethod:
             pass
         # With Consul's methods, the server searches the whole catalog, but returns only what has this address.
         request = DCSpecificRequest(datacenter=datacenter)
-        for node in await self._read("Catalog.ListNodes", request, _node_filter(text)):
+        for node in await self._read(reads.nodes, request, _node_filter(text)):
             if canonical_address(node.address) == text:
                 return CatalogName(kind="node", name=node.node)
         request = ServiceSpecificRequest(datacenter=datacenter, service_address=text)
-        instances = await self._read("Catalog.ServiceNodes", request, f'ServiceAddress == "{text}"')
+        instances = await self._read(reads.service_nodes, request, f'ServiceAddress == "{text}"')
         return CatalogName(kind="service", name=instances[0].service_name) if instances else None
 
 

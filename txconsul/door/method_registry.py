@@ -1,21 +1,22 @@
 """
 The table of all methods. A method is declared once, by a decorator that says everything about it: its request, where
-it may run, what changes its answer, its reply by RPC, and how it is measured, cached and limited.
+it may run, what changes its response, its reply by RPC, and how it is measured, cached and limited.
 
 C{@read} is a pure function of the state: the door adds blocking, staleness, consistency and metadata. C{@write} checks
 or completes a request before it is proposed to Raft. C{@server} is any other method; it may return a Deferred.
+Each returns a L{Method}, for L{call_method}.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Generator, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable
 from dataclasses import KW_ONLY, dataclass, field, replace
 from enum import Enum
 from inspect import iscoroutinefunction
-from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, TypeVar, cast
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, Protocol, TypeVar, cast, overload
 
 import msgspec
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, maybeDeferred
 
 from txconsul.errors import TxconsulError
 from txconsul.records.base import Record
@@ -23,14 +24,22 @@ from txconsul.records.command import Command
 from txconsul.state.db.watches import imported
 
 if TYPE_CHECKING:
+    import typing_extensions
+
     from txconsul.caching.entry import CachedType
     from txconsul.door.authorizer import Authorizer
     from txconsul.door.cached_reads import View
     from txconsul.door.leader_context import LeaderContext
+    from txconsul.records.query import Context
     from txconsul.state.db.watches import Key
     from txconsul.state.store import Store
 
-F = TypeVar("F", bound=Callable[..., Any])
+    Value = typing_extensions.TypeVar("Value", covariant=True, default=Any)  # typing has defaults since Python 3.13
+else:
+    Value = TypeVar("Value", covariant=True)
+
+Request = TypeVar("Request", contravariant=True)
+Result = TypeVar("Result", covariant=True)
 #: C{(request, server) -> request}: called before a request is placed. It may choose the datacenter, or refuse.
 Directed = Callable[[Any, Any], Any]
 
@@ -47,9 +56,9 @@ class Rule(Enum):
 
 class CacheStatus(msgspec.Struct, frozen=True):
     """
-    How the agent's cache answered.
+    How the agent's cache responded.
 
-    @ivar hit: the answer was in the cache.
+    @ivar hit: the response was in the cache.
     @ivar age: in seconds; 0 while it is kept current.
     """
 
@@ -57,19 +66,19 @@ class CacheStatus(msgspec.Struct, frozen=True):
     age: float
 
 
-class Answer(msgspec.Struct, frozen=True):
+class Answer(msgspec.Struct, Generic[Value], frozen=True):
     """
     What a read returns.
 
     @ivar index: the index of the state that the value is from.
-    @ivar last_contact: seconds since the answering server's last contact with its leader.
+    @ivar last_contact: seconds since the responding server's last contact with its leader.
     @ivar view: has the value and its renderings, if they are cached.
     @ivar hidden: rows were left out that the token may not read.
-    @ivar from_leader: the leader was asked because another server's answer was too old.
+    @ivar from_leader: the leader was asked because another server's response was too old.
     """
 
     index: int
-    value: Any
+    value: Value
     last_contact: float = 0.0
     known_leader: bool = True
     view: View | None = None
@@ -99,8 +108,8 @@ class Group(NamedTuple):
     """
     What the methods of one group (C{KVS}, C{Catalog}) have in common.
 
-    @ivar max_stale: C{?max_stale} holds: an answer that is older is asked of the leader instead. In other groups, as in
-        Consul, an old answer is better than none while there is no leader.
+    @ivar max_stale: C{?max_stale} holds: the leader is asked if a response is older. In other groups, as in
+        Consul, an old response is better than none while there is no leader.
     @ivar rate_limited: C{limits.request_limits} applies.
     @ivar feature: C{connect} or C{peering}: the feature without which these methods refuse.
     """
@@ -152,7 +161,7 @@ class Row(NamedTuple):
     record: type[Record]
 
 
-#: What a method replies by RPC: a list of records or a single one, with what is known of the answer; or a value alone:
+#: What a method replies by RPC: a list of records or a single one, with the query metadata; or a value alone:
 #: a record, C{str}, C{bool}, or nothing (C{NoneType}).
 Reply = Rows | Row | type[Any]
 
@@ -162,8 +171,39 @@ def _deferring(function: Callable[..., Coroutine[Deferred[Any], Any, Any]]) -> C
     return lambda *arguments: Deferred.fromCoroutine(function(*arguments))
 
 
+class Method(Protocol[Request, Result]):
+    """
+    A declared function, with the types of its request and of the result that a caller gets from the door.
+
+    @ivar name: as in Consul's RPC, C{Group.Method}.
+    """
+
+    name: str
+
+    def __call__(self, source: Any, request: Request, /, *context: Any) -> Any:
+        """Run the function itself, without the door."""
+
+
+class WriteMethod(Method[Request, object], Protocol[Request, Result]):
+    """A declared write. What a caller gets comes from the state machine or from C{after}, so its type is unknown."""
+
+    def __call__(self, source: Store, request: Request, /, *context: object) -> Result:
+        """Check and complete a request, without committing it."""
+
+
+def call_method(
+    call: Callable[[str, Any, Context], object], method: Method[Request, Result], request: Request, context: Context
+) -> Deferred[Result]:
+    """
+    Call a method so that mypy checks the request and the result.
+
+    @param call: L{txconsul.interfaces.ICaller.call} of the door, the cache or another caller.
+    """
+    return cast("Deferred[Result]", maybeDeferred(call, method.name, request, context))
+
+
 @dataclass(frozen=True, slots=True)
-class Method:
+class Declaration:
     """
     What is known of every method. An instance is the decorator that declares it.
 
@@ -172,7 +212,7 @@ class Method:
     @ivar checks_token: whether the token is looked up first. Otherwise the method can be called without one, and with
         one that does not exist: agents and monitoring do so before they have a token.
     @ivar timer: the metric that measures how long a call takes; empty for none. Of reads, only long ones can have it.
-    @ivar cached_as: how agents cache answers; None if they do not.
+    @ivar cached_as: how agents cache responses; None if they do not.
     @ivar reply: what other servers get; None for what they cannot call, or get in a form of its own: see
         C{txconsul.rpc_api.methods}.
     @ivar function: what the decorator is applied to.
@@ -188,30 +228,31 @@ class Method:
     reply: Reply | None = None
     function: Callable[..., Any] = field(default=_undeclared, repr=False)
 
-    def __call__(self, function: F) -> F:
-        """Declare the method."""
+    def _declare(self, function: Any) -> Method[Any, Any]:
+        """Add a function to L{METHODS}. It is not wrapped, so that a call costs nothing more."""
         if self.name in METHODS:
             raise ValueError(f"two methods are named {self.name}")
         called = _deferring(function) if iscoroutinefunction(function) else function
         METHODS[self.name] = cast("Endpoint", replace(self, function=called))
-        return function
+        function.name = self.name
+        return cast("Method[Any, Any]", function)
 
     @property
     def group(self) -> Group:
-        """See L{Group}."""
+        """The properties of the method's group."""
         return GROUPS.get(self.name.partition(".")[0], _PLAIN)
 
 
 @dataclass(frozen=True, slots=True)
-class Read(Method):
+class Read(Declaration):
     """
     C{(store, request, authorizer) -> (index, value)}. Where that may take long, a generator that returns it: see
     L{txconsul.door.long_reads}.
 
-    @ivar watch: C{request -> keys}: the parts of the state that the answer depends on.
+    @ivar watch: C{request -> keys}: the parts of the state that the response depends on.
     @ivar watch_state: C{(store, request) -> keys}: further ones, which depend on the state itself.
     @ivar absent: whether a value says that there is nothing. As in Consul, a blocking query that found nothing twice
-        goes on waiting though the index has grown.
+        continues to wait though the index has grown.
     @ivar view_index: C{(store, request) -> index}: the value, which has a length, is cached as a L{View}; this is its
         present index. 0 if this value is not to be cached; negative if it is worth that only for tokens that may not
         read everything.
@@ -235,12 +276,19 @@ class Read(Method):
     watch_state: Callable[[Store, Any], Iterable[Key]] | None = None
     of_peer: bool = False
 
+    def __call__(
+        self,
+        function: Callable[[Store, Request, Authorizer], tuple[int, Value] | Generator[None, None, tuple[int, Value]]],
+    ) -> Method[Request, Answer[Value]]:
+        """Declare the method."""
+        return self._declare(function)
+
     def source(self, store: Store, request: Any) -> Store:
         """The store that is read: that of the peer, if the request names one."""
         return store.seen_of_peer(request.peer_name) if self.of_peer else store
 
     def watch_keys(self, store: Store, request: Any) -> Iterable[Key]:
-        """Everything that the answer depends on now."""
+        """Everything that the response depends on now."""
         store = self.source(store, request)
         keys = self.watch(request)
         if self.watch_state is not None:
@@ -250,7 +298,7 @@ class Read(Method):
 
 
 @dataclass(frozen=True, slots=True)
-class Write(Method):
+class Write(Declaration):
     """
     C{(store, request, authorizer, leader) -> request | NoCommit}; it may raise. Where that may take long, a generator
     that returns it, as for a read.
@@ -273,16 +321,22 @@ class Write(Method):
     rule: Rule = Rule.WRITE
     visible: Callable[[Any, Authorizer], Generator[None, None, Any]] | None = None
 
+    def __call__(
+        self, function: Callable[[Store, Request, Authorizer, LeaderContext], Result]
+    ) -> WriteMethod[Request, Result]:
+        """Declare the method."""
+        return self._declare(function)
+
 
 @dataclass(frozen=True, slots=True)
-class ServerMethod(Method):
+class ServerMethod(Declaration):
     """
     C{(server, request, authorizer) -> value | Deferred}, or a coroutine function, where C{server} is the door's
     L{ServerContext}.
 
     @ivar rule: with L{Rule.WRITE}, it runs on the leader; with L{Rule.READ}, it is placed as a read is, and sees
-        as fresh a state, but answers at once.
-    @ivar watch: C{(server, request) -> keys}: what touches the answer. None, itself or what it returns, where that is
+        as fresh a state, but responds at once.
+    @ivar watch: C{(server, request) -> keys}: what changes the response. None, itself or what it returns, where that is
         not known.
     @ivar changes: whether it counts as a write for rate limits; None if that follows from the rule.
     """
@@ -291,6 +345,20 @@ class ServerMethod(Method):
     watch: Callable[[Any, Any], Iterable[Key] | None] | None = None
     _: KW_ONLY
     changes: bool | None = None
+
+    @overload
+    def __call__(
+        self, function: Callable[[Any, Request, Authorizer], Awaitable[Result]]
+    ) -> Method[Request, Result]: ...
+
+    @overload
+    def __call__(
+        self, function: Callable[[Any, Request, Authorizer], Deferred[Result] | Result]
+    ) -> Method[Request, Result]: ...
+
+    def __call__(self, function: Callable[..., object]) -> Method[Any, Any]:
+        """Declare the method."""
+        return self._declare(function)
 
     @property
     def writes(self) -> bool:

@@ -15,6 +15,8 @@ from twisted.internet.defer import maybeDeferred
 from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
+from txconsul.endpoints.mesh.config_entries import apply as apply_config_entry
+from txconsul.endpoints.operator.cluster import set_autopilot_settings, write_metadata
 from txconsul.interfaces import ICaller
 from txconsul.records.base import Record
 from txconsul.records.command import Command
@@ -71,7 +73,7 @@ def autopilot_settings(store: Store, datacenter: str, config: AutopilotConfig) -
     if not store.tables.autopilot.rows:
         request = AutopilotSetConfigRequest(datacenter=datacenter, config=config)
         problem = "Cannot write the initial Autopilot settings"
-        yield FirstWrite("Operator.AutopilotSetConfiguration", request, problem)
+        yield FirstWrite(set_autopilot_settings.name, request, problem)
 
 
 def features(store: Store, datacenter: str) -> Iterator[FirstWrite]:
@@ -82,7 +84,7 @@ def features(store: Store, datacenter: str) -> Iterator[FirstWrite]:
         if feature not in tables.metadata.rows and not (feature == FORMAT and Command.INTENTION in tables.kept):
             entry = SystemMetadataEntry(key=feature, value=value)
             request = SystemMetadataRequest(datacenter=datacenter, op="upsert", entry=entry)
-            yield FirstWrite("SystemMetadata.Apply", request, f"Cannot write the system metadata key={feature}")
+            yield FirstWrite(write_metadata.name, request, f"Cannot write the system metadata key={feature}")
 
 
 def config_entries(store: Store, datacenter: str, entries: Iterable[ConfigEntry]) -> Iterator[FirstWrite]:
@@ -92,4 +94,4 @@ def config_entries(store: Store, datacenter: str, entries: Iterable[ConfigEntry]
             # with an index of 0, the entry is written only if there is still none
             request = ConfigEntryRequest(datacenter=datacenter, op="upsert-cas", entry=entry)
             problem = f"Failed to apply configuration entry {entry.KIND} / {entry.entry_name}"
-            yield FirstWrite("ConfigEntry.Apply", request, problem, LogLevel.error)
+            yield FirstWrite(apply_config_entry.name, request, problem, LogLevel.error)

@@ -40,7 +40,7 @@ class BlockingWatch:
         self._clock = clock
         self._is_stopped = False
         self._asking: Deferred[None] = in_background(
-            self._go_on(), self._log, "A query for a proxy's configuration stopped"
+            self._run(), self._log, "A query for a proxy's configuration stopped"
         )
 
     @property
@@ -53,11 +53,11 @@ class BlockingWatch:
         self._is_stopped = True
         self._asking.cancel()
 
-    async def _go_on(self) -> None:
+    async def _run(self) -> None:
         index = 0
         while not self._is_stopped:
             try:
-                answer: Answer = await maybeDeferred(self._ask, index)
+                response: Answer = await maybeDeferred(self._ask, index)
             except Exception as error:
                 if self._is_stopped:
                     raise CancelledError() from None
@@ -66,9 +66,9 @@ class BlockingWatch:
                     index = 0  # the next response must not wait for a change
                 await deferLater(self._clock, PAUSE_SECONDS)
                 continue
-            is_new, index = answer.index != index, answer.index
-            if self.error is not None or answer.value != self.value:
-                self.value, self.error = answer.value, None
+            is_new, index = response.index != index, response.index
+            if self.error is not None or response.value != self.value:
+                self.value, self.error = response.value, None
                 self._changed()
             elif not is_new:
                 await deferLater(self._clock, PAUSE_SECONDS)

@@ -19,11 +19,11 @@ from functools import partial
 from ipaddress import IPv4Address, IPv6Address
 from itertools import islice
 from random import Random
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.internet.task import LoopingCall, deferLater
 from twisted.logger import Logger
@@ -34,9 +34,9 @@ from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import authority_key_id, read_certificate
 from txconsul.connect.leaf_renewal import Leaf, RequestLeaf
 from txconsul.connect.spiffe import AgentID, ServiceID, SpiffeID
-from txconsul.door.method_registry import Answer, CacheStatus
+from txconsul.door.method_registry import Answer, CacheStatus, call_method
 from txconsul.driver import Driver
-from txconsul.endpoints.mesh.ca import SigningTooOften
+from txconsul.endpoints.mesh import ca
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
@@ -113,7 +113,7 @@ class _Held:
         self.issued: IssuedCert | None = None
         self.issued_at = 0.0
         self.asked_at = 0.0
-        self.waiting: dict[Deferred[Answer], tuple[int, IDelayedCall]] = {}
+        self.waiting: dict[Deferred[Answer[IssuedCert]], tuple[int, IDelayedCall]] = {}
         self.changed: Callable[[IssuedCert, IndexedCARoots], object] | None = None
 
     @property
@@ -127,26 +127,26 @@ class LeafCertificates(Service):
 
     _log = Logger("txconsul.agent")
 
-    def __init__(self, datacenter: str, cache: ICaller, making: SigningContext, *, wait: float) -> None:
+    def __init__(self, datacenter: str, cache: ICaller, signing_context: SigningContext, *, wait: float) -> None:
         """
         @param cache: handles the queries.
         @param wait: the default duration of blocking queries, in seconds.
         """
         self._datacenter = datacenter
         self._cache = cache
-        self._making = making
-        self._clock = making.clock
+        self._signing_context = signing_context
+        self._clock = signing_context.clock
         self._wait = wait
         self._held: dict[Subject, _Held] = {}
-        self._requesting = ConcurrencyLimit(REQUESTS_MAX, making.clock)
+        self._requesting = ConcurrencyLimit(REQUESTS_MAX, signing_context.clock)
         self._roots = IndexedCARoots()
         self._watching: Deferred[None] | None = None
         self._ahead = self._time_of_day()
         self._looking = LoopingCall(self._follow_time_of_day)
-        self._looking.clock = making.clock
+        self._looking.clock = signing_context.clock
 
     def stopService(self) -> None:
-        """Stop all requests, and answer blocking queries with the current certificates."""
+        """Stop all requests, and respond to blocking queries with the current certificates."""
         super().stopService()
         if self._looking.running:
             self._looking.stop()
@@ -161,7 +161,7 @@ class LeafCertificates(Service):
 
     def _time_of_day(self) -> float:
         """Return the difference between the wall clock and the monotonic clock, in seconds."""
-        return self._making.now() - self._clock.seconds()
+        return self._signing_context.now() - self._clock.seconds()
 
     def _follow_time_of_day(self) -> None:
         ahead = self._time_of_day()
@@ -174,13 +174,15 @@ class LeafCertificates(Service):
 
     # ---- queries ----
 
-    def get(self, subject: Subject, min_index: int = 0, seconds: float = 0.0) -> Answer | Deferred[Answer]:
+    def get(
+        self, subject: Subject, min_index: int = 0, seconds: float = 0.0
+    ) -> Answer[IssuedCert] | Deferred[Answer[IssuedCert]]:
         """
         Return a certificate with its private key: L{IssuedCert}.
 
         @param min_index: wait for a certificate with a larger index; 0 for the current one.
         @param seconds: the maximum duration, after which the current certificate is returned; 0 for the default.
-        @return: the answer includes whether it was cached. It fails if no certificate can be issued.
+        @return: the response includes whether it was cached. It fails if no certificate can be issued.
         """
         self._follow_time_of_day()
         now = self._clock.seconds()
@@ -189,19 +191,21 @@ class LeafCertificates(Service):
         held.asked_at = now
         valid = held.life.valid(now)
         if valid and min_index and held.issued is not None and held.issued.modify_index > min_index:
-            return _answer(held.issued, CacheStatus(True, now - held.issued_at))
+            return _response(held.issued, CacheStatus(True, now - held.issued_at))
         if not min_index or not valid:
             held.life.want(now)
             held.driver.schedule_drain()
             if held.issued is not None and held.life.good(now):
-                return _answer(held.issued)
-        done: Deferred[Answer] = Deferred(partial(self._gone, held))
+                return _response(held.issued)
+        done: Deferred[Answer[IssuedCert]] = Deferred(partial(self._gone, held))
         timer = self._clock.callLater(seconds or self._wait, self._time_up, held, done)
         held.waiting[done] = (min_index, timer)
         return done
 
-    def of_service(self, name: str, token: str, min_index: int, seconds: float) -> Answer | Deferred[Answer]:
-        """See L{txconsul.door.agent_context.Leaves}."""
+    def of_service(
+        self, name: str, token: str, min_index: int, seconds: float
+    ) -> Answer[IssuedCert] | Deferred[Answer[IssuedCert]]:
+        """Return the certificate of a service, as L{get} does."""
         return self.get(Subject(service=name, token=token), min_index, seconds)
 
     def keep(
@@ -216,11 +220,11 @@ class LeafCertificates(Service):
         held.changed = changed
         self._take(held, issued)
 
-    def _gone(self, held: _Held, done: Deferred[Answer]) -> None:
+    def _gone(self, held: _Held, done: Deferred[Answer[IssuedCert]]) -> None:
         _, timer = held.waiting.pop(done)
         cancel(timer)
 
-    def _time_up(self, held: _Held, done: Deferred[Answer]) -> None:
+    def _time_up(self, held: _Held, done: Deferred[Answer[IssuedCert]]) -> None:
         self._follow_time_of_day()
         if held.life.valid(self._clock.seconds()):
             self._give(held, done)
@@ -228,17 +232,17 @@ class LeafCertificates(Service):
             held.waiting.pop(done)
             done.errback(TxconsulError("no certificate was issued in time"))
 
-    def _give(self, held: _Held, done: Deferred[Answer]) -> None:
+    def _give(self, held: _Held, done: Deferred[Answer[IssuedCert]]) -> None:
         assert held.issued is not None
         self._gone(held, done)
-        done.callback(_answer(held.issued))
+        done.callback(_response(held.issued))
 
     # ---- held certificates ----
 
     def _holding(self, subject: Subject) -> _Held:
         held = self._held.get(subject)
         if held is None:
-            held = self._held[subject] = _Held(Leaf(self._making.rng))
+            held = self._held[subject] = _Held(Leaf(self._signing_context.rng))
             held.driver = Driver(held.life, self._clock, {RequestLeaf: lambda _: self._ask(subject, held)})
             if not self._looking.running:
                 self._looking.start(CLOCK_LOOK_SECONDS, now=False)
@@ -266,21 +270,23 @@ class LeafCertificates(Service):
         context = Context(token=subject.token)
         request = DCSpecificRequest(datacenter=self._datacenter, options=QueryOptions(use_cache=True))
         async with self._requesting:
-            roots: Answer = await maybeDeferred(self._cache.call, "ConnectCA.Roots", request, context)
+            roots = await call_method(self._cache.call, ca.roots, request, context)
             id = subject.id(roots.value.trust_domain, self._datacenter)
-            csr, pem = await self._making.worker.run(_key_and_request, id, subject, self._making.entropy)
+            csr, pem = await self._signing_context.worker.run(
+                _key_and_request, id, subject, self._signing_context.entropy
+            )
             signing_request = CASignRequest(csr=csr, datacenter=self._datacenter)
-            issued: IssuedCert = await maybeDeferred(self._cache.call, "ConnectCA.Sign", signing_request, context)
+            issued = await call_method(self._cache.call, ca.sign, signing_request, context)
         return replace(issued, private_key_pem=pem)
 
     def _take(self, held: _Held, issued: IssuedCert) -> None:
         """Store a new certificate."""
         self._follow_time_of_day()
         clock = self._clock.seconds()
-        begins, ends = (
+        starts, ends = (
             unpack_time(moment) / SECOND - self._ahead for moment in (issued.valid_after, issued.valid_before)
         )
-        held.life.signed(authority_key_id(read_certificate(issued.cert_pem)), begins, ends, clock)
+        held.life.signed(authority_key_id(read_certificate(issued.cert_pem)), starts, ends, clock)
         held.driver.schedule_drain()
         held.issued, held.issued_at = issued, clock
         for done, (min_index, _) in list(held.waiting.items()):
@@ -292,7 +298,7 @@ class LeafCertificates(Service):
         """Report the error to waiting clients, unless the old certificate is still valid."""
         self._follow_time_of_day()
         now, error = self._clock.seconds(), reason.value
-        held.life.failed(now, busy=isinstance(error, SigningTooOften))
+        held.life.failed(now, busy=isinstance(error, ca.SigningTooOften))
         held.driver.schedule_drain()
         valid = held.life.valid(now)
         self._log.debug("Cannot get a leaf certificate: {error}", error=error)
@@ -319,17 +325,17 @@ class LeafCertificates(Service):
             )
             request = DCSpecificRequest(datacenter=self._datacenter, options=options)
             try:
-                answer: Answer = await maybeDeferred(self._cache.call, "ConnectCA.Roots", request, Context())
+                response = await call_method(self._cache.call, ca.roots, request, Context())
             except TxconsulError as error:
                 self._log.debug("Cannot get the CA's roots: {error}", error=error)
                 await deferLater(self._clock, ROOTS_PAUSE_SECONDS)
                 continue
-            found: Any = replace(answer.value, index=answer.index)
-            changed, self._roots = found.roots != self._roots.roots, found
-            if answer.index <= options.min_query_index and not changed:  # avoid a busy loop
+            roots = replace(response.value, index=response.index)
+            changed, self._roots = roots.roots != self._roots.roots, roots
+            if response.index <= options.min_query_index and not changed:  # avoid a busy loop
                 await deferLater(self._clock, ROOTS_PAUSE_SECONDS)
             if changed:
-                signer = next((root.signing_key_id for root in found.roots if root.active), "")
+                signer = next((root.signing_key_id for root in roots.roots if root.active), "")
                 for held in self._held.values():
                     held.life.root(signer, self._clock.seconds())
                     held.driver.schedule_drain()
@@ -342,5 +348,5 @@ def _key_and_request(id: SpiffeID, subject: Subject, entropy: Callable[[int], by
     return signing.new_request(id, key, subject.names, subject.addresses), pem
 
 
-def _answer(issued: IssuedCert, cached: CacheStatus = CacheStatus(False, 0.0)) -> Answer:  # noqa: B008  # it is immutable
+def _response(issued: IssuedCert, cached: CacheStatus = CacheStatus(False, 0.0)) -> Answer[IssuedCert]:  # noqa: B008  # it is immutable
     return Answer(issued.modify_index, issued, cached=cached)

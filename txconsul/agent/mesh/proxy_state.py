@@ -7,26 +7,30 @@ result costs what depends on it, such as one upstream, so that it cannot hold ba
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import asdict, replace
-from twisted.internet.defer import maybeDeferred
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
-from txconsul.agent.mesh.blocking_watch import Ask, BlockingWatch
+from txconsul.agent.mesh.blocking_watch import BlockingWatch
 from txconsul.connect.sni import name_within
 from txconsul.door.agent_context import Leaves, LocalServices
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import Steps
-from txconsul.door.method_registry import Answer
-from txconsul.endpoints.mesh.central_config import asked_for, merged_proxy
-from txconsul.endpoints.peering import PeeringDisabled
+from txconsul.door.method_registry import Answer, Method, call_method
+from txconsul.endpoints.catalog import reads
+from txconsul.endpoints.mesh import ca, config_entries, discovery_chain, federation, gateways
+from txconsul.endpoints.mesh.central_config import asked_for, merged_proxy, resolve_service_config
+from txconsul.endpoints.mesh.intentions import match as match_intentions
+from txconsul.endpoints.peering import PeeringDisabled, trusted
 from txconsul.errors import PermissionDenied, TxconsulError, Unavailable
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
+from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
 from txconsul.records.catalog.services import NodeService, Upstream
 from txconsul.records.config_entry.ingress_gateway import (
@@ -39,11 +43,11 @@ from txconsul.records.config_entry.ingress_gateway import (
 from txconsul.records.config_entry.mesh import MeshConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryQuery
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry, ServiceResolverSubset
-from txconsul.records.mesh.certificate_requests import IssuedCert
+from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryChainRequest, DiscoveryTarget
 from txconsul.records.mesh.gateway_service import GatewayService
-from txconsul.records.mesh.intentions import IntentionMatchEntry, IntentionQueryMatch, IntentionQueryRequest
-from txconsul.records.mesh.service_config import ServiceConfigResponse
+from txconsul.records.mesh.intentions import Intention, IntentionMatchEntry, IntentionQueryMatch, IntentionQueryRequest
+from txconsul.records.mesh.service_config import ServiceConfigRequest, ServiceConfigResponse
 from txconsul.records.peering import PeerTrust
 from txconsul.records.query import Context, QueryOptions
 from txconsul.xds.config_snapshot import (
@@ -58,6 +62,15 @@ from txconsul.xds.resources import is_served
 from txconsul.xds.unsupported_listeners import asks_for_tls
 
 T = TypeVar("T")
+Request = TypeVar(
+    "Request",
+    ConfigEntryQuery,
+    DCSpecificRequest,
+    DiscoveryChainRequest,
+    IntentionQueryRequest,
+    ServiceConfigRequest,
+    ServiceSpecificRequest,
+)
 
 #: Maximum duration of one blocking query, in seconds.
 _WAIT_SECONDS = 600
@@ -127,7 +140,7 @@ class ProxyState:
         """
         self._used, self._authorizer, self.was_pending = {}, authorizer, False
         required = self._required(service)
-        merged = self._merged(service) if merge else service
+        merged = self._merge_defaults(service) if merge else service
         if required is None:
             return None
         yield None
@@ -144,7 +157,7 @@ class ProxyState:
         return {name: str(watch.error) for name, watch in watches.items() if watch.error is not None}
 
     def stop_waiting(self) -> None:
-        """Count the pending queries as failed. They go on."""
+        """Count the pending queries as failed. They continue."""
         for key in self._used:
             if self._watches[key].is_pending:
                 self._watches[key].error = Unavailable("no response yet")
@@ -156,7 +169,9 @@ class ProxyState:
             self._watches.popitem()[1].stop()
             yield None
 
-    def _known(self, name: str, ask: Ask, request: Hashable = None) -> Any:
+    def _result(
+        self, name: str, ask: Callable[[int], Answer[T] | Awaitable[Answer[T]]], request: Hashable = None
+    ) -> T | None:
         """
         Return the result of a query, which is started if needed; None if there is none.
 
@@ -168,16 +183,21 @@ class ProxyState:
         if watch is None:
             watch = self._watches[key] = BlockingWatch(ask, self._changed, self._sources.clock)
         self.was_pending |= watch.is_pending
-        return watch.value
+        value: T | None = watch.value
+        return value
 
-    def _read(self, method: str, request: Any, index: int) -> Any:
+    def _reader(self, method: Method[Request, Answer[T]], request: Request) -> Callable[[int], Deferred[Answer[T]]]:
+        """Return a function that sends a blocking query with a minimum index."""
+        return partial(self._read, method, request)
+
+    def _read(self, method: Method[Request, Answer[T]], request: Request, index: int) -> Deferred[Answer[T]]:
         options = QueryOptions(
             use_cache=True,
             min_query_index=index,
             max_query_time=_WAIT_SECONDS * SECOND,
             filter=request.options.filter,
         )
-        return self._sources.door.call(method, replace(request, options=options), self._context)
+        return call_method(self._sources.door.call, method, replace(request, options=options), self._context)
 
     # ---- kinds of proxies ----
 
@@ -186,7 +206,7 @@ class ProxyState:
         name = service_name_of(service)
         roots, mesh = self._roots(), self._entry(MeshConfigEntry.KIND, "mesh")
         leaf = self._leaf(name) if service.kind in ("connect-proxy", "ingress-gateway") else IssuedCert()
-        intentions = self._intentions(name) if service.kind == "connect-proxy" else [()]
+        intentions = self._intentions(name) if service.kind == "connect-proxy" else [[]]
         for key in self._used:
             error = self._watches[key].error
             if isinstance(error, PermissionDenied):
@@ -203,15 +223,15 @@ class ProxyState:
             intentions=tuple(intentions[0]),
         )
 
-    def _merged(self, service: NodeService) -> NodeService | None:
+    def _merge_defaults(self, service: NodeService) -> NodeService | None:
         """
         Return a registration with its central configuration; None while that is unknown.
 
         The agent merges its registrations too, but with their own tokens, which may have been deleted since.
         """
         request = replace(asked_for(service.service, service.kind, service.proxy), datacenter=self._sources.datacenter)
-        ask = partial(self._read, "ConfigEntry.ResolveServiceConfig", request)
-        defaults = self._known(f"the defaults of {request.name}", ask, request) or self._defaults.get(request.name)
+        ask = self._reader(resolve_service_config, request)
+        defaults = self._result(f"the defaults of {request.name}", ask, request) or self._defaults.get(request.name)
         if defaults is None:
             return None
         self._defaults = {request.name: defaults}  # other upstreams need a new query, which must not close a listener
@@ -224,8 +244,8 @@ class ProxyState:
             for upstream in proxy.upstreams or ()
             if is_served(upstream)
         ]
-        reached = yield from _available(self._reached(each) for each in upstreams if not each.destination_peer)
-        peered = yield from _available(self._peered(each) for each in upstreams if each.destination_peer)
+        reached = yield from _available(self._upstream_target(each) for each in upstreams if not each.destination_peer)
+        peered = yield from _available(self._peered_service(each) for each in upstreams if each.destination_peer)
         return replace(required, reached=reached, peers=self._peers(), peered=peered)
 
     def _ingress(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
@@ -234,7 +254,7 @@ class ProxyState:
         entry: IngressGatewayConfigEntry = stored or IngressGatewayConfigEntry()
         ports = []
         for listener in entry.listeners or ():
-            ports.append((yield from self._entrance(service, entry, listener)))
+            ports.append((yield from self._ingress_port(service, entry, listener)))
         reached = tuple([reached for port in ports for _, reached in port.services])
         return replace(required, entrances=tuple(ports), reached=reached)
 
@@ -243,16 +263,14 @@ class ProxyState:
         # The agent keeps a certificate until it expires, also if the token has lost its permission.
         permitted = [link for link in links if self._authorizer.may("write", "service", link.service.name)]
         refused = {link.service.name for link in links} - {link.service.name for link in permitted}
-        linked = yield from _available(map(self._linked, permitted))
+        linked = yield from _available(map(self._linked_service, permitted))
         return replace(required, linked=linked, refused=tuple(sorted(refused)))
 
     def _mesh(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
         here = self._sources.datacenter
-        names = self._known(
-            "the list of services", partial(self._read, "Catalog.ListServices", DCSpecificRequest(datacenter=here))
-        )
+        names = self._result("the list of services", self._reader(reads.services, DCSpecificRequest(datacenter=here)))
         request = ConfigEntryQuery(datacenter=here, kind=ServiceResolverConfigEntry.KIND)
-        resolvers = self._known("the list of resolvers", partial(self._read, "ConfigEntry.List", request))
+        resolvers = self._result("the list of resolvers", self._reader(config_entries.list_, request))
         subsets = {resolver.name: resolver.subsets or {} for resolver in resolvers or ()}
         behind = {}
         for name in sorted(names or ()):
@@ -264,29 +282,29 @@ class ProxyState:
 
     # ---- parts ----
 
-    def _leaf(self, name: str) -> Any:
+    def _leaf(self, name: str) -> IssuedCert | None:
         leaves, token = self._sources.leaves, self._token
-        return self._known(f"the certificate of {name}", lambda i: leaves.of_service(name, token, i, _WAIT_SECONDS))
+        return self._result(f"the certificate of {name}", lambda i: leaves.of_service(name, token, i, _WAIT_SECONDS))
 
-    def _roots(self) -> Any:
+    def _roots(self) -> IndexedCARoots | None:
         request = DCSpecificRequest(datacenter=self._sources.datacenter)
-        return self._known("the CA's roots", partial(self._read, "ConnectCA.Roots", request))
+        return self._result("the CA's roots", self._reader(ca.roots, request))
 
-    def _intentions(self, name: str) -> Any:
+    def _intentions(self, name: str) -> list[list[Intention]] | None:
         """Return a list that contains the list of intentions."""
         match = IntentionQueryMatch(entries=(IntentionMatchEntry(name=name),), type="destination")
         request = IntentionQueryRequest(datacenter=self._sources.datacenter, match=match)
-        return self._known(f"the intentions of {name}", partial(self._read, "Intention.Match", request))
+        return self._result(f"the intentions of {name}", self._reader(match_intentions, request))
 
     def _entry(self, kind: str, name: str) -> Any:
         """Return a tuple with the entry, or with None if it does not exist."""
         request = ConfigEntryQuery(datacenter=self._sources.datacenter, kind=kind, name=name)
 
         async def ask(index: int) -> Answer:
-            answer: Answer = await maybeDeferred(self._read, "ConfigEntry.Get", request, index)
-            return replace(answer, value=(answer.value,))
+            response: Answer = await self._read(config_entries.get, request, index)
+            return replace(response, value=(response.value,))
 
-        return self._known(f"the {kind} entry {name}", ask)
+        return self._result(f"the {kind} entry {name}", ask)
 
     def _peers(self) -> tuple[PeerTrust, ...]:
         """
@@ -296,41 +314,40 @@ class ProxyState:
         request, clock = DCSpecificRequest(datacenter=self._sources.datacenter), self._sources.clock
         are_none = False
 
-        async def ask(index: int) -> Answer:
+        async def ask(index: int) -> Answer[list[PeerTrust]]:
             nonlocal are_none
             if are_none:  # Consul's servers log an error for each such request
                 await deferLater(clock, _WAIT_SECONDS)
             try:
-                answer: Answer = await maybeDeferred(self._read, "Peering.Trusted", request, index)
+                return await self._read(trusted, request, index)
             except TxconsulError as error:
                 if _UNKNOWN in str(error) or PeeringDisabled.text in str(error):
                     are_none = True
                     return Answer(0, [])
                 raise
-            return answer
 
-        return tuple(self._known("the cluster peers", ask) or ())
+        return tuple(self._result("the cluster peers", ask) or ())
 
-    def _peered(self, upstream: Upstream) -> PeeredService:
+    def _peered_service(self, upstream: Upstream) -> PeeredService:
         """Return the service of a peer."""
         name, peer_name = upstream.destination_name, upstream.destination_peer
         request = ServiceSpecificRequest(
             datacenter=self._sources.datacenter, service_name=name, peer_name=peer_name, connect=True
         )
-        ask = partial(self._read, "Health.ServiceNodes", request)
-        instances = self._known(f"the instances of {name} of the peer {peer_name}", ask, request)
+        ask = self._reader(reads.health_service_nodes, request)
+        instances = self._result(f"the instances of {name} of the peer {peer_name}", ask, request)
         trust = next((peer for peer in self._peers() if peer.name.lower() == peer_name.lower()), PeerTrust())
         return PeeredService(upstream=upstream, instances=instances or (), trust=trust)
 
-    def _gateways(self) -> Any:
+    def _gateways(self) -> dict[str, list[CheckServiceNode]]:
         """Return the mesh gateways of all datacenters, by datacenter."""
         request = DCSpecificRequest(datacenter=self._sources.datacenter)
-        return self._known("the mesh gateways", partial(self._read, "FederationState.ListMeshGateways", request)) or {}
+        return self._result("the mesh gateways", self._reader(federation.mesh_gateways, request)) or {}
 
     def _links(self, gateway: NodeService) -> list[GatewayService]:
         request = ServiceSpecificRequest(datacenter=self._sources.datacenter, service_name=gateway.service)
-        ask = partial(self._read, "Catalog.GatewayServices", request)
-        return self._known(f"the services of {gateway.service}", ask) or []
+        ask = self._reader(gateways.gateway_services, request)
+        return self._result(f"the services of {gateway.service}", ask) or []
 
     def _chain(self, upstream: Upstream) -> CompiledDiscoveryChain | None:
         datacenter, config = self._sources.datacenter, upstream_settings(upstream.config)
@@ -342,34 +359,38 @@ class ProxyState:
             override_connect_timeout=config.connect_timeout,
             override_mesh_gateway=upstream.mesh_gateway,
         )
-        ask = partial(self._read, "DiscoveryChain.Get", request)
-        result = self._known(f"the discovery chain of {upstream.destination_name}", ask, request)
+        ask = self._reader(discovery_chain.get, request)
+        result = self._result(f"the discovery chain of {upstream.destination_name}", ask, request)
         return None if result is None else result[0]
 
-    def _reached(self, upstream: Upstream) -> UpstreamTarget | None:
+    def _upstream_target(self, upstream: Upstream) -> UpstreamTarget | None:
         """Return an upstream; None without its discovery chain. Targets whose instances are unknown have none."""
         chain = self._chain(upstream)
         if chain is None:
             return None
         peered: dict[str, PeeredService] = {}
-        instances: dict[str, Any] = {}
+        instances: dict[str, Sequence[CheckServiceNode]] = {}
         for id, target in (chain.targets or {}).items():
             if target.peer:
-                peered[id] = self._peered(Upstream(destination_name=target.service, destination_peer=target.peer))
+                peered[id] = self._peered_service(
+                    Upstream(destination_name=target.service, destination_peer=target.peer)
+                )
                 # A service that the peer does not export has no metadata, and cannot be verified.
                 instances[id] = peered[id].instances if peered[id].meta else ()
             else:
-                instances[id] = self._way_to(target)
+                instances[id] = self._target_instances(target)
         return UpstreamTarget(upstream=upstream, chain=chain, instances=instances, peered=peered)
 
-    def _way_to(self, target: DiscoveryTarget) -> Any:
+    def _target_instances(self, target: DiscoveryTarget) -> Sequence[CheckServiceNode]:
         """Return the instances themselves, or the gateways to another datacenter."""
         here, mode = self._sources.datacenter, target.mesh_gateway.mode
         if target.datacenter == here or mode not in ("local", "remote"):
             return self._instances(target.service, target.subset, target.datacenter)
         return self._gateways().get(here if mode == "local" else target.datacenter, ())
 
-    def _instances(self, name: str, subset: ServiceResolverSubset, datacenter: str, *, connect: bool = True) -> Any:
+    def _instances(
+        self, name: str, subset: ServiceResolverSubset, datacenter: str, *, connect: bool = True
+    ) -> Sequence[CheckServiceNode]:
         request = ServiceSpecificRequest(
             datacenter=datacenter,
             service_name=name,
@@ -377,10 +398,10 @@ class ProxyState:
             must_be_passing=subset.only_passing,
             options=QueryOptions(filter=subset.filter),
         )
-        ask = partial(self._read, "Health.ServiceNodes", request)
-        return self._known(f"the instances of {name} in {datacenter}", ask, request) or ()
+        ask = self._reader(reads.health_service_nodes, request)
+        return self._result(f"the instances of {name} in {datacenter}", ask, request) or ()
 
-    def _entrance(
+    def _ingress_port(
         self, gateway: NodeService, entry: IngressGatewayConfigEntry, listener: IngressListener
     ) -> Steps[IngressPort]:
         """Return the services behind one port."""
@@ -392,7 +413,7 @@ class ProxyState:
         targets = []
         for service in services:
             limits = _limits(service, entry.defaults or IngressServiceConfig())
-            reached = self._reached(
+            reached = self._upstream_target(
                 Upstream(destination_name=service.name, local_bind_port=listener.port, config=limits)
             )
             if reached is not None:
@@ -400,7 +421,7 @@ class ProxyState:
             yield None
         return IngressPort(listener=listener, services=tuple(targets), is_secure=asks_for_tls(entry.tls, listener))
 
-    def _linked(self, link: GatewayService) -> LinkedService | None:
+    def _linked_service(self, link: GatewayService) -> LinkedService | None:
         """Return one service behind a terminating gateway; None without the data that protects it."""
         name, here = link.service.name, self._sources.datacenter
         leaf, intentions = self._leaf(name), self._intentions(name)

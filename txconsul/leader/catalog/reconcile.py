@@ -21,6 +21,8 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.door.method_registry import call_method
+from txconsul.endpoints.catalog import registration
 from txconsul.interfaces import ICaller
 from txconsul.leader.autopilot import Group
 from txconsul.leader.catalog import member_registration
@@ -292,10 +294,10 @@ class Reconcile(Service):
 
     async def _write_in_order(self, requests: list[Write]) -> None:
         for request in requests:
-            method = "Catalog.Register"
             if isinstance(request, DeregisterRequest):
-                method = "Catalog.Deregister"
                 self._log.info("Deregistering node={node}, it left the gossip pool", node=request.node)
-            elif request.node != self._own.node and request.check is not None:
+                await call_method(self._door.call, registration.deregister, request, ITSELF)
+                continue
+            if request.node != self._own.node and request.check is not None:
                 self._log.info("Member changed node={node} status={how}", node=request.node, how=request.check.status)
-            await maybeDeferred(self._door.call, method, request, ITSELF)
+            await call_method(self._door.call, registration.register, request, ITSELF)

@@ -13,12 +13,13 @@ import heapq
 from typing import TYPE_CHECKING
 
 from twisted.application.service import Service
-from twisted.internet.defer import maybeDeferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.door.method_registry import call_method
 from txconsul.driver import Alarm
+from txconsul.endpoints.kv import sessions
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND, BadDuration, parse_duration
 from txconsul.metrics.metrics import Metrics
@@ -119,7 +120,7 @@ class SessionTTL(Service):
             self._took.add((self._clock.seconds() - began) * 1000)
             self._log.debug("Session TTL expired: session={id}", id=session_id)
 
-        done = maybeDeferred(self._door.call, "Session.Apply", request, ITSELF)
+        done = call_method(self._door.call, sessions.apply, request, ITSELF)
         done.addCallbacks(
             destroyed,
             self._retry,

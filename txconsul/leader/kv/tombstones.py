@@ -10,11 +10,12 @@ from collections import deque
 from typing import TYPE_CHECKING
 
 from twisted.application.service import Service
-from twisted.internet.defer import maybeDeferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 
+from txconsul.door.method_registry import call_method
+from txconsul.endpoints.kv import keys
 from txconsul.interfaces import ICaller
 from txconsul.records.kv.keys import TombstoneRequest
 from txconsul.records.query import ITSELF
@@ -70,5 +71,5 @@ class Tombstones(Service):
 
     def _reap(self, index: int) -> None:
         request = TombstoneRequest(datacenter=self._datacenter, op="reap", reap_index=index)
-        done = maybeDeferred(self._door.call, "Tombstone.Reap", request, ITSELF)
+        done = call_method(self._door.call, keys.reap, request, ITSELF)
         done.addErrback(lambda reason: self._log.warn("Cannot reap tombstones: {error}", error=reason.value))

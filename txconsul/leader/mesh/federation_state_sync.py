@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from twisted.internet.defer import maybeDeferred
-
+from txconsul.door.method_registry import call_method
+from txconsul.endpoints.mesh import federation
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.records.mesh.federation import FederationState, FederationStateRequest
 from txconsul.records.query import ITSELF, Context
@@ -48,7 +48,7 @@ class Federation(StateWatcher):
         request = FederationStateRequest(datacenter=self._datacenter, op="upsert", state=state)
         # the primary datacenter accepts this server only with a token
         context = Context(token=self._server.acl.replication_token()) if self._server.primary else ITSELF
-        done = maybeDeferred(self._server.ask, "FederationState.Apply", request, context)
+        done = call_method(self._server.ask, federation.apply, request, context)
         problem = "Cannot send this datacenter's mesh gateways to the primary datacenter"
         done.addCallbacks(self._written, self._try_again, callbackArgs=(state,), errbackArgs=(problem,))
 

@@ -14,14 +14,15 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from txconsul.connect.certificate_parsing import nanoseconds, read_certificate, signing_key_id
 from txconsul.connect.intermediate_certificates import half_over
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import call_method
 from txconsul.door.server_context import Ask
+from txconsul.endpoints.mesh import ca
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND
@@ -93,8 +94,9 @@ class SecondaryAuthority(CertificateAuthority):
         while True:
             options = QueryOptions(min_query_index=index, max_query_time=ROOTS_SECONDS * SECOND)
             try:
-                answer: Answer = await self._ask_primary("ConnectCA.Roots", DCSpecificRequest(options=options))
-                self._theirs = next((root for root in answer.value.roots if root.active), None)
+                request = DCSpecificRequest(datacenter=self._primary, options=options)
+                response = await call_method(self._ask, ca.roots, request, Context())
+                self._theirs = next((root for root in response.value.roots if root.active), None)
                 await self._changing.run(self._update_intermediate)
             except TxconsulError as error:
                 self._log.warn(
@@ -102,13 +104,9 @@ class SecondaryAuthority(CertificateAuthority):
                 )
                 await deferLater(self._clock, RETRY_SECONDS)
                 continue
-            if answer.index <= index:  # do not repeat the query without a pause
+            if response.index <= index:  # do not repeat the query without a pause
                 await deferLater(self._clock, RETRY_SECONDS)
-            index = answer.index if answer.index >= index else 0
-
-    def _ask_primary(self, method: str, request: Any, token: str = "") -> Deferred[Any]:
-        request = replace(request, datacenter=self._primary)
-        return maybeDeferred(self._ask, method, request, Context(token=token))
+            index = response.index if response.index >= index else 0
 
     # ---- the intermediate certificate ----
 
@@ -158,9 +156,8 @@ class SecondaryAuthority(CertificateAuthority):
         self._log.info("Received an intermediate certificate from the primary datacenter")
 
     async def _signed(self, csr: str) -> str:
-        token = self._replication_token()
-        pem: str = await self._ask_primary("ConnectCA.SignIntermediate", CASignRequest(csr=csr), token)
-        return pem
+        request = CASignRequest(csr=csr, datacenter=self._primary)
+        return await call_method(self._ask, ca.sign_intermediate, request, Context(token=self._replication_token()))
 
     def _is_valid(self, pem: str) -> bool:
         return nanoseconds(read_certificate(pem).not_valid_after_utc) > self._now() * SECOND

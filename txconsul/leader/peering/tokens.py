@@ -7,15 +7,17 @@ Source: Consul's documentation of cluster peering and its HTTP API.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred, DeferredLock, TimeoutError, maybeDeferred
+from twisted.internet.defer import Deferred, DeferredLock, TimeoutError
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
 from txconsul.codec.peer_stream import decode, encode
 from txconsul.connect.peering_token import encode_token, read_token, server_name
+from txconsul.door.method_registry import call_method
+from txconsul.endpoints.mesh import ca
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
 from txconsul.grpc.client import Call, CallFailed, Question
 from txconsul.grpc.server import Status
@@ -86,8 +88,7 @@ class PeeringTokens:
     async def _known_as(self) -> tuple[str, tuple[str, ...]]:
         """The server name of this cluster's certificates, and the CA certificates."""
         request = DCSpecificRequest(datacenter=self._remote.datacenter)
-        answer: Any = await maybeDeferred(self._call_door, "ConnectCA.Roots", request, ITSELF)
-        roots = answer.value
+        roots = (await call_method(self._call_door, ca.roots, request, ITSELF)).value
         pems = tuple(
             [root.root_cert if root.root_cert.endswith("\n") else f"{root.root_cert}\n" for root in roots.roots]
         )
