@@ -1,7 +1,7 @@
 """
 Valid names of policies, roles, auth methods and identities.
 
-Source: Consul's documentation of the ACL HTTP API, with its error texts.
+Source: Consul's documentation of the ACL HTTP API, with its error messages.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ Parse the rules of a policy, in HCL or JSON.
 A rule is for one name, C{service "web"}, for a prefix, C{service_prefix "w"}, or for the whole cluster, C{operator}.
 Unknown rules are ignored: other versions may support them.
 
-Source: Consul's documentation of ACL rules, with the error texts of its HTTP API.
+Source: Consul's documentation of ACL rules, with the error messages of its HTTP API.
 """
 
 from __future__ import annotations

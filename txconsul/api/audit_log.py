@@ -1,7 +1,7 @@
 """
 Audit events: who asked the HTTP API for what, and what came of it.
 
-Each request has an event when it begins and one when its response is complete. No event has a secret: tokens are named
+Each request has an event when it starts and one when its response is complete. No event has a secret: tokens are named
 by their accessor IDs, and neither bodies nor headers with tokens are in it.
 
 Source: "Audit logging" of Consul Enterprise's documentation, for the shape of the events.
@@ -99,7 +99,7 @@ class AuditLog:
     # ---- for the HTTP server ----
 
     def before(self, application: Handle) -> Handle:
-        """The same application, with events for its requests."""
+        """Wrap an application, so that its requests are recorded as events."""
 
         def handle(request: Request) -> Any:
             operation = self._start(request)
@@ -111,13 +111,13 @@ class AuditLog:
         return handle
 
     def refused(self, refuse: Callable[[Request, Exception], Response]) -> Callable[[Request, Exception], Response]:
-        """The same function for refused bodies, with events for their requests."""
+        """Wrap the handler of refused bodies, so that their requests are recorded as events."""
         return lambda request, reason: self.before(lambda _: refuse(request, reason))(request)  # type: ignore[no-any-return]
 
     def unreadable(
         self, refuse: Callable[[str, RequestUnreadable], Response]
     ) -> Callable[[str, RequestUnreadable], Response]:
-        """The same function for bytes that are no request, with one event for each response."""
+        """Wrap the handler of unparsable requests, so that each response is recorded as one event."""
 
         def handle(client: str, error: RequestUnreadable) -> Response:
             response = refuse(client, error)
@@ -253,7 +253,7 @@ class _Body:
 
 @lru_cache(TOKENS_KEPT)
 def _auth(accessor: str, description: str) -> bytes:
-    """Whose token it is."""
+    """The part of an event that identifies the request's token."""
     return b'"auth":%b,' % _json({"accessor_id": accessor, "description": description}) if accessor else b""
 
 

@@ -9,7 +9,7 @@ _KV_EXTENSIONS = b"/v1/txconsul/kv"
 
 
 def is_blocked(prefixes: tuple[bytes, ...], method: str, target: Target) -> bool:
-    """Whether the path of a request, or the path of the same keys below C{/v1/kv/}, begins with a blocked prefix."""
+    """Whether the path of a request, or the path of the same keys below C{/v1/kv/}, starts with a blocked prefix."""
     return target.path.startswith(prefixes) or _standard_path(method, target).startswith(prefixes)
 
 

@@ -50,7 +50,7 @@ class RequestCounting:
         self._counts: dict[tuple[str, str], _Count] = {}
 
     def before(self, application: Callable[[Request], Any]) -> Callable[[Request], Any]:
-        """The same application, whose requests are counted."""
+        """Wrap an application, so that its requests are counted."""
 
         def handle(request: Request) -> Any:
             started = self._thread_seconds()

@@ -91,7 +91,7 @@ def _replace_check_aliases(given: Any, spellings: Mapping[str, str]) -> Any:
 
 def _interval(given: Any) -> Any:
     """
-    A number as a text with its unit. Other durations refuse a small number, but the agent raises a short interval to
+    A number as a string with its unit. Other durations refuse a small number, but the agent raises a short interval to
     one second. Some clients rely on that.
     """
     return f"{max(int(given), 1)}ns" if type(given) in (int, float) and 0 < given < SECOND else given
@@ -151,14 +151,18 @@ def _registered_definition(given: Any) -> Any:
 
 
 def _duration(given: Any) -> Any:
-    """Whole nanoseconds; a text unchanged; None for other types."""
+    """Whole nanoseconds; a string unchanged; None for other types."""
     if isinstance(given, float):
         return int(given)
     return given if isinstance(given, str | int) and not isinstance(given, bool) else None
 
 
 def _within(given: Any, parts: Mapping[str, Callable[[Any], Any]]) -> Any:
-    """Replace alternative names in parts of an object. @param parts: functions by lower-case field name."""
+    """
+    Replace alternative names in parts of an object.
+
+    @param parts: functions by lower-case field name.
+    """
     if not isinstance(given, dict):
         return given
     return {name: parts[name.lower()](value) if name.lower() in parts else value for name, value in given.items()}

@@ -126,7 +126,11 @@ class API:
         self._calls.clear()
 
     def __call__(self, request: Request) -> Response | Deferred[Response]:
-        """Handle a request. @return: a L{Response}, or a Deferred that always fires with one."""
+        """
+        Handle a request.
+
+        @return: a L{Response}, or a Deferred that always fires with one.
+        """
         started = self._seconds()
         call = self._calls.get(request.seen)
         try:
@@ -166,7 +170,7 @@ class API:
         return "other" if route is None else route.path.decode()
 
     def token_of(self, request: Request) -> str:
-        """The token whose rights count for a request: its own, or the one of requests without a token."""
+        """The token whose permissions count for a request: its own, or the one of requests without a token."""
         call = self._calls.get(request.seen)
         if call is not None:
             return call.context.token
@@ -219,7 +223,11 @@ class API:
         )
 
     def _add_headers(self, call: Call, request: Request) -> Call:
-        """Add the headers to the call for a target. @raise BadRequest: a header asks for an Enterprise feature."""
+        """
+        Add the headers to the call for a target.
+
+        @raise BadRequest: a header asks for an Enterprise feature.
+        """
         headers = request.headers
         if not _USED_HEADERS.isdisjoint(headers):
             call.action.tenancy.check_headers(request)

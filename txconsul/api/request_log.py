@@ -44,7 +44,7 @@ def shown_target(target: bytes) -> str:
 
 def without_tokens(text: bytes) -> bytes:
     """
-    Hide the token in a text that may quote a part of a request's target, such as an error.
+    Hide the token in a string that may quote a part of a request's target, such as an error.
 
     >>> without_tokens(b'no key "a?token=b1f4"')
     b'no key "a?token=<hidden>'

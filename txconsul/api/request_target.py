@@ -172,7 +172,11 @@ def _clean(path: bytes) -> bytes:
 
 
 def parse_query(raw: bytes) -> dict[str, list[str]]:
-    """The values of each parameter. @raise BadQuery: the query string is malformed."""
+    """
+    The values of each parameter.
+
+    @raise BadQuery: the query string is malformed.
+    """
     parameters: dict[str, list[str]] = {}
     for part in raw.split(b"&"):
         if not part:
@@ -267,7 +271,7 @@ def read_options(target: Target, defaults: ReadDefaults) -> QueryOptions:
     )
 
 
-#: A number of at most 64 bits, as Go's Atoi parses it. Longer texts are always out of range.
+#: A number of at most 64 bits, as Go's Atoi parses it. Longer strings are always out of range.
 _SECONDS = re.compile("[+-]?[0-9]{1,30}", re.ASCII)
 _INT_END = 2**63
 

@@ -1,8 +1,8 @@
 """
-What a route is, and how it prepares and answers a request.
+What a route is, and how it prepares and serves a request.
 
 A route is a path with an L{Action} for each HTTP method. What follows from the target alone, such as the request
-record, is made once for each target and kept: records are immutable, and clients repeat themselves.
+record, is made once for each target and cached: records are immutable, and clients repeat themselves.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ BOTH = Tenancy(True, True)
 PARTITION = Tenancy(False, True)
 IGNORED = Tenancy()
 
-#: Of a request that was not answered before; no answer's value is this.
+#: The cached body of a request that has had no response yet; it matches no result.
 _NO_BODY: tuple[Any, bytes] = (object(), b"")
 
 Serve = Callable[["API", "Call", "Request"], "Response | Deferred[Response]"]
@@ -69,7 +69,7 @@ class Action(NamedTuple):
     """
     What one HTTP method of a path does.
 
-    @ivar prepare: C{(api, target, path_suffix) -> anything}, kept for the target.
+    @ivar prepare: C{(api, target, path_suffix) -> anything}, cached for the target.
     @ivar meta_on_error: whether errors have the headers of an index, too, as some of Consul's do.
     """
 
@@ -92,8 +92,8 @@ class Route(NamedTuple):
 
 class Call(msgspec.Struct):
     """
-    What follows from a request's head: its action, the prepared record, the token, and its metrics. It is kept as long
-    as the same requests come.
+    What follows from a request's head: its action, the prepared record, the token, and its metrics. It is cached as
+    long as the same requests come.
 
     @ivar path_suffix: the path behind the route's own.
     @ivar control: the Cache-Control header.
@@ -178,7 +178,7 @@ def read_body(
     """
     A request's body as a record.
 
-    @param problem: the beginning of the error.
+    @param problem: the start of the error.
     @param change: called with the decoded JSON, before it becomes a record.
     @param explains_namespaces: whether the error has a hint if the body names a namespace.
     @raise BadRequest: the body is not valid.
@@ -192,7 +192,7 @@ def read_body(
 
 
 def done(api: API, answer: Any, call: Call, render: Render) -> Response | Deferred[Response]:
-    """Render an answer, now or when it comes."""
+    """Render a result, at once or when its Deferred fires."""
     if type(answer) is Deferred:
         return answer.addCallback(lambda result: render(api, call, result))
     return render(api, call, answer)

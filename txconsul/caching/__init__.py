@@ -1,1 +1,1 @@
-"""The agent's cache of the servers' answers: a pure core without I/O, clock or randomness."""
+"""The agent's cache of the servers' responses: a pure core without I/O, clock or randomness."""

@@ -2,10 +2,9 @@
 The cache: its entries, the requests that wait for them, and the fetches.
 
 Rule 1: there is one fetch at a time for an entry, for any number of waiting requests.
-Rule 2: no I/O here. Requests, answers and the time are arguments; outputs are queued until L{Cache.take_output} returns
-them.
-Rule 3: an entry survives when its source cannot be reached, but not when the source refuses. So a client that has lost
-its permission does not get the answer from the cache.
+Rule 2: no I/O here. Requests, responses and the time are arguments; outputs are queued until L{Cache.take_output}
+returns them. Rule 3: an entry survives when its source cannot be reached, but not when the source refuses. So a client
+that has lost its permission does not get the response from the cache.
 
 Source: Consul's page on agent caching (its two types, and the meaning of C{Age}).
 Departures: C{stale-if-error} works as on that page (Consul 1.21 returns the error); a refusal removes an entry (Consul
@@ -40,7 +39,7 @@ BYTES_MAX = 64 << 20
 #: How many entries that are in use are skipped in the search for one to remove.
 PASSED_OVER_MAX = 16
 
-#: An answer without changes that arrives sooner than this was not from a blocking query.
+#: A response without changes that arrives sooner than this was not from a blocking query.
 QUICK_SECONDS = 1.0
 
 _FETCH, _CONNECTED = 0, 1
@@ -61,7 +60,7 @@ class Fetch(Struct, frozen=True):
 
 
 class Deliver(Struct, frozen=True):
-    """Answer these waiting requests."""
+    """Respond to these waiting requests."""
 
     waiters: tuple[Waiter, ...]
     found: CachedAnswer
@@ -75,20 +74,20 @@ class DeliverError(Struct, frozen=True):
 
 
 class Changed(Struct, frozen=True):
-    """Notify these watchers, once, that an answer has changed."""
+    """Notify these watchers, once, that a response has changed."""
 
     watchers: tuple[Any, ...]
 
 
 class CancelFetch(Struct, frozen=True):
-    """The answer to this fetch is no longer needed."""
+    """The response to this fetch is no longer needed."""
 
     number: int
 
 
 class Cache:
     """
-    The cached answers of an agent.
+    The cached responses of an agent.
 
     @ivar limits: may be replaced at any time.
     @ivar size: the approximate size of all values in bytes.
@@ -121,7 +120,7 @@ class Cache:
 
     def ask(self, key: Any, kind: CachedType, request: Any, options: CacheOptions, now: float) -> CachedAnswer | Waiter:
         """
-        Return the cached answer for a key, if it is good enough; otherwise a waiter, which a later L{Deliver} or
+        Return the cached response for a key, if it is good enough; otherwise a waiter, which a later L{Deliver} or
         L{DeliverError} contains.
 
         @param request: for the source, if there is no entry yet.
@@ -137,7 +136,7 @@ class Cache:
         return waiter
 
     def time_up(self, waiter: Waiter, now: float) -> CachedAnswer | None:
-        """A waiting request timed out: return the present answer, if there is one."""
+        """A waiting request timed out: return the present response, if there is one."""
         waiter.entry.waiters.pop(waiter, None)
         return waiter.entry.found(False, now) if waiter.entry.index else None
 
@@ -151,7 +150,7 @@ class Cache:
 
     def watch(self, key: Any, watcher: Any) -> bool:
         """
-        Add C{watcher} to an entry. A L{Changed} contains it when the answer has changed, or when the entry must be
+        Add C{watcher} to an entry. A L{Changed} contains it when the response has changed, or when the entry must be
         requested again because it was not used for long.
 
         @return: whether the entry exists, has a value and is kept up to date.
@@ -169,17 +168,17 @@ class Cache:
             entry.watchers.pop(watcher, None)
 
     def clear(self, error: Exception, now: float) -> None:
-        """Remove all entries. Waiting requests get the present answer, or else the error."""
+        """Remove all entries. Waiting requests get the present response, or else the error."""
         for entry in list(self._entries.values()):
             if entry.index:
                 self._deliver(entry, list(entry.waiters), now)
             self._drop(entry, error)
 
-    # ---- answers ----
+    # ---- responses ----
 
     def fetched(self, entry: Entry, number: int, index: int, value: Any, size: int, now: float) -> None:
         """
-        The source answered.
+        The source responded.
 
         @param index: that of the value; 0 if the source has none. Such a source, and one that did not wait although
             requested, is retried with pauses like a failing one, so that there is no busy loop.
@@ -218,7 +217,7 @@ class Cache:
         """
         The fetch failed.
 
-        @param refused: whether the source answered with a refusal.
+        @param refused: whether the source responded with a refusal.
         """
         if entry.fetch != number:
             return
@@ -293,7 +292,7 @@ class Cache:
 
     def _is_wanted(self, entry: Entry, now: float) -> bool:
         """
-        Whether to keep an entry at the end of its retention. Its watchers may use the answer without requesting it:
+        Whether to keep an entry at the end of its retention. Its watchers may use the response without requesting it:
         they are notified to request it again, and the entry is kept once more for that.
         """
         if not (entry.waiters or entry.watchers):

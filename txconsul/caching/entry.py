@@ -1,5 +1,5 @@
 """
-One cached answer, and when its source may be requested again.
+One cached response, and when its source may be requested again.
 
 Source: Consul's page on agent caching; C{cache} in its agent configuration reference.
 """
@@ -13,7 +13,7 @@ from typing import Any
 from msgspec import Struct
 
 #: The default retention after the last use, in seconds: an agent without contact to the servers for a weekend still
-#: answers.
+#: responses.
 KEPT_SECONDS = 72 * 3600.0
 #: A fetch that has waited this long counts as a blocking query that has reached its server: yamux detects a dead
 #: connection within 30 s.
@@ -26,13 +26,13 @@ BACKOFF_SECONDS_MAX = 60.0
 
 class CachedType(Struct, frozen=True):
     """
-    How the answers of one method are cached.
+    How the responses of one method are cached.
 
     @ivar name: for metrics.
     @ivar refreshes: whether entries are refreshed in the background while they are used; otherwise they are fetched
         when a request finds them missing or too old.
     @ivar blocks: whether the source supports blocking queries.
-    @ivar by_token: whether answers depend on the token.
+    @ivar by_token: whether responses depend on the token.
     @ivar kept_seconds: the retention after the last use.
     """
 
@@ -47,7 +47,7 @@ class CacheOptions(Struct, frozen=True):
     """
     The requirements of a request. The index only counts for types that refresh, the ages only for the others.
 
-    @ivar min_index: the answer must be newer than this.
+    @ivar min_index: the response must be newer than this.
     @ivar max_age: the maximum age in seconds; None for any.
     @ivar revalidate: whether it must be fetched now.
     @ivar stale_if_error: the accepted age in seconds if the fetch fails; 0 for none.
@@ -61,7 +61,7 @@ class CacheOptions(Struct, frozen=True):
 
 class CachedAnswer(Struct, frozen=True):
     """
-    A cached answer.
+    A cached response.
 
     @ivar hit: whether it was in the cache.
     @ivar age: seconds; for types that refresh, the time since the contact to the source was lost, or 0; for others, the
@@ -103,7 +103,7 @@ class Entry:
     @ivar started_at: when the last fetch started.
     @ivar lost_at: when the background fetch started to fail.
     @ivar failures: consecutive ones.
-    @ivar watchers: notified once when the answer changes.
+    @ivar watchers: notified once when the response changes.
     """
 
     __slots__ = (
@@ -159,7 +159,6 @@ class Entry:
         return not options.revalidate
 
     def age(self, now: float) -> float:
-        """See L{CachedAnswer}."""
         if not self.kind.refreshes:
             return now - self.fetched_at
         return 0.0 if self.lost_at is None else now - self.lost_at

@@ -1,10 +1,10 @@
 """
-Combines equal queries: one call to a server answers all that wait for the same.
+Combines equal queries: one call to a server serves all that wait for the same.
 
-A query must get an answer that is not older than the query itself. So a new query cannot simply join a running call,
-whose answer may already be on its way and be older.
+A query must get a response that is not older than the query itself. So a new query cannot simply join a running call,
+whose response may already be on its way and be older.
 
-Rule 1: the answer to a call is for the queries that arrived before the call started.
+Rule 1: the response to a call is for the queries that arrived before the call started.
 Rule 2: for later queries there is one more call, which does not block; queries that arrive during that one wait for the
 next. So there are at most two calls at a time for any number of equal queries.
 Rule 3: a query that has found no news in this way is then answered by the next change.
@@ -26,7 +26,7 @@ class SharedQuery(Struct, eq=False):
     Several equal queries.
 
     @ivar asked: the driver's data for sending the query.
-    @ivar index: the highest index of an answer. C{patient} queries wait for a higher one.
+    @ivar index: the highest index of a response. C{patient} queries wait for a higher one.
     """
 
     key: Any
@@ -49,7 +49,7 @@ class Waiter(Struct, eq=False):
     """
     A waiting query.
 
-    @ivar min_index: it needs a newer answer.
+    @ivar min_index: it needs a newer response.
     @ivar until: its deadline, on the driver's clock.
     @ivar person: the driver's data for answering it.
     """
@@ -66,7 +66,7 @@ class SendQuery(Struct, eq=False):
 
     @ivar min_index: the server waits for a higher index; 0 for no wait.
     @ivar until: the deadline for that.
-    @ivar askers: the queries that get the answer.
+    @ivar askers: the queries that get the response.
     """
 
     question: SharedQuery
@@ -76,13 +76,13 @@ class SendQuery(Struct, eq=False):
 
 
 class CancelQuery(Struct, frozen=True):
-    """Output: the answer to this call is no longer needed."""
+    """Output: the response to this call is no longer needed."""
 
     ask: SendQuery
 
 
 class Deliver(Struct, frozen=True):
-    """Output: answer these queries."""
+    """Output: respond to these queries."""
 
     askers: tuple[Waiter, ...]
     answer: Any
@@ -110,9 +110,9 @@ class SingleFlight:
 
     def ask(self, key: Any, asked: Any, min_index: int, until: float) -> Waiter:
         """
-        Add a query for a newer answer than an index.
+        Add a query for a newer response than an index.
 
-        @param key: queries with equal keys have equal answers.
+        @param key: queries with equal keys have equal responses.
         @param asked: see L{SharedQuery}.
         @return: the waiter, which a later L{Deliver} or L{DeliverError} contains.
         """
@@ -125,13 +125,17 @@ class SingleFlight:
         return asker
 
     def time_up(self, asker: Waiter) -> None:
-        """A query has reached its deadline: it gets the present answer."""
+        """A query has reached its deadline: it gets the present response."""
         if self.gone(asker):
             asker.min_index = 0
             asker.question.new[asker] = None
 
     def gone(self, asker: Waiter) -> bool:
-        """A query was cancelled. @return: whether it was still unanswered."""
+        """
+        A query was cancelled.
+
+        @return: whether it was still unanswered.
+        """
         for group in asker.question.groups():
             if asker in group:
                 del group[asker]
@@ -139,16 +143,20 @@ class SingleFlight:
                 return True
         return False
 
-    # ---- answers ----
+    # ---- responses ----
 
     def answered(self, ask: SendQuery, index: int, answer: Any) -> None:
-        """A server answered. @param index: that of the answer."""
+        """
+        A server responded.
+
+        @param index: that of the response.
+        """
         question = ask.question
         if not self._ends(ask):
             return
         served = []
         for asker in ask.askers:
-            # An answer without news: the query's deadline has passed, or the server had a reason not to wait longer.
+            # A response without news: the query's deadline has passed, or the server had a reason not to wait longer.
             if index > asker.min_index or index <= ask.min_index:
                 served.append(asker)
             else:
@@ -161,7 +169,7 @@ class SingleFlight:
         if served:
             self._output.append(Deliver(tuple(served), answer))
         if index < ask.min_index:
-            # After a restore, indexes are lower and may never exceed those of the queries. They get the present answer.
+            # After a restore, indexes are lower and may never exceed those of the queries. They get this response.
             question.index = index
             for asker in question.patient:
                 asker.min_index = 0
@@ -180,7 +188,7 @@ class SingleFlight:
             self._output.append(DeliverError(tuple(ask.askers), failure))
 
     def _ends(self, ask: SendQuery) -> bool:
-        """@return: whether the answer was still needed."""
+        """@return: whether the response was still needed."""
         question = ask.question
         if question.asking is ask:
             question.asking = None
@@ -197,7 +205,7 @@ class SingleFlight:
         """Nothing here depends on the time."""
 
     def next_deadline(self) -> None:
-        """Never."""
+        """Return None: this core has no timers."""
 
     def take_output(self) -> list[Any]:
         """Return the outputs since the last call, to be carried out in this order."""

@@ -113,7 +113,7 @@ def entry_from(raw: Any) -> ConfigEntry:
 
 
 def entry_steps(raw: Any) -> Generator[None, None, ConfigEntry]:
-    """The same in steps, for entries that may be large."""
+    """Convert an entry like L{entry_from}, but in small steps, for entries that may be large."""
     return _reject_unknown(*(yield from mapping_steps(*_kind_and_fields(raw))))
 
 

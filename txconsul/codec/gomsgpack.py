@@ -85,7 +85,9 @@ def unpack(data: bytes | memoryview, make_map: Callable[[Pairs], dict[Any, Any]]
 
 def unpack_first(data: bytes, make_map: Callable[[Pairs], dict[Any, Any]] | None = None) -> tuple[Any, bytes]:
     """
-    Decode the first message. @return: the message and the remaining bytes.
+    Decode the first message.
+
+    @return: the message and the remaining bytes.
 
     @raise BadMessage: it is truncated or malformed.
     """
@@ -202,7 +204,7 @@ def compiled_map(parts: Mapping[str, tuple[Shape, str]], arguments: str) -> Call
 @cache
 def from_wire(record: type[R]) -> Callable[[Any], R]:
     """
-    The function that converts plain values (with keys and texts as bytes) to a record of this class. It raises
+    The function that converts plain values (with keys and strings as bytes) to a record of this class. It raises
     L{BadMessage}.
     """
     names = {"_Record": record, **_names_for_decoding()}

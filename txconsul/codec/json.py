@@ -71,7 +71,7 @@ def to_json(record: type[Record]) -> Callable[[Any], dict[str, Any]]:
 
 @cache
 def to_fields(record: type[Record]) -> Callable[[Any], dict[str, Any]]:
-    """The same, but nested records, lists and maps are not converted."""
+    """Like L{to_json}, but nested records, lists and maps are not converted."""
     return _compile(record, lambda value: value)
 
 
@@ -281,7 +281,7 @@ _NO_UTF8 = re.compile("[\udc80-\udcff]")
 
 def _first_value(data: bytes) -> tuple[Any] | None:
     """The first value of a text with data after it, in a tuple; None if there is none."""
-    import json  # rarely needed: msgspec only parses complete texts
+    import json  # rarely needed: msgspec only parses complete strings
 
     try:
         text = data.decode("utf-8").lstrip(" \t\r\n")

@@ -47,7 +47,11 @@ def each(make: Callable[[Any], Any], rows: Any) -> Iterable[Any]:
 
 
 class Members:
-    """A map whose values are created while it is encoded. @param items: names and values."""
+    """
+    A map whose values are created while it is encoded.
+
+    @param items: names and values.
+    """
 
     def __init__(self, items: Iterable[tuple[str, Any]]) -> None:
         self._items = items

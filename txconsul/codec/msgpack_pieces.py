@@ -182,7 +182,11 @@ class StepReader:
         return plain, decoded
 
     def length(self, kind: Kind) -> int:
-        """Read the header of a list or a map. @return: the number of its items."""
+        """
+        Read the header of a list or a map.
+
+        @return: the number of its items.
+        """
         unpacker = self._unpacker(5)
         try:
             count: int = unpacker.read_map_header() if kind is Kind.MAP else unpacker.read_array_header()
@@ -204,7 +208,8 @@ class StepReader:
         """
         Take the complete items within the next C{size} bytes.
 
-        @param most: the most items. @param values: the number of values in an item.
+        @param most: the most items.
+        @param values: the number of values in an item.
         @return: their number, and their bytes.
         """
         unpacker = self._unpacker(size)

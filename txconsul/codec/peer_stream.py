@@ -73,7 +73,7 @@ def encode(record: Record) -> bytes:
 
 
 def decode(record: type[R], data: bytes) -> R:
-    """@raise BadMessage: the data is not such a message."""
+    """@raise BadMessage: the data is not a valid message of this type."""
     decoded = _CODERS[record].decode(data)
     assert isinstance(decoded, record)
     return decoded

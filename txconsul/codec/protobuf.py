@@ -154,7 +154,11 @@ def _one(message: type[Message], given: Any) -> Any:
 
 
 def parsed(message: type[Message], data: bytes) -> Any:
-    """Decode a message. @raise BadMessage: the data is invalid."""
+    """
+    Decode a message.
+
+    @raise BadMessage: the data is invalid.
+    """
     try:
         return message.FromString(bytes(data))
     except DecodeError as error:
@@ -344,7 +348,7 @@ class Coder(Generic[R]):
         return made(self._message, **self._write(record)).SerializeToString(deterministic=True)
 
     def decode(self, data: bytes) -> R:
-        """@raise BadMessage: the data is not such a message."""
+        """@raise BadMessage: the data is not a valid message of this type."""
         message = parsed(self._message, data)
         try:
             decoded: R = self._read(message)

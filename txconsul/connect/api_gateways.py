@@ -5,8 +5,8 @@ The leader writes a C{bound-api-gateway} for each C{api-gateway}, which configur
 gateways and routes. Everything is computed from the other config entries and compared with what is stored. So the
 result does not depend on earlier events or leaders.
 
-Source: Consul's documentation of the C{api-gateway}, C{http-route} and C{tcp-route} configuration entries. The texts of
-the conditions are Consul's.
+Source: Consul's documentation of the C{api-gateway}, C{http-route} and C{tcp-route} configuration entries. The messages
+of the conditions are Consul's.
 """
 
 from __future__ import annotations
@@ -192,7 +192,11 @@ class _Gateway:
 
 
 def _bind_route(route: Route, gateways: dict[str, _Gateway], protocol: Callable[[str], str]) -> Conditions:
-    """Bind a route to its parents. @return: its conditions."""
+    """
+    Bind a route to its parents.
+
+    @return: its conditions.
+    """
     conditions: Conditions = {}
     judged = _acceptance(route, protocol)
     _set(conditions, judged)

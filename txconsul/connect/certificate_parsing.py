@@ -46,7 +46,11 @@ def _block(pem: str, kind: str) -> bytes:
 
 
 def read_certificate(pem: str) -> x509.Certificate:
-    """Parse the first certificate. @raise BadCertificate: there is none, or it is invalid."""
+    """
+    Parse the first certificate.
+
+    @raise BadCertificate: there is none, or it is invalid.
+    """
     try:
         return x509.load_pem_x509_certificate(_block(pem, "CERTIFICATE"))
     except UNREADABLE as error:
@@ -54,7 +58,11 @@ def read_certificate(pem: str) -> x509.Certificate:
 
 
 def read_request(pem: str) -> x509.CertificateSigningRequest:
-    """Parse a certificate signing request. @raise BadCertificate: there is none, or it is invalid."""
+    """
+    Parse a certificate signing request.
+
+    @raise BadCertificate: there is none, or it is invalid.
+    """
     try:
         return x509.load_pem_x509_csr(_block(pem, "CERTIFICATE REQUEST"))
     except UNREADABLE as error:
@@ -62,7 +70,11 @@ def read_request(pem: str) -> x509.CertificateSigningRequest:
 
 
 def read_key(pem: str) -> PrivateKey:
-    """Parse a private key of a supported type. @raise BadCertificate: there is none, or it is invalid."""
+    """
+    Parse a private key of a supported type.
+
+    @raise BadCertificate: there is none, or it is invalid.
+    """
     if "-----BEGIN " not in pem:
         raise BadCertificate("no PEM-encoded data found")
     try:
@@ -104,7 +116,11 @@ def extension(certificate: x509.Certificate | x509.CertificateSigningRequest, ki
 
 
 def uris_of(holder: x509.Certificate | x509.CertificateSigningRequest) -> list[str]:
-    """The URIs among the alternative names. @raise BadCertificate: the extensions cannot be parsed."""
+    """
+    The URIs among the alternative names.
+
+    @raise BadCertificate: the extensions cannot be parsed.
+    """
     names = extension(holder, x509.SubjectAlternativeName) or ()
     return [name.value for name in names if isinstance(name, x509.UniformResourceIdentifier)]
 

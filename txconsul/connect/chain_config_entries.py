@@ -27,7 +27,11 @@ def entries_of_chain(service: str, read: Read) -> Entries:
     entries: dict[tuple[str, str], Any] = {}
 
     def look(kind: str, name: str) -> tuple[str, ...]:
-        """Read an entry. @return: the services to which it routes requests."""
+        """
+        Read an entry.
+
+        @return: the services to which it routes requests.
+        """
         entry = entries[kind, name] = read(kind, name)
         return () if entry is None else entry.related_services
 

@@ -1,7 +1,7 @@
 """
 Resolves the ends of discovery chains: the instances for requests, and how to connect to them.
 
-Source: Consul's documentation of service resolvers. The error texts are Consul's.
+Source: Consul's documentation of service resolvers. The error messages are Consul's.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class ChainTarget(NamedTuple):
 
     @property
     def id(self) -> str:
-        """Its id, in Consul's form."""
+        """The target's id, in Consul's form."""
         if self.peer:
             return f"{self.service}.default.default.external.{self.peer}"
         subset = f"{self.subset}." if self.subset else ""
@@ -134,7 +134,11 @@ class ChainTargets:
         return key
 
     def _follow_redirects(self, place: ChainTarget) -> tuple[ChainTarget, ServiceResolverConfigEntry | None]:
-        """Follow redirects. @return: the final target and its resolver; None if there is a node for it already."""
+        """
+        Follow redirects.
+
+        @return: the final target and its resolver; None if there is a node for it already.
+        """
         order: list[str] = []
         while f"resolver:{place.id}" not in self.nodes:
             if not place.peer:

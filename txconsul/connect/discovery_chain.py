@@ -4,7 +4,7 @@ The discovery chain of a service: the routing that results from all config entri
 A router sends requests to services, splitters divide them, and resolvers choose the instances. Config entries that
 would lead to an invalid chain are refused, so every chain in the state is valid.
 
-Source: Consul's documentation of the discovery chain. The error texts are Consul's.
+Source: Consul's documentation of the discovery chain. The error messages are Consul's.
 """
 
 from __future__ import annotations

@@ -41,7 +41,7 @@ _ADDED_HEADERS_MAX = 1000
 _NOT_UTF8 = re.compile("[\ud800-\udfff]")
 _NOT_IN_HEADERS = re.compile(r"[\0\r\n]")
 #: In the value of a header: an escaped percent sign, or a variable such as C{%REQ(x-id):10%}. Each release of Envoy has
-#: more variables, so only the beginning of the name is checked.
+#: more variables, so only the start of the name is checked.
 _VARIABLE = re.compile(
     r"%%|%(?!(?:REQ|RESP|TRAILER|ENVIRONMENT)[%:])"
     r"(?:ACCESS_LOG|BYTES|CEL|CLUSTER|COALESCE|COMMON|CONNECTION|CUSTOM|DOWNSTREAM|DURATION|DYNAMIC|EMIT|ENVIRONMENT"
@@ -222,7 +222,7 @@ def changed_header_problem(name: str, value: str = "") -> str:
     return problem and f"the value of {quote(name)} {problem}"
 
 
-# ---- texts ----
+# ---- strings ----
 
 
 def _name_problem(name: str, bytes_max: int) -> str:
@@ -234,7 +234,7 @@ def _length_problem(text: str, bytes_max: int) -> str:
 
 
 def header_text_problem(text: str) -> str:
-    """The problem with a text that becomes a part of a header."""
+    """The problem with a string that becomes a part of a header."""
     return "has a line break or a null byte" if _NOT_IN_HEADERS.search(text) else _text_problem(text)
 
 

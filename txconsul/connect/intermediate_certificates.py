@@ -76,6 +76,10 @@ def check_intermediate(pem: str, root: str, key: PrivateKey, id: AuthorityID) ->
 
 
 def half_over(certificate: x509.Certificate, now: float) -> bool:
-    """Whether half of its lifetime has passed, so that it must be renewed. @param now: seconds since 1970."""
+    """
+    Whether half of its lifetime has passed, so that it must be renewed.
+
+    @param now: seconds since 1970.
+    """
     begins, ends = nanoseconds(certificate.not_valid_before_utc), nanoseconds(certificate.not_valid_after_utc)
     return now * 2_000_000_000 >= begins + ends

@@ -79,8 +79,9 @@ class Leaf:
 
     def failed(self, now: float, *, busy: bool = False) -> None:
         """
-        The request failed. Without any certificate so far, it is only repeated when one is needed. @param busy: the CA
-        refused it because of too many requests.
+        The request failed. Without any certificate so far, it is only repeated when one is needed.
+
+        @param busy: the CA refused it because of too many requests.
         """
         self._asking = False
         if busy:

@@ -149,7 +149,11 @@ def _peered_name(peer: str, name: str) -> PeeredServiceName:
 
 
 def _reached_by(upstream: UpstreamConfig, gateway: MeshGatewayConfig) -> dict[str, Any]:
-    """The fields that are set. @param gateway: the default if no mode is set."""
+    """
+    The fields that are set.
+
+    @param gateway: the default if no mode is set.
+    """
     values = {name: getattr(upstream, name) for name in _REACHED_BY}
     if not upstream.mesh_gateway.mode:
         values["mesh_gateway"] = gateway

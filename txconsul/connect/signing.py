@@ -39,7 +39,9 @@ _BASE36 = "0123456789abcdefghijklmnopqrstuvwxyz"
 
 def new_key(kind: str, bits: int, entropy: Callable[[int], bytes]) -> tuple[PrivateKey, str]:
     """
-    Create a private key. @return: the key, and its PEM in the form of Go programs.
+    Create a private key.
+
+    @return: the key, and its PEM in the form of Go programs.
 
     @param kind: C{ec} or C{rsa}.
     @param entropy: returns this many unpredictable bytes. RSA keys use the operating system's randomness instead.

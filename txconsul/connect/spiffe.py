@@ -100,7 +100,7 @@ class AuthorityID(SpiffeID, frozen=True):
 
 
 def _pattern(kind: type[SpiffeID]) -> re.Pattern[str]:
-    """The pattern of an id's path, which may begin with a partition."""
+    """The pattern of an id's path, which may start with a partition."""
     path = re.sub(r"\{(\w+)\}", r"(?P<\1>[^/]+)", kind.form)
     return re.compile(("(?:/ap/(?P<partition>[^/]+))?" if "partition" in kind.__struct_fields__ else "") + path)
 

@@ -113,7 +113,7 @@ _MEMBERSHIP = ((Operator.IN, ("in",)), (Operator.NOT_IN, ("not", "in")))
 
 class _Parser:
     """
-    Each rule returns its result, or None with C{at} reset to where the rule began.
+    Each rule returns its result, or None with C{at} reset to where the rule started.
 
     @ivar inverted: the parser is in an odd number of negative look-aheads, where a match counts as the failure.
     """
@@ -459,7 +459,7 @@ class _Parser:
         return string
 
     def _match_quoted(self) -> bool:
-        """Match a text in back quotes or double quotes."""
+        """Match a string in back quotes or double quotes."""
         at = self.at
         for closing in "`", '"':
             if self._open(closing) and self._literal(closing):

@@ -77,7 +77,7 @@ def check_nanoseconds(number: float) -> None:
 
 
 def _quote(text: str) -> str:
-    """Quote a text like Go's time package: bytes that are not printable ASCII are escaped one by one."""
+    """Quote a string like Go's time package: bytes that are not printable ASCII are escaped one by one."""
     escaped = [
         f"\\{chr(byte)}" if byte in b'"\\' else chr(byte) if 0x20 <= byte < 0x80 else f"\\x{byte:02x}"
         for byte in text.encode("utf-8", "surrogateescape")

@@ -81,7 +81,7 @@ class _Text:
                 return ""
 
     def element(self) -> Any:
-        """Parse the value that begins here."""
+        """Parse the value that starts here."""
         while True:
             try:
                 value, end = _DECODER.raw_decode(self._text, self.at)

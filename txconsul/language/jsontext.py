@@ -1,7 +1,7 @@
 """
-Parse JSON files. Errors have Go's texts and the position.
+Parse JSON files. Errors have Go's messages and the position.
 
-Source: RFC 8259; the texts of Go's encoding/json.
+Source: RFC 8259; the messages of Go's encoding/json.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 Parse templates of prepared queries: text with C{${...}} in it.
 
 The language is HashiCorp's HIL: names, function calls, numbers, quoted strings (which may contain C{${...}} again),
-arithmetic, comparisons, C{&&}, C{||}, C{!} and C{a ? b : c}. C{$$} is a dollar sign, so C{$${} begins no expression.
+arithmetic, comparisons, C{&&}, C{||}, C{!} and C{a ? b : c}. C{$$} is a dollar sign, so C{$${} starts no expression.
 
 Departure: expressions may nest C{DEPTH_MAX} times. HIL has no limit.
 

@@ -18,7 +18,7 @@ from txconsul.errors import TxconsulError
 
 _MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32-le"),  # before UTF-16, whose mark is the beginning of this one
+    (codecs.BOM_UTF32_LE, "utf-32-le"),  # before UTF-16, whose mark is the start of this one
     (codecs.BOM_UTF32_BE, "utf-32-be"),
     (codecs.BOM_UTF16_LE, "utf-16-le"),
     (codecs.BOM_UTF16_BE, "utf-16-be"),
@@ -63,7 +63,7 @@ def decode_text(data: bytes, name: str, warn: Callable[[str], object] | None = N
 
 def decode_pieces(pieces: Iterable[bytes], name: str) -> Iterator[str]:
     """
-    Decode a text that arrives in pieces. Line ends are not changed.
+    Decode a string that arrives in pieces. Line ends are not changed.
 
     @raise BadText: see L{decode_text}.
     """
@@ -103,7 +103,7 @@ def _encoding(data: bytes) -> tuple[bytes, str]:
     for mark, encoding in _MARKS:
         if data.startswith(mark):
             return mark, encoding
-    # UTF-16 without a mark: a text begins with an ASCII character, and contains no NUL
+    # UTF-16 without a mark: a string starts with an ASCII character, and contains no NUL
     first, second = data[:1], data[1:2]
     if first and second and (first == b"\0") != (second == b"\0"):
         return b"", "utf-16-le" if second == b"\0" else "utf-16-be"

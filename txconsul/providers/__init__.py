@@ -1,1 +1,1 @@
-"""Who signs the mesh's certificates."""
+"""The built-in CA, and the JWT and Kubernetes auth methods."""

@@ -1,7 +1,7 @@
 """
 The types of auth methods.
 
-The object of a method is kept until the method's definition changes, with the keys that it has fetched.
+The object of a method is cached until the method's definition changes, with the keys that it has fetched.
 """
 
 from __future__ import annotations
@@ -22,7 +22,11 @@ class _AuthMethod(Protocol):
     """An auth method of one type."""
 
     async def check(self) -> None:
-        """Check that the servers on which the method depends respond. @raise InvalidRequest: they do not."""
+        """
+        Check that the servers on which the method depends respond.
+
+        @raise InvalidRequest: they do not.
+        """
 
     def empty_identity(self) -> Identity:
         """See L{txconsul.door.acl_context.AuthMethods}."""
@@ -70,18 +74,15 @@ class AuthMethods:
         return cached[1]
 
     def check(self, method: ACLAuthMethod) -> Deferred[None]:
-        """See L{txconsul.door.acl_context.AuthMethods}."""
         return Deferred.fromCoroutine(self._check(method))
 
     async def _check(self, method: ACLAuthMethod) -> None:
         await self._make(method).check()
 
     def empty_identity(self, method: ACLAuthMethod) -> Identity:
-        """See L{txconsul.door.acl_context.AuthMethods}."""
         return self._method(method).empty_identity()
 
     def identify(self, method: ACLAuthMethod, bearer_token: str) -> Deferred[Identity]:
-        """See L{txconsul.door.acl_context.AuthMethods}."""
         return Deferred.fromCoroutine(self._identify(method, bearer_token))
 
     async def _identify(self, method: ACLAuthMethod, bearer_token: str) -> Identity:

@@ -90,7 +90,6 @@ class BuiltinCA:
         self._now = now
 
     async def root(self) -> str:
-        """See L{ICAProvider.root}."""
         state = self._states().get(self._id)
         if state is None:
             state = CAConsulProviderState(id=self._id)
@@ -121,12 +120,10 @@ class BuiltinCA:
         return await self._worker.run(signing.root, key, serial, name, id, self._now(), lifetime)
 
     async def sign(self, request: x509.CertificateSigningRequest, names: x509.SubjectAlternativeName) -> str:
-        """See L{ICAProvider.sign}."""
         self._signer()  # fails before a serial number is used up
         return await self._leaf(request.public_key(), names, await self._serial())
 
     async def vouch(self, public: PublicKeyTypes, names: x509.SubjectAlternativeName) -> str:
-        """See L{ICAProvider.vouch}."""
         return await self._leaf(public, names, int.from_bytes(self._entropy(_SERIAL_BYTES), "big"))
 
     async def _leaf(self, public: Any, names: x509.SubjectAlternativeName, serial: int) -> str:
@@ -136,7 +133,6 @@ class BuiltinCA:
         return pem if self._primary else pem + issuer.public_bytes(Encoding.PEM).decode()
 
     async def cross_sign(self, root: x509.Certificate) -> str:
-        """See L{ICAProvider.cross_sign}."""
         key, issuer = self._signer()
         serial = await self._serial()
         return await self._worker.run(signing.cross_signed, root, issuer, key, serial, self._now())
@@ -144,19 +140,17 @@ class BuiltinCA:
     async def sign_intermediate(
         self, request: x509.CertificateSigningRequest, names: x509.SubjectAlternativeName | None
     ) -> str:
-        """See L{ICAProvider.sign_intermediate}."""
         key, issuer = self._signer()
         lifetime = self._settings.intermediate_cert_ttl / SECOND
         serial = await self._serial()
         return await self._worker.run(signing.intermediate, request, names, issuer, key, serial, self._now(), lifetime)
 
     def intermediate(self) -> str:
-        """See L{ICAProvider.intermediate}."""
         state = self._states().get(self._id)
         return "" if state is None else state.intermediate_cert
 
     async def renew(self, root: str, ask: Callable[[str], Awaitable[str]]) -> str:
-        """See L{ICAProvider.renew}. The old key signs until the new one has its certificate."""
+        """Replace the signing key. The old key signs until the new one has its certificate."""
         settings = self._settings
         key, written = await self._worker.run(
             signing.new_key, settings.private_key_type, settings.private_key_bits, self._entropy
@@ -171,7 +165,6 @@ class BuiltinCA:
         return pem
 
     async def forget(self) -> None:
-        """See L{ICAProvider.forget}."""
         state = CAConsulProviderState(id=self._id)
         await self._change(CARequest(op="delete-provider-state", provider_state=state))
 

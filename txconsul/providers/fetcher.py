@@ -33,7 +33,11 @@ def _stays_secure(before: SplitResult, after: SplitResult) -> bool:
 
 
 class ErrorResponse(InvalidRequest):
-    """The server responded with an error. @ivar response: its response."""
+    """
+    The server responded with an error.
+
+    @ivar response: its response.
+    """
 
     def __init__(self, response: Response) -> None:
         super().__init__(f"{response.status} {response.reason}: {response.text}")

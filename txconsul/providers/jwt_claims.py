@@ -26,7 +26,11 @@ _OIDC_SKEW = 300
 
 
 def _leeway(given: int, usual: int) -> float:
-    """Seconds of a setting. @param given: in ns; 0 means the default, a negative number none."""
+    """
+    Seconds of a setting.
+
+    @param given: in ns; 0 means the default, a negative number none.
+    """
     return given / SECOND if given > 0 else 0 if given < 0 else usual
 
 
@@ -66,7 +70,7 @@ def check_times(claims: Mapping[str, Any], now: float, *, expiration: int, not_b
 
 def check_oidc_times(claims: Mapping[str, Any], now: float) -> None:
     """
-    The same for a token of an OpenID provider: C{exp} is required and has no leeway; C{nbf} has one of some minutes.
+    Validate the times of an OpenID token: C{exp} is required and has no leeway; C{nbf} has some minutes of it.
 
     @raise InvalidRequest: the token is not valid now.
     """

@@ -170,7 +170,6 @@ class JWTMethod:
                 raise InvalidRequest(f"error checking {where}: {error}") from None
 
     def empty_identity(self) -> Identity:
-        """See L{txconsul.door.acl_context.AuthMethods}."""
         return self._identity({}, {})
 
     def _identity(self, values: dict[str, str], lists: dict[str, tuple[str, ...]]) -> Identity:

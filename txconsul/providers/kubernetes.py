@@ -91,7 +91,6 @@ class KubernetesMethod:
         """The cluster is not contacted before the first login."""
 
     def empty_identity(self) -> Identity:
-        """See L{txconsul.door.acl_context.AuthMethods}."""
         return _identity(ServiceAccount())
 
     async def identify(self, token: str, now: float) -> Identity:

@@ -75,7 +75,11 @@ class AssignServiceManualVIPsBody(DCSpecificRequest, frozen=True):
 
 
 class UsageBody(DCSpecificRequest, frozen=True):
-    """Request the numbers of registered objects. @ivar global_: in all datacenters."""
+    """
+    Request the numbers of registered objects.
+
+    @ivar global_: in all datacenters.
+    """
 
     global_: bool = False
     token: str = ""

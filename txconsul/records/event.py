@@ -88,4 +88,4 @@ class EventFireRequest(ReadRequest, frozen=True):
 
 
 class EventFireResponse(QueryMeta, frozen=True):
-    """The event was sent. The answer has only the common fields."""
+    """The event was sent. The response has only the common fields."""

@@ -70,7 +70,7 @@ class Field(NamedTuple):
 
     @property
     def json(self) -> str:
-        """Its name in JSON."""
+        """The field's name in JSON."""
         return self.wire.lower() if self.lower_json else self.wire
 
 

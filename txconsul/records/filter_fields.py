@@ -50,7 +50,7 @@ class Selectable(NamedTuple):
     A field, or a value in it.
 
     @ivar operators: the operators that it supports.
-    @ivar value: converts a text in the expression to the value that the field is compared with; raises L{NumError}.
+    @ivar value: converts a string in the expression to the value that the field is compared with; raises L{NumError}.
     @ivar within: what can be selected in it, by name.
     @ivar every: for a map: the selectable for the value of every key.
     @ivar attribute: the attribute name in the record.

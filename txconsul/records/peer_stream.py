@@ -33,7 +33,11 @@ class Open(Record, frozen=True):
 
 
 class Problem(Record, frozen=True):
-    """Why a resource was refused. @ivar code: the gRPC status code."""
+    """
+    Why a resource was refused.
+
+    @ivar code: the gRPC status code.
+    """
 
     code: int = msgspec.field(name="code", default=0)
     message: str = msgspec.field(name="message", default="")
@@ -109,8 +113,9 @@ class PeeringServerAddresses(Record, frozen=True):
 
 class ExchangeSecretRequest(Record, frozen=True):
     """
-    Exchange the secret of a peering token, which can be used once. @ivar datacenter: always empty, because the receiver
-    created the token.
+    Exchange the secret of a peering token, which can be used once.
+
+    @ivar datacenter: always empty, because the receiver created the token.
     """
 
     datacenter: str = ""

@@ -206,8 +206,9 @@ class PeeringToken(Record, frozen=True):
 
 class PeeringGenerateTokenRequest(WriteRequest, frozen=True):
     """
-    Create a token for another cluster. @ivar server_external_addresses: addresses for it to call instead of the
-    servers'.
+    Create a token for another cluster.
+
+    @ivar server_external_addresses: addresses for it to call instead of the servers'.
     """
 
     peer_name: str = ""

@@ -1,5 +1,5 @@
 """
-Common fields of requests and answers: options of a read, metadata of an answer, and its context.
+Common fields of requests and responses: options of a read, metadata of a response, and its context.
 
 Source: Consul's documentation of consistency modes and blocking queries; Consul's types QueryOptions and QueryMeta.
 """
@@ -17,10 +17,10 @@ class QueryOptions(Record, frozen=True):
     """
     The options of a read.
 
-    @ivar min_query_index: wait until the answer's index is higher; 0 for no wait.
+    @ivar min_query_index: wait until the response's index is higher; 0 for no wait.
     @ivar max_query_time: how long to wait for that, in ns; 0 for the default.
-    @ivar max_stale_duration: with C{allow_stale}, the maximum age of the answer, in ns; 0 for no limit.
-    @ivar allow_not_modified_response: whether the client has cached the last answer and needs no copy of it. txconsul
+    @ivar max_stale_duration: with C{allow_stale}, the maximum age of the response, in ns; 0 for no limit.
+    @ivar allow_not_modified_response: whether the client has cached the last response and needs no copy of it. txconsul
         does not use this.
     """
 
@@ -42,7 +42,11 @@ DEFAULT = QueryOptions()
 
 
 class ReadRequest(Record, frozen=True):
-    """The base of requests that read. @ivar datacenter: where; empty for the datacenter of the server."""
+    """
+    The base of requests that read.
+
+    @ivar datacenter: where; empty for the datacenter of the server.
+    """
 
     datacenter: str = ""
     options: QueryOptions = DEFAULT
@@ -83,10 +87,10 @@ NOWHERE = QuerySource()
 
 class QueryMeta(Record, frozen=True):
     """
-    The base of answers between servers that have metadata. The HTTP API has it in headers.
+    The base of responses between servers that have metadata. The HTTP API has it in headers.
 
-    @ivar index: the state's index for this answer; never 0.
-    @ivar last_contact: the time since the answering server's last contact with its leader, in ns.
+    @ivar index: the state's index for this response; never 0.
+    @ivar last_contact: the time since the responding server's last contact with its leader, in ns.
     @ivar backend: 0 for a blocking query, 1 for streaming.
     """
 

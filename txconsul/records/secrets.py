@@ -1,7 +1,7 @@
 """
 Compare secrets without revealing them through timing.
 
-Lookups in a dictionary need no such care: Python compares a text only with one that has the same keyed hash.
+Lookups in a dictionary need no such care: Python compares a string only with one that has the same keyed hash.
 """
 
 from __future__ import annotations

@@ -120,7 +120,7 @@ class TxnResponse(Record, frozen=True):
 
 
 class TxnReadResponse(QueryMeta, frozen=True):
-    """The results of read-only operations, with the metadata of the answer."""
+    """The results of read-only operations, with the metadata of the response."""
 
     errors: tuple[TxnError, ...] | None = None
     results: tuple[TxnResult, ...] | None = None

@@ -3,7 +3,7 @@ Converts loosely typed values from users to records: names in either spelling, s
 list.
 
 It replaces Go's mapstructure, which Consul uses for config entries in files and over HTTP. C{MaxFailures} and
-C{max_failures}, in any letter case, are both the field C{max_failures}. All errors are collected, with the texts of
+C{max_failures}, in any letter case, are both the field C{max_failures}. All errors are collected, with the messages of
 mapstructure.
 
 Source: the documentation of mapstructure's weak decoding; Consul's of configuration entries.
@@ -51,7 +51,7 @@ def from_mapping(record: type[R], raw: dict[str, Any], weak: bool = True) -> tup
 
 
 def mapping_steps(record: type[R], raw: dict[str, Any]) -> Generator[None, None, tuple[R, list[str]]]:
-    """The same in steps: long lists are converted in parts."""
+    """Convert parsed JSON or HCL to a record in small steps: long lists are converted in parts."""
     reader, values = _Reader(weak=True), {}
     for field, value in reader.chosen(record, raw, ""):
         if field.shape.kind is Kind.LIST and isinstance(value, list) and len(value) > STEP_ELEMENTS:

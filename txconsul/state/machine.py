@@ -23,7 +23,11 @@ class Observer(Protocol):
     """Gets every change of the state."""
 
     def changed(self, index: int, record: object, changes: Sequence[Change]) -> None:
-        """A command was applied. @param changes: its part of the journal."""
+        """
+        A command was applied.
+
+        @param changes: its part of the journal.
+        """
 
     def applied(self, index: int) -> None:
         """A batch of log entries has ended with this one. Only some of them are commands."""

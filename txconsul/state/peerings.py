@@ -141,7 +141,11 @@ class Peerings:
         self._tables.indexes.put(INDEX, index)
 
     def delete(self, index: int, name: str) -> None:
-        """Delete a peering that was marked for deletion. @raise InvalidRequest: it was not."""
+        """
+        Delete a peering that was marked for deletion.
+
+        @raise InvalidRequest: it was not.
+        """
         present = self.named(name)
         if present is None:
             return
@@ -159,7 +163,11 @@ class Peerings:
     # ---- trust bundles ----
 
     def write_bundle(self, index: int, bundle: PeeringTrustBundle) -> None:
-        """Store a peer's trust bundle. @raise InvalidRequest: there is no such peering."""
+        """
+        Store a peer's trust bundle.
+
+        @raise InvalidRequest: there is no such peering.
+        """
         if not bundle.peer_name:
             raise InvalidRequest("missing peer name")
         peering = self.named(bundle.peer_name)

@@ -2,7 +2,7 @@
 Prepared queries, found by id, by name or, for templates, by a prefix of the name.
 
 Names are case-insensitive. A name is unique and must not be the id of another query. Otherwise a user with write access
-to one query could replace the answers of another.
+to one query could replace the responses of another.
 
 Source: Consul's documentation of the prepared query HTTP API.
 """

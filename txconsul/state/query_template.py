@@ -1,5 +1,5 @@
 """
-Prepared query templates: the requested name is inserted into all texts of the query.
+Prepared query templates: the requested name is inserted into all strings of the query.
 
 Source: Consul's documentation of prepared query templates.
 """

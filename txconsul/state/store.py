@@ -30,7 +30,7 @@ from txconsul.state.prepared_queries import PreparedQueries
 from txconsul.state.schema.tables import Tables
 from txconsul.state.txn import transact
 
-#: After a restore, unfinished answers from the old state fail after this many seconds.
+#: After a restore, unfinished responses from the old state fail after this many seconds.
 FREED_AFTER_SECONDS = 30.0
 
 
@@ -76,7 +76,7 @@ class Store:
         return store
 
     def seen_of_peer(self, name: str) -> Store:
-        """The same for reading. No store is created for an unknown name, because requests can have any name."""
+        """A peer's store, for reading. None is created for an unknown name, because requests can have any name."""
         key = name.lower()
         if not key or key in self.tables.imported:
             return self.of_peer(name)
@@ -167,7 +167,7 @@ class Store:
         Replace this state with that of C{other}, which must not be used any more.
 
         @return: remaining work, in steps, each with the seconds after which it may start: calling all watches, and
-            freeing the old state. Unfinished answers from the old state have that time to end.
+            freeing the old state. Unfinished responses from the old state have that time to end.
         """
         old = [*vars(self).values()]
         self._take(other.tables)

@@ -1,7 +1,7 @@
 """
 Transactions: operations on keys, nodes, services and checks that are all applied or none.
 
-All operations are tried, so that the answer lists every failed one. If one fails, everything is rolled back.
+All operations are tried, so that the response lists every failed one. If one fails, everything is rolled back.
 
 Source: Consul's documentation of the transaction HTTP API.
 """
@@ -41,7 +41,7 @@ Found = list[TxnResult | Range[DirEntry]]
 
 
 class Results:
-    """Results that include large trees. Only the part of the answer that is being written is in memory."""
+    """Results that include large trees. Only the part of the response that is being written is in memory."""
 
     __slots__ = ("_found", "_length")
 
@@ -181,7 +181,7 @@ def _without_value(entry: DirEntry) -> Found:
 # ---- the catalog ----
 
 
-#: The verbs that delete, each with the beginning of Consul's error for a check without a name.
+#: The verbs that delete, each with the start of Consul's error for a check without a name.
 _DELETIONS = {"delete": "check lookup failed", "delete-cas": "check lookup failed: failed check lookup"}
 _VERBS = frozenset({"get", "set", "cas", *_DELETIONS})
 

@@ -1,7 +1,7 @@
 """
 The state of a watch: the next request, the detection of changes, and the pause after a failure.
 
-Requests are blocking queries. The first one has no index and is answered at once. Whether its answer is a change
+Requests are blocking queries. The first one has no index and is answered at once. Whether its response is a change
 depends on the cursor, which identifies the last reported data and may be from an earlier run of the program. So a
 restarted watch, or one that reconnects to a server, does not report the same data twice.
 
@@ -26,7 +26,7 @@ RETRY_SECONDS_MAX = 180.0
 
 
 class BadAnswer(TxconsulError):
-    """The agent's answer is not valid for this watch."""
+    """The agent's response is not valid for this watch."""
 
 
 class Cursor(NamedTuple):
@@ -58,7 +58,7 @@ class Change:
     """
     New data for the handler.
 
-    @ivar index: the answer's; 0 if changes are detected by hash.
+    @ivar index: the response's; 0 if changes are detected by hash.
     @ivar data: in the form that handlers expect.
     @ivar cursor: to be stored after the handler was called.
     """
@@ -69,7 +69,7 @@ class Change:
 
 
 class Progress:
-    """@param cursor: from an earlier run; with that of a new watch, the first answer always counts as a change."""
+    """@param cursor: from an earlier run; with that of a new watch, the first response always counts as a change."""
 
     def __init__(self, plan: Plan, cursor: Cursor = Cursor()) -> None:  # noqa: B008
         self._plan = plan
@@ -91,7 +91,7 @@ class Progress:
 
     def answered(self, status: int, index: int, body: bytes) -> Change | None:
         """
-        Handle an answer.
+        Handle a response.
 
         @param index: its X-Consul-Index.
         @return: the new data, or None if nothing changed.

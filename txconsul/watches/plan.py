@@ -51,10 +51,10 @@ class Plan:
     One watch.
 
     @ivar path: the escaped path for GET requests to an agent, with C{params}.
-    @ivar shape: converts the JSON of the answer to the data for handlers.
-    @ivar absent: whether status 404 is a valid answer, with the data C{null}.
+    @ivar shape: converts the JSON of the response to the data for handlers.
+    @ivar absent: whether status 404 is a valid response, with the data C{null}.
     @ivar by_hash: whether changes are detected by the content hash, not by an index.
-    @ivar single: whether the data is the first element of the answer, a list.
+    @ivar single: whether the data is the first element of the response, a list.
     @ivar http: the handler, if it is an HTTP request.
     """
 
@@ -71,7 +71,7 @@ class Plan:
 
     @property
     def is_events(self) -> bool:
-        """Whether the answer is a list of events, of which only the new ones are passed to handlers."""
+        """Whether the response is a list of events, of which only the new ones are passed to handlers."""
         return self.type == "event"
 
 

@@ -1,7 +1,7 @@
 """
-Converts the agent's answers to the data that Consul's client library passes to watch handlers.
+Converts the agent's responses to the data that Consul's client library passes to watch handlers.
 
-It differs slightly from the agent's answers: the order of fields is different, some empty fields are left out, some
+It differs slightly from the agent's responses: the order of fields is different, some empty fields are left out, some
 missing fields are added with their zero value, and unknown fields are removed.
 
 Source: Consul's documentation of its API, and recorded output of C{consul watch}.
@@ -54,7 +54,7 @@ def record(*fields: Field) -> Shape:
 
 
 def listing(of: Shape) -> Shape:
-    """A list of such objects; null stays null."""
+    """The shape of a list of objects; null stays null."""
 
     def shape(value: Any) -> Any:
         return [of(item) for item in value] if isinstance(value, list) else value

@@ -39,7 +39,11 @@ def _where(kind: ACLObject, api: API, target: Target) -> str:
 
 
 def _sets(kind: ACLObject, request_type: type[Record], creates: bool = False) -> Callable[[API, Call, Request], Any]:
-    """Makes the request that writes an object. @param creates: the path has no ID."""
+    """
+    Makes the request that writes an object.
+
+    @param creates: the path has no ID.
+    """
     attribute = "id" if kind.key.endswith("_id") else "name"
     what = f"{kind.name} {'ID' if attribute == 'id' else 'Name'}"
 

@@ -63,7 +63,7 @@ def body_of(record: type[R], what: str, body: bytes, ignored: tuple[str, ...] = 
     """
     A request's body as a record.
 
-    @param what: the beginning of errors.
+    @param what: the start of errors.
     @param ignored: names of fields, in lower case, that are ignored.
     @raise BadRequest: the body is not valid.
     """
@@ -82,7 +82,11 @@ def _not_found(api: API, call: Call, result: Answer, missing: str) -> Response:
 
 
 def found_or(missing: str) -> Callable[[API, Call, Answer], Response]:
-    """The value as JSON. @param missing: names it in the error if there is none."""
+    """
+    The value as JSON.
+
+    @param missing: names it in the error if there is none.
+    """
 
     def render(api: API, call: Call, result: Answer) -> Response:
         if result.value is None:
@@ -93,7 +97,11 @@ def found_or(missing: str) -> Callable[[API, Call, Answer], Response]:
 
 
 def deletes(method: str, what: str, build: Callable[[API, Call], Any]) -> Action:
-    """A DELETE. @param what: names the object in the error if there is none."""
+    """
+    A DELETE.
+
+    @param what: names the object in the error if there is none.
+    """
 
     def refused(reason: Failure) -> Any:
         if "ACL not found" in str(reason.value):

@@ -100,7 +100,7 @@ def _note(body: bytes) -> str:
     The output of a TTL check from the body, if there is no C{?note}. Consul ignores bodies here. Of a JSON object, only
     C{Output} counts, as for C{check/update}: some clients send an empty object with every request.
 
-    @raise BadRequest: C{Output} is not a text.
+    @raise BadRequest: C{Output} is not a string.
     """
     output = body.decode("utf-8", "replace").strip()
     if not output.startswith("{"):
@@ -147,7 +147,7 @@ def _maintenance(api: API, call: Call, request: Request) -> MaintenanceRequest:
     )
 
 
-# ---- answers ----
+# ---- responses ----
 
 
 def _render_checks(api: API, call: Call, found: LocalAnswer) -> Response:

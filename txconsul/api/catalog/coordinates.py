@@ -47,7 +47,7 @@ class CoordinatesDisabled(TxconsulError):
 
 
 def _if_enabled(prepare: Prepare) -> Prepare:
-    """The same function, for agents with coordinates."""
+    """Wrap a function, so that it refuses requests if coordinates are disabled."""
 
     def checked(api: API, target: Target, rest: bytes) -> Any:
         if not api.settings.coordinates:

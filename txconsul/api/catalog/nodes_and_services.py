@@ -62,7 +62,7 @@ _BLOCKING, _STREAMING = b"Query-Backend: blocking-query", b"Query-Backend: strea
 
 
 def _consistency_head(call: Call, result: Answer) -> bytes:
-    """The headers with the freshness of the answer, and the consistency mode of the read."""
+    """The headers with the freshness of the response, and the consistency mode of the read."""
     return meta_head(result) + consistency_head(call.prepared.options, result)
 
 
@@ -127,7 +127,7 @@ def _render_health(api: API, call: Call, result: Answer) -> Response:
 
 
 def _uses_streaming(api: API, call: Call) -> bool:
-    """Whether Consul would answer from a view that servers keep current by streaming."""
+    """Whether Consul would respond from a view that servers keep current by streaming."""
     request = call.prepared
     return (
         (request.options.min_query_index > 0 or request.options.use_cache)
@@ -147,7 +147,7 @@ def _show_instance(instance: CheckServiceNode) -> dict[str, Any]:
 
 
 def _show_streamed(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, Any]]:
-    """The same as from such a view, which has no empty maps."""
+    """Format instances like Consul's streaming views, which have no empty maps."""
     return each(_show_streamed_instance, instances)
 
 
@@ -159,7 +159,7 @@ def _show_streamed_instance(instance: CheckServiceNode) -> dict[str, Any]:
 
 
 def _show_streamed_mesh(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, Any]]:
-    """The same for a service in the mesh. Such a view has only gateways that are registered as such."""
+    """Format mesh instances like Consul's streaming views, which have only gateways that are registered as such."""
     return _show_streamed(
         [instance for instance in instances if instance.service is not None and _is_in_mesh(instance.service)]
     )

@@ -124,7 +124,7 @@ def _serve_one(api: API, call: Call, request: Request) -> Response | Deferred[Re
         record = replace(record, options=with_cache_control(record.options, call.control))
     if method != "PreparedQuery.Execute":
         return done(api, api.door.call(method, record, call.context), call, _RENDER[method])
-    if record.options.use_cache:  # one answer for all who ask: it is near none of them
+    if record.options.use_cache:  # one response for all who ask: it is near none of them
         result = api.cache.call(method, record, call.context)
         if isinstance(result, Deferred):
             result.addErrback(_not_found_in_cache)
@@ -134,7 +134,7 @@ def _serve_one(api: API, call: Call, request: Request) -> Response | Deferred[Re
 
 
 def _not_found_in_cache(failure: Failure) -> Failure:
-    """For cached answers, Consul returns status 500 also if the query does not exist."""
+    """For cached responses, Consul returns status 500 also if the query does not exist."""
     if failure.check(NotFound):
         raise InvalidRequest(str(failure.value))
     return failure
@@ -157,7 +157,7 @@ def _render_one(api: API, call: Call, result: Answer) -> Response:
 
 
 def _with_query_meta(call: Call, result: Answer, **changed: Any) -> tuple[bytes, Any]:
-    """The headers with the freshness of an answer, and its value, which has that, too."""
+    """Return the headers and the value of a result, both with its query metadata."""
     options = call.prepared.record.options
     value = replace(
         result.value,
@@ -177,12 +177,12 @@ def _render_explained(api: API, call: Call, result: Answer) -> Response:
 
 
 _rendered = RenderedInstances()
-#: An answer with more instances is written as the client takes it.
+#: A response with more instances is written as the client takes it.
 WHOLE_INSTANCES_MAX = 50
 
 
 def _render_executed(api: API, call: Call, result: Answer) -> Response:
-    """The answer. Its order differs each time, so only the JSON of single instances is cached."""
+    """Render an executed query. The order differs each time, so only the JSON of single instances is cached."""
     head, shown = _with_query_meta(call, result, nodes=None)
     if len(result.value.nodes or ()) > WHOLE_INSTANCES_MAX:
         far = is_far(api.settings, result.value.datacenter)

@@ -36,7 +36,7 @@ _STREAM = b"Content-Type: text/event-stream\r\nCache-Control: no-cache\r\nX-Acce
 #: The longest silence in a stream, in nanoseconds. By default, nginx closes a connection after 60 seconds of it.
 SILENCE_MAX = 30 * SECOND
 _LINE = re.compile(rb'^(\{"Index":([0-9]+).*)$', re.MULTILINE)
-#: The last answers are kept as parts of a stream, because many clients get the same.
+#: The last responses are cached as parts of a stream, because many clients get the same.
 _KEPT = 8
 
 
@@ -66,7 +66,7 @@ def _serve(api: API, call: Call, request: Request) -> Response | Deferred[Respon
     asked = replace(
         asked, options=replace(asked.options, max_query_time=min(asked.options.max_query_time, SILENCE_MAX))
     )
-    # The first answer comes at once, so that the client learns now whether there will be a stream.
+    # The first response comes at once, so that the client learns now whether there will be a stream.
     first = replace(asked, options=replace(asked.options, max_query_time=1))
 
     def begin(api: API, call: Call, found: KVEvents) -> Response:

@@ -61,7 +61,11 @@ def _put(api: API, call: Call, request: Request) -> Response | Deferred[Response
 
 
 def call_extension(api: API, method: str, record: Any, context: Context, otherwise: str) -> Any:
-    """Call a method that Consul's servers do not have. @param otherwise: the error if it reaches such a server."""
+    """
+    Call a method that Consul's servers do not have.
+
+    @param otherwise: the error if it reaches such a server.
+    """
 
     def explain(failure: Failure) -> Failure:
         if failure.check(TxconsulError) and str(failure.value).endswith(f"can't find method {method}"):

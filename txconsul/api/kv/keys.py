@@ -41,7 +41,7 @@ _RAW = b"Content-Security-Policy: sandbox\r\nContent-Type: text/plain\r\nX-Conte
 
 
 class _Read(NamedTuple):
-    """What a GET reads, and how the answer is rendered."""
+    """What a GET reads, and how the response is rendered."""
 
     method: str
     record: KeyRequest | KeyListRequest

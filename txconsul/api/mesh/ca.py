@@ -94,7 +94,11 @@ def _render_leaf(api: API, call: Call, result: Answer) -> Response:
 
 
 class _Given(Record, frozen=True):
-    """A configuration as clients write it. @ivar forced: another name of C{force_without_cross_signing}."""
+    """
+    A configuration as clients write it.
+
+    @ivar forced: another name of C{force_without_cross_signing}.
+    """
 
     provider: str = ""
     config: dict[str, Any] | None = None

@@ -23,7 +23,7 @@ def _of_one(api: API, target: Target, rest: bytes) -> FederationStateOf:
 
 
 def _render_one(api: API, call: Call, result: Answer) -> Response:
-    """The body has the freshness of the answer, too."""
+    """Render a federation state, with the query metadata in the body as well as in the headers."""
     if result.value is None:
         return empty(api.settings, 404, gzip_meta_head(call, result))
     body = {

@@ -64,7 +64,10 @@ class _Named(NamedTuple):
 
 
 def _parse(given: str, *, peers: bool = False) -> _Named:
-    """@param peers: whether a peer is allowed. @raise ValueError: the name is not valid."""
+    """
+    @param peers: whether a peer is allowed.
+    @raise ValueError: the name is not valid.
+    """
     if given.startswith(_PEER) and not peers:
         raise ValueError("cannot specify a peer here")
     first, *rest = given.split("/")

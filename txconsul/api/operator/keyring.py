@@ -19,7 +19,7 @@ from txconsul.http.response import Response
 from txconsul.language.go.strconv import atoi, parse_bool
 from txconsul.records.operator.keyring import KeyBody, KeyringRequest, KeyringResponse
 
-#: Through how many members an answer may come a second time: Consul's bound.
+#: Through how many members a response may come a second time: Consul's bound.
 RELAY_FACTOR_MAX = 5
 
 

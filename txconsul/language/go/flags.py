@@ -2,8 +2,8 @@
 Parse command line flags as Go's package flag does.
 
 Flags are C{-name value}, C{-name=value} and the same with two dashes. A boolean takes a value only after C{=}. Parsing
-stops at the first argument that is not a flag, and after C{--}. Errors and the list of flags have the texts of Consul's
-command line.
+stops at the first argument that is not a flag, and after C{--}. Errors and the list of flags have the messages of
+Consul's command line.
 
 Flags are declared in a table, and one call parses the arguments::
 

@@ -16,7 +16,7 @@ _BOOLEANS |= dict.fromkeys(("0", "f", "F", "FALSE", "false", "False"), False)
 #: An integer in Go's base 0: a prefix gives the base, and single underscores may separate digits.
 _INTEGER = re.compile(r"[-+]?(0[xX](_?[0-9a-fA-F])+|0[bB](_?[01])+|0[oO]?(_?[0-7])+|[1-9](_?[0-9])*|0)")
 _DECIMAL = re.compile(r"[-+]?[0-9]+")
-#: More digits than a 64-bit number has in any base. Python's conversion of long texts takes quadratic time.
+#: More digits than a 64-bit number has in any base. Python's conversion of long strings takes quadratic time.
 _DIGITS_MAX = 200
 _DIGITS = r"[0-9](?:_?[0-9])*"
 _FLOAT = re.compile(
@@ -57,14 +57,14 @@ def parse_int(text: str) -> int:
 
 
 def parse_uint(text: str, bits: int = 64) -> int:
-    """The same for an integer without a sign."""
+    """Parse an unsigned integer, with the prefixes that L{parse_int} accepts."""
     if text[:1] in ("-", "+"):
         raise NumError("ParseUint", text)
     return _whole("ParseUint", text, _INTEGER, 0, 2**bits)
 
 
 def parse_decimal_uint(text: str) -> int:
-    """The same where only decimal numbers are valid."""
+    """Parse an unsigned decimal integer."""
     if text[:1] in ("-", "+"):
         raise NumError("ParseUint", text)
     return _whole("ParseUint", text, _DECIMAL, 0, 2**64)

@@ -1,5 +1,5 @@
 """
-Converts Go's 15-byte times and RFC 3339 texts.
+Converts Go's 15-byte times and RFC 3339 strings.
 
 The format is that of Go's time.MarshalBinary: C{01}, seconds since year 1 UTC (int64), nanoseconds (int32), offset in
 minutes (int16; -1 is UTC).

@@ -90,7 +90,7 @@ def _token(text: str, at: int) -> str:
 
 
 def _member(text: str, opening: int, name: str) -> int:
-    """Return the position of a key in the object that begins here, or -1."""
+    """Return the position of a key in the object that starts here, or -1."""
     depth = 0
     is_name = False
     for token in _JSON.finditer(text, opening):
@@ -105,7 +105,7 @@ def _member(text: str, opening: int, name: str) -> int:
 
 
 def _element(text: str, opening: int, index: int) -> int:
-    """Return the position of an element in the list that begins here, or -1."""
+    """Return the position of an element in the list that starts here, or -1."""
     depth = 0
     for token in _JSON.finditer(text, opening):
         word = token[0]

@@ -155,7 +155,7 @@ class Scanner:
         return token
 
     def _no_word(self, start: int) -> Token:
-        """Handle the end of the text, or a character that no token begins with."""
+        """Handle the end of the text, or a character that no token starts with."""
         text = self._text
         if text.startswith("/*", start):
             self._fail("comment not terminated", len(text))

@@ -68,10 +68,10 @@ class Elements:
 
 def read(text: str, characters_max: int = TEXT_CHARACTERS_MAX, *, once: bool = False) -> list[Item]:
     """
-    Parse a text. It is JSON if it begins with a brace, otherwise HCL.
+    Parse a text. It is JSON if it starts with a brace, otherwise HCL.
 
     @param once: refuse an argument that is set twice in one body.
-    @raise HCLError: the message begins with C{At LINE:COLUMN:} if the position is known.
+    @raise HCLError: the message starts with C{At LINE:COLUMN:} if the position is known.
     """
     if len(text) > characters_max:
         raise HCLError(f"the text has more than {characters_max} characters")
@@ -224,7 +224,7 @@ class _Reader:
             raise error_at(opening, TOO_DEEP)
 
 
-# ---- tokens to texts ----
+# ---- tokens to strings ----
 
 
 def _key_text(token: Token) -> str:

@@ -4,7 +4,7 @@ Parse HCL 1, the language of Consul's configuration files, to plain values.
 The values are dict, list, str, int, float and bool. Every object is a list of dicts, because a block may be repeated:
 C{check { ttl = "1m" }} is C{{"check": [{"ttl": "1m"}]}}, and a second C{check} block adds a second dict. A label is a
 dict around the body, so C{key "a" { policy = "read" }} is C{{"key": [{"a": [{"policy": "read"}]}]}}. Only the elements
-of a list are dicts without a list around them. A text that begins with an opening brace is JSON, and gives the same
+of a list are dicts without a list around them. A text that starts with an opening brace is JSON, and gives the same
 structure.
 
 Source: the HCL 1 syntax specification (github.com/hashicorp/hcl).
@@ -31,7 +31,7 @@ def parse(
 
     @param warn: called with a message for each key that is set twice in one body. As in Consul, the last value counts.
     @return: the values by key; see the module for their structure.
-    @raise HCLError: the message begins with C{At LINE:COLUMN:} if the position is known.
+    @raise HCLError: the message starts with C{At LINE:COLUMN:} if the position is known.
     """
     if len(text) > characters_max:
         raise HCLError(f"the text has more than {characters_max} characters")

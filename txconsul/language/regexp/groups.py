@@ -20,7 +20,7 @@ STEPS_MAX = 50_000
 
 
 class _Save:
-    """An instruction: a group begins or ends here."""
+    """An instruction: a group starts or ends here."""
 
     __slots__ = ("slot",)
 
@@ -53,7 +53,7 @@ class GroupPattern(Program[_Save]):
             return []
         return [text[start:end] if start >= 0 else "" for start, end in zip(places[::2], places[1::2], strict=True)]
 
-    # ---- compiling, from the end to the beginning ----
+    # ---- compiling, from the end to the start ----
 
     def _group(self, node: Group, after: int) -> int:
         self.groups = max(self.groups, node.number)
@@ -97,7 +97,7 @@ class GroupPattern(Program[_Save]):
         return None
 
     def _match(self, text: str, begin: int, places: list[int], seen: set[tuple[int, int]]) -> int:
-        """Return the end of a match that begins here, or -1."""
+        """Return the end of a match that starts here, or -1."""
         tests, following, size = self._tests, self._next, len(text)
         # the stack of what is still to be tried: an instruction and a position, or a slot and its earlier value
         waiting: list[tuple[int, int]] = [(self._start, begin)]

@@ -1,9 +1,9 @@
 r"""
-Go's regular expressions: whether a text has a match.
+Go's regular expressions: whether a string has a match.
 
 Python's module C{re} backtracks, and takes years for some patterns: C{(a+)+$} on thirty letters. Filters come from
 every client that may read. So this follows RE2: the pattern becomes an automaton that looks at each character once.
-States are made when a text reaches them, and cached for the next text.
+States are made when a string reaches them, and cached for the next text.
 
 Making states can still be expensive, up to C{PROGRAM_MAX} steps for a character. So the steps are counted: patterns
 share an L{Allowance}, and raise L{TooCostly} when it is used up.
@@ -28,7 +28,7 @@ WORK_MAX = 500_000
 
 
 class TooCostly(InvalidRequest):
-    """The patterns needed too many states for these texts."""
+    """The patterns needed too many states for these strings."""
 
     text = "Regular expression takes too long to match"
 
@@ -55,7 +55,7 @@ class _State:
     A state of the automaton.
 
     @ivar places: instructions, before empty steps are followed: which of them apply depends on the next character.
-    @ivar before: the previous character; empty at the beginning of the text.
+    @ivar before: the previous character; empty at the start of the text.
     @ivar steps: the next state, by the next character.
     @ivar at_end: whether the text may end here; None before this was computed.
     """
@@ -129,7 +129,7 @@ class Pattern(Program[Never]):
         if places is None:
             next_state = _FOUND
         else:
-            places.add(self._start)  # a match may begin anywhere
+            places.add(self._start)  # a match may start anywhere
             key = tuple(sorted(places)), _kind(letter)
             known = self._states.get(key)
             if known is None:
@@ -183,7 +183,7 @@ def _is_word(letter: str) -> bool:
 
 def holds(kind: str, before: str, letter: str) -> bool:
     """
-    Return whether an anchor matches between two characters, which are empty at the beginning and the end of the text.
+    Return whether an anchor matches between two characters, which are empty at the start and the end of the text.
     """
     if kind == "^":
         return not before

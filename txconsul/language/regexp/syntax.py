@@ -37,7 +37,7 @@ class Members(NamedTuple):
     """
     A part of a character class: ranges (first and last character, inclusive) or a general category.
 
-    @ivar category: the beginning of the category's name; empty for ranges.
+    @ivar category: the start of the category's name; empty for ranges.
     """
 
     ranges: tuple[tuple[str, str], ...] = ()
@@ -102,7 +102,7 @@ class Repeat(NamedTuple):
 
 
 class Group(NamedTuple):
-    """A capturing group. Numbers begin at 1."""
+    """A capturing group. Numbers start at 1."""
 
     part: Node
     number: int

@@ -3,7 +3,7 @@ Go's text templates: text with actions in double braces.
 
 Actions are pipelines, C{if}, C{with}, C{range}, C{break}, C{continue}, variables and comments. Braces with a dash
 remove the adjacent white space. The caller provides functions, in addition to Go's own for comparisons, logic and
-texts. C{define}, C{template} and C{block} are not supported, and raise an error.
+strings. C{define}, C{template} and C{block} are not supported, and raise an error.
 
 Source: the documentation of Go's package text/template.
 """

@@ -2,9 +2,9 @@
 The built-in policies and the templates for policies.
 
 Servers compare the rules of the built-in policies byte for byte, and derive the names of templated policies from their
-rules. So these texts are exactly Consul's, including spaces.
+rules. So these strings are exactly Consul's, including spaces.
 
-Source: the answers of Consul 1.21 at C{/v1/acl/policies} and C{/v1/acl/templated-policies}.
+Source: the responses of Consul 1.21 at C{/v1/acl/policies} and C{/v1/acl/templated-policies}.
 """
 
 from __future__ import annotations

@@ -189,7 +189,11 @@ class ACLTokenBatchSetRequest(Record, frozen=True):
 
 
 class ACLTokenBatchDeleteRequest(Record, frozen=True):
-    """Delete tokens. @ivar token_ids: accessor ids."""
+    """
+    Delete tokens.
+
+    @ivar token_ids: accessor ids.
+    """
 
     token_ids: tuple[str, ...] | None = None
 

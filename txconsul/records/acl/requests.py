@@ -1,5 +1,5 @@
 """
-Requests and answers of the ACL methods.
+Requests and responses of the ACL methods.
 
 Source: docs/internals/wire/rpc.md, section 6.
 """
@@ -20,7 +20,7 @@ from txconsul.records.base import HIDE_JSON, HIDE_WIRE, OMIT_JSON, Record, Time,
 from txconsul.records.query import QueryMeta, ReadRequest, WriteRequest
 from txconsul.records.raft.log import NO_TIME
 
-#: Replaces a secret in answers to users who may not read it.
+#: Replaces a secret in responses to users who may not read it.
 HIDDEN = "<hidden>"
 #: The two types of ids in L{ACLTokenGetRequest}.
 BY_ACCESSOR, BY_SECRET = "accessor", "secret"
@@ -30,7 +30,11 @@ BY_ACCESSOR, BY_SECRET = "accessor", "secret"
 
 
 class ACLInitialTokenBootstrapRequest(ReadRequest, frozen=True):
-    """Create the initial management token. @ivar bootstrap_secret: its secret; empty for a random one."""
+    """
+    Create the initial management token.
+
+    @ivar bootstrap_secret: its secret; empty for a random one.
+    """
 
     bootstrap_secret: str = ""
 
@@ -74,7 +78,11 @@ class ACLTokenBatchGetRequest(ReadRequest, frozen=True):
 
 
 class ACLTokenBatchResponse(QueryMeta, frozen=True):
-    """Several tokens. @ivar removed: whether some were left out, because the user may not read them."""
+    """
+    Several tokens.
+
+    @ivar removed: whether some were left out, because the user may not read them.
+    """
 
     redacted: bool = False
     removed: bool = False
@@ -112,7 +120,11 @@ class ACLTokenSetRequest(WriteRequest, frozen=True):
 
 
 class ACLTokenDeleteRequest(WriteRequest, frozen=True):
-    """Delete a token. @ivar token_id: the accessor id."""
+    """
+    Delete a token.
+
+    @ivar token_id: the accessor id.
+    """
 
     token_id: str = ""
 
@@ -128,7 +140,11 @@ class ACLPolicyGetRequest(ReadRequest, frozen=True):
 
 
 class ACLPolicyBatchGetRequest(ReadRequest, frozen=True):
-    """Read several policies. @ivar token: the secret of the requesting user."""
+    """
+    Read several policies.
+
+    @ivar token: the secret of the requesting user.
+    """
 
     policy_ids: tuple[str, ...] | None = None
     token: str = ""
@@ -165,7 +181,11 @@ class ACLRoleGetRequest(ReadRequest, frozen=True):
 
 
 class ACLRoleBatchGetRequest(ReadRequest, frozen=True):
-    """Read several roles. @ivar token: the secret of the requesting user."""
+    """
+    Read several roles.
+
+    @ivar token: the secret of the requesting user.
+    """
 
     role_ids: tuple[str, ...] | None = None
     token: str = ""
@@ -264,14 +284,22 @@ class ACLLoginRequest(WriteRequest, frozen=True):
 
 
 class ACLLogoutRequest(WriteRequest, frozen=True):
-    """Log out: delete a token that was created by a login. @ivar token: its secret."""
+    """
+    Log out: delete a token that was created by a login.
+
+    @ivar token: its secret.
+    """
 
 
 # ---- authorization and replication ----
 
 
 class ACLAuthorizationRequest(Record, frozen=True):
-    """Check whether an action is allowed. @ivar access: the action; C{segment}: the name of the resource."""
+    """
+    Check whether an action is allowed.
+
+    @ivar access: the action; C{segment}: the name of the resource.
+    """
 
     access: str = ""
     resource: str = ""

@@ -1,5 +1,5 @@
 """
-The catalog: nodes, registrations, and the records of the answers.
+The catalog: nodes, registrations, and the records of the responses.
 
 Source: Consul's documentation of the catalog; Consul's types Node, RegisterRequest, DeregisterRequest, ServiceNode and
 CheckServiceNode.

@@ -1,5 +1,5 @@
 """
-Prepared queries: their definitions, requests and answers.
+Prepared queries: their definitions, requests and responses.
 
 Source: Consul's documentation of the prepared query HTTP API; Consul's type PreparedQuery and its
 requests.

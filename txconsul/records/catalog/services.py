@@ -180,7 +180,7 @@ class ServicePort(Record, frozen=True):
     """
     One of several named ports of a service.
 
-    @ivar default: this port is the answer where no port is named. Exactly one port of a service is the default.
+    @ivar default: this port is the response where no port is named. Exactly one port of a service is the default.
     """
 
     default: bool = False

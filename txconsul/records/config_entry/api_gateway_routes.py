@@ -30,7 +30,7 @@ class HTTPHeaderMatch(Record, frozen=True):
 
 
 class HTTPQueryMatch(HTTPHeaderMatch, frozen=True):
-    """The same for a query parameter: C{exact}, C{regex} or C{present}."""
+    """Matches a query parameter: C{exact}, C{regex} or C{present}."""
 
 
 class HTTPPathMatch(Record, frozen=True):

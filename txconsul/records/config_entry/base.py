@@ -41,7 +41,7 @@ class ConfigEntry(Record, frozen=True):
 
     @property
     def entry_name(self) -> str:
-        """Its name. Some kinds have only one entry, with a fixed name."""
+        """The entry's name. Some kinds have only one entry, with a fixed name."""
         return getattr(self, "name", "")
 
     @property

@@ -1,5 +1,5 @@
 """
-Requests about config entries, and their answers.
+Requests about config entries, and their responses.
 
 Source: Consul's types ConfigEntryRequest, ConfigEntryQuery and ConfigEntryListAllRequest.
 """

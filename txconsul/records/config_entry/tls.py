@@ -26,7 +26,7 @@ def check_tls(low: str, high: str, suites: Sequence[str] | None, where: str = ""
     """
     Check the minimum and maximum version and the cipher suites.
 
-    @param where: the beginning of the error.
+    @param where: the start of the error.
     @raise InvalidRequest: Envoy does not support them.
     """
     problem = _problem(low, high, suites)

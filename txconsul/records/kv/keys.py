@@ -105,7 +105,7 @@ class KeyPageRequest(ReadRequest, frozen=True):
     """
     Read some of the keys with a prefix, in order. Only txconsul has this request.
 
-    @ivar after: begin with the next key; empty for the first page.
+    @ivar after: start with the next key; empty for the first page.
     @ivar limit: the most keys.
     @ivar reverse: the last key comes first.
     @ivar values: with the keys' values.
@@ -137,7 +137,11 @@ class KeyPage(Record, frozen=True):
 
 
 class ShownKey(Record, frozen=True):
-    """A key as a page shows it. @ivar expires_at: in ms since 1970; 0 for never."""
+    """
+    A key as a page shows it.
+
+    @ivar expires_at: in ms since 1970; 0 for never.
+    """
 
     key: Text = b""
     flags: Uint = 0
@@ -149,6 +153,6 @@ class ShownKey(Record, frozen=True):
 
 
 class ShownEntry(ShownKey, frozen=True):
-    """The same with its value."""
+    """A key as a page shows it, with its value."""
 
     value: bytes | None = None

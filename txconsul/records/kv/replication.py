@@ -24,7 +24,7 @@ class KeySet(NamedTuple):
         return KeySet(prefix, tuple(sorted(name for name in exclude if name.startswith(prefix))))
 
     def renamed(self, old: str, new: str) -> KeySet:
-        """The same keys with another beginning. C{prefix} begins with C{old}."""
+        """This set of keys, with the prefix C{old} replaced by C{new}. C{prefix} starts with C{old}."""
         return KeySet(new + self.prefix[len(old) :], tuple([new + name[len(old) :] for name in self.exclude]))
 
 
@@ -33,8 +33,8 @@ class KeyCopy(Record, frozen=True):
     One row of the setting C{kv_replication}.
 
     @ivar prefix: of the keys in the source datacenter.
-    @ivar destination: what the copies begin with instead of it.
-    @ivar exclude: prefixes of keys in the source that are not copied. Each begins with C{prefix}.
+    @ivar destination: what the copies start with instead of it.
+    @ivar exclude: prefixes of keys in the source that are not copied. Each starts with C{prefix}.
     """
 
     prefix: str = ""

@@ -1,5 +1,5 @@
 """
-Requests for certificates of the mesh, and their answers.
+Requests for certificates of the mesh, and their responses.
 
 Source: Consul's types CASignRequest, IssuedCert, IndexedCARoots and SignedResponse; Consul's documentation of its
 certificate authority's HTTP API.
@@ -18,14 +18,20 @@ from txconsul.records.raft.log import NO_TIME
 
 
 class CASignRequest(WriteRequest, frozen=True):
-    """Request a signed certificate. @ivar csr: the certificate signing request, as PEM."""
+    """
+    Request a signed certificate.
+
+    @ivar csr: the certificate signing request, as PEM.
+    """
 
     csr: str = ""
 
 
 class LeafRequest(ReadRequest, frozen=True):
     """
-    Request a service's leaf certificate from an agent, which caches it. @ivar token: for the request to the servers.
+    Request a service's leaf certificate from an agent, which caches it.
+
+    @ivar token: for the request to the servers.
     """
 
     service: str = ""
@@ -72,7 +78,7 @@ class IndexedCARoots(QueryMeta, frozen=True):
 
 class SignedResponse(Record, frozen=True):
     """
-    The answer to a client agent's request for its first certificate.
+    The response to a client agent's request for its first certificate.
 
     @ivar connect_ca_roots: the root certificates.
     @ivar manual_ca_roots: the CA certificates, as PEM, of the servers' own certificates.

@@ -93,7 +93,7 @@ class DiscoveryGraphNode(Record, frozen=True):
 
     @property
     def key(self) -> str:
-        """Its key in the chain."""
+        """The node's key in the chain."""
         return f"{self.type}:{self.name}"
 
     @property

@@ -45,6 +45,6 @@ class FederationStateOf(ReadRequest, frozen=True):
 
 
 class FederationStateQuery(ReadRequest, frozen=True):
-    """The same as an RPC body: C{target_datacenter} receives the request about C{datacenter}."""
+    """The RPC request for a federation state: C{target_datacenter} receives the request about C{datacenter}."""
 
     target_datacenter: str = ""

@@ -58,7 +58,7 @@ class Intention(Record, frozen=True):
     updated_at: Annotated[bytes, OMIT_JSON, TIME] = NO_TIME
 
     def __str__(self) -> str:
-        """Its text in the reason of a decision."""
+        """The intention as it is written in the reason of a decision."""
         source, destination = f"{self.source_ns}/{self.source_name}", f"{self.destination_ns}/{self.destination_name}"
         if self.source_peer:
             source = f"peer({self.source_peer})/{source}"

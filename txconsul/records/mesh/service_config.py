@@ -44,7 +44,11 @@ class OpaqueUpstreamConfig(Record, frozen=True):
 
 
 class ServiceConfigResponse(QueryMeta, frozen=True):
-    """Settings for everything that a registration does not specify. @ivar proxy_config: for Envoy."""
+    """
+    Settings for everything that a registration does not specify.
+
+    @ivar proxy_config: for Envoy.
+    """
 
     access_logs: AccessLogsConfig = AccessLogsConfig()
     destination: DestinationConfig = DestinationConfig()

@@ -52,8 +52,8 @@ class AgentReport(Record, frozen=True):
     @ivar syncs: how many recent syncs of the Raft log were measured, and C{sync_time} their median.
     @ivar disk_full: the last write found no space.
     @ivar disk_free: bytes that are left for the data directory, of C{disk_total}; both 0 if that is not known.
-    @ivar closed: ports of living servers that refuse connections or do not answer.
-    @ivar unanswered: living members that do not answer gossip by UDP, with the number of pings in a row.
+    @ivar closed: ports of living servers that refuse connections or do not respond.
+    @ivar unanswered: living members that do not respond to gossip by UDP, with the number of pings in a row.
     @ivar refused: what the agent may not write to the catalog, with the error.
     @ivar partial: a server of Consul, or of an older txconsul. Only its leader, its voters and the mesh's root
         certificate are known.

@@ -1,5 +1,5 @@
 """
-The encryption keys of gossip pools: requests and answers.
+The encryption keys of gossip pools: requests and responses.
 
 Source: Consul's documentation of the keyring HTTP API; Internal.KeyringOperation in docs/internals/wire/rpc.md.
 """
@@ -34,7 +34,7 @@ class KeyringRequest(ReadRequest, frozen=True):
     @ivar operation: C{list}, C{install}, C{use} or C{remove}.
     @ivar key: base64.
     @ivar forwarded: whether a server of another datacenter sent the request; then it is only for the own pool.
-    @ivar relay_factor: the number of members that relay a copy of each answer.
+    @ivar relay_factor: the number of members that relay a copy of each response.
     @ivar local_only: whether it is only for the pool of the receiving datacenter.
     @ivar token: the secret of the requesting user, for servers of other datacenters.
     """
@@ -49,7 +49,7 @@ class KeyringRequest(ReadRequest, frozen=True):
 
 class KeyringResponse(Record, frozen=True):
     """
-    The combined answers of the members of one pool.
+    The combined responses of the members of one pool.
 
     @ivar wan: whether it is the WAN pool.
     @ivar messages: the messages of members, by name.
@@ -71,6 +71,6 @@ class KeyringResponse(Record, frozen=True):
 
 
 class KeyringResponses(QueryMeta, frozen=True):
-    """The answers of several pools."""
+    """The responses of several pools."""
 
     responses: tuple[KeyringResponse, ...] | None = None

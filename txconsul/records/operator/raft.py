@@ -1,5 +1,5 @@
 """
-Requests of operators about the Raft group, and the answers.
+Requests of operators about the Raft group, and the responses.
 
 Source: the Operator methods in docs/internals/wire/rpc.md; Consul's documentation of the operator HTTP API.
 """
@@ -12,14 +12,22 @@ from txconsul.records.raft.log import NO_TIME
 
 
 class RaftRemovePeerRequest(WriteRequest, frozen=True):
-    """Remove a server from the Raft group. @ivar address: or C{id}, depending on the method."""
+    """
+    Remove a server from the Raft group.
+
+    @ivar address: or C{id}, depending on the method.
+    """
 
     address: str = ""
     id: str = ""
 
 
 class TransferLeaderRequest(WriteRequest, frozen=True):
-    """Transfer leadership to another server. @ivar id: its id; empty for any server that is up to date."""
+    """
+    Transfer leadership to another server.
+
+    @ivar id: its id; empty for any server that is up to date.
+    """
 
     id: str = ""
 
@@ -31,7 +39,11 @@ class TransferLeaderResponse(Record, frozen=True):
 
 
 class OperatorServerHealth(Record, frozen=True):
-    """The health of one server, as the HTTP API returns it. @ivar serf_status: Serf's name."""
+    """
+    The health of one server, as the HTTP API returns it.
+
+    @ivar serf_status: Serf's name.
+    """
 
     id: str = ""
     name: str = ""
@@ -48,7 +60,11 @@ class OperatorServerHealth(Record, frozen=True):
 
 
 class AutopilotServerHealth(OperatorServerHealth, frozen=True):
-    """The same between servers. @ivar serf_status: Serf's number; 0 if unknown."""
+    """
+    The health of one server, as servers send it to each other.
+
+    @ivar serf_status: Serf's number; 0 if unknown.
+    """
 
     serf_status: int = 0  # type: ignore[assignment]
 
@@ -95,7 +111,11 @@ class AutopilotServer(Record, frozen=True):
 
 
 class AutopilotState(Record, frozen=True):
-    """The complete state of Autopilot. @ivar servers: by id."""
+    """
+    The complete state of Autopilot.
+
+    @ivar servers: by id.
+    """
 
     healthy: bool = False
     failure_tolerance: int = 0

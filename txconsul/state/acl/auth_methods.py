@@ -1,7 +1,7 @@
 """
 Auth methods and binding rules, which determine the tokens that users get when they log in.
 
-Source: Consul's documentation of auth methods and binding rules. The error texts are Consul's.
+Source: Consul's documentation of auth methods and binding rules. The error messages are Consul's.
 """
 
 from __future__ import annotations

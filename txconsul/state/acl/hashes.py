@@ -2,7 +2,7 @@
 The hashes by which Consul's servers detect changes of tokens, policies and roles: BLAKE2b of all fields that a user can
 change.
 
-Source: the hashes in the answers of Consul 1.21.
+Source: the hashes in the responses of Consul 1.21.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """
 ACL policies and roles.
 
-Source: Consul's documentation of the ACL system and its HTTP API. The error texts are Consul's.
+Source: Consul's documentation of the ACL system and its HTTP API. The error messages are Consul's.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@ Cached lists of all nodes and of all services. After a change, only the affected
 again.
 
 The first time, a list is built in steps, so that other requests are not delayed. Some rows may then be newer than the
-index of the answer; a blocking query from that index is answered at once.
+index of the response; a blocking query from that index is answered at once.
 
 Nothing is cached until a list is requested, and an unused list is dropped.
 """
@@ -64,7 +64,7 @@ class Row:
         return self._make is None
 
     def making(self) -> Iterator[None]:
-        """Steps that build the record."""
+        """Build the record in small steps."""
         if self._make is not None:
             record = self._make(self.name)
             if type(record) is GeneratorType:
@@ -121,7 +121,11 @@ class Listing:
         return self._rows is not None or self._beginning is not None
 
     def touched(self, keys: Iterable[Key]) -> list[Iterator[None]]:
-        """Handle touched watch keys. @return: the steps that free the rows, if the list was dropped."""
+        """
+        Handle touched watch keys.
+
+        @return: the steps that free the rows, if the list was dropped.
+        """
         if not self.kept:
             return []
         kinds = self._kinds
@@ -134,7 +138,7 @@ class Listing:
         return [freeing]
 
     def making(self) -> Iterator[None]:
-        """Steps that build L{rows} and all records. Later changes are excepted."""
+        """Build L{rows} and all records in small steps. Later changes may not be included."""
         if self._rows is None and self._beginning is None:
             self._beginning = self._start()
         if self._beginning is not None:
@@ -205,7 +209,11 @@ class Listings:
         return self.services.kept or self.nodes.kept
 
     def touched(self, keys: Collection[Key]) -> list[Iterator[None]]:
-        """Handle the watch keys touched by a batch of commands. @return: cleanup work, each in steps."""
+        """
+        Handle the watch keys touched by a batch of commands.
+
+        @return: cleanup work, each in steps.
+        """
         return self.services.touched(keys) + self.nodes.touched(keys)
 
     def instances(self) -> Generator[None, None, list[CheckServiceNode]]:

@@ -50,13 +50,13 @@ class Catalog:
         self._instances = Instances(tables)
 
     def everything_index(self) -> int:
-        """The index of an answer about the whole catalog."""
+        """The index of a response about the whole catalog."""
         return self._index(_CHECKS, _SERVICES, _NODES)
 
     # ---- nodes ----
 
     def nodes_index(self) -> int:
-        """The index of an answer about all nodes."""
+        """The index of a response about all nodes."""
         return self._index(_NODES)
 
     def nodes(self) -> tuple[int, list[Node]]:
@@ -102,11 +102,11 @@ class Catalog:
     # ---- services ----
 
     def services_index(self) -> int:
-        """The index of an answer about all services."""
+        """The index of a response about all services."""
         return self._index(_SERVICES)
 
     def making_services(self) -> Iterator[None]:
-        """Steps that prepare L{services}, so that it returns at once."""
+        """Prepare L{services} in small steps, so that it returns at once."""
         return self._tables.service_tags.making()
 
     def services(self) -> tuple[int, dict[str, list[str]]]:
@@ -130,7 +130,7 @@ class Catalog:
         return self._tables.services.rows.get((node.lower(), id.lower()))
 
     def instances_index(self, name: str) -> int:
-        """The index of an answer about the instances of a service."""
+        """The index of a response about the instances of a service."""
         return self._service_index(name, _SERVICES, _NODES)
 
     def service_nodes(self, name: str, tags: Iterable[str] | None = None) -> tuple[int, list[ServiceNode]]:
@@ -144,7 +144,7 @@ class Catalog:
         return index, [with_node(placed) for placed in rows]
 
     def service_rows(self, name: str, tags: Iterable[str] | None = None) -> tuple[int, Iterable[Placed]]:
-        """The same, for L{with_node}. Long results are read lazily, but show the present state."""
+        """A service's instances, as rows for L{with_node}. Long results are read lazily, but show the present state."""
         instances = self._with_nodes(self._tables.services_in_order.of_name(name.lower()))
         wanted = {tag.lower() for tag in tags or ()}
         if wanted:
@@ -152,7 +152,7 @@ class Catalog:
         return self.instances_index(name), instances
 
     def all_service_rows(self) -> Iterable[Placed]:
-        """The same for the instances of all services."""
+        """The instances of all services, as rows for L{with_node}."""
         return self._with_nodes(self._tables.services_in_order.all())
 
     def _with_nodes(self, services: Range[tuple[Pair, NodeService]]) -> Iterable[Placed]:
@@ -168,7 +168,7 @@ class Catalog:
         return [with_node((nodes[key[0]], services[key])) for key in self._tables.services_by_address.keys(address)]
 
     def health_index(self, name: str) -> int:
-        """The index of an answer about the instances of a service and their checks."""
+        """The index of a response about the instances of a service and their checks."""
         return self._service_index(name, _CHECKS, _SERVICES, _NODES)
 
     def check_service_nodes(self, name: str, tags: Iterable[str] | None = None) -> tuple[int, list[CheckServiceNode]]:
@@ -192,12 +192,12 @@ class Catalog:
         return self._instances.all(keys)
 
     def gathering(self, keys: Iterable[Pair]) -> Iterator[None]:
-        """Steps that prepare these instances, so that L{instances} returns at once. Later changes are excepted."""
+        """Prepare instances in small steps, so that L{instances} returns at once unless they change again."""
         return self._instances.gathering(keys)
 
     def gathering_service(self, name: str, mesh: bool = False) -> Iterator[None]:
         """
-        The same for all instances of a service.
+        Prepare all instances of a service in small steps; see L{gathering}.
 
         @param mesh: whether to prepare the L{mesh_instances} instead.
         """
@@ -209,7 +209,7 @@ class Catalog:
     # ---- the mesh ----
 
     def mesh_index(self, name: str) -> int:
-        """The index of an answer about the instances through which a service is reachable in the mesh."""
+        """The index of a response about the instances through which a service is reachable in the mesh."""
         tables = self._tables
         indexes = tables.indexes.rows
         keys = tables.mesh_keys(name.lower())
@@ -233,7 +233,7 @@ class Catalog:
         return self.mesh_index(name), [(nodes[key[0]], services[key]) for key in self._tables.mesh_keys(name.lower())]
 
     def mesh_instances(self, name: str) -> tuple[int, list[CheckServiceNode]]:
-        """The same, with the checks."""
+        """The instances through which a service is reachable in the mesh, with their checks."""
         keys = self._tables.mesh_keys(name.lower())
         return self.mesh_index(name), self._instances.all(keys)
 

@@ -2,7 +2,7 @@
 Writes the catalog: nodes, services and checks, and the effects of each change on the others.
 
 In addition to the index of each table, Consul has one for each node, each service and each kind of service, so that the
-index of an answer about one service does not change with others. For deleted objects it has the index of the last
+index of a response about one service does not change with others. For deleted objects it has the index of the last
 deletion. A registration that changes nothing keeps all indexes.
 
 Source: Consul's documentation of the catalog HTTP API and of blocking queries.
@@ -326,7 +326,11 @@ class Registrations:
             self._raise_kinds(index, unlisted)
 
     def _lost_instance(self, index: int, service: NodeService) -> bool:
-        """An instance was deleted or renamed. @return: whether its service has other instances."""
+        """
+        An instance was deleted or renamed.
+
+        @return: whether its service has other instances.
+        """
         tables = self._tables
         own = service_index(service.service)
         if service.service.lower() in tables.services_by_name:
@@ -342,7 +346,7 @@ class Registrations:
         mesh_changed(self._tables, index, self._tables.mesh_names(service))
 
     def _raise_services_of(self, index: int, node: str) -> None:
-        """Update the index of every service of a node, because answers about them include the node and its checks."""
+        """Update the index of every service of a node, because responses about them include the node and its checks."""
         tables = self._tables
         for key in tables.services_by_node.keys(node.lower()):
             tables.raise_index(index, *_shown_by(tables, tables.services.rows[key]))
@@ -428,7 +432,7 @@ class Registrations:
 
 
 def _shown_by(tables: Tables, service: NodeService) -> tuple[str, ...]:
-    """The index table entries of answers that include an instance, its node and its checks."""
+    """The index table entries of responses that include an instance, its node and its checks."""
     own = (service_index(service.service), *kind_indexes(service.kind))
     return (*own, *[mesh_index(name) for name in tables.mesh_names(service)])
 

@@ -156,7 +156,8 @@ def listed(gathered: Gathered, is_linked: bool = False, behind: int = 0) -> Serv
     """
     A service in the list of all services.
 
-    @param is_linked: whether it has gateways. @param behind: the number of services of this gateway.
+    @param is_linked: whether it has gateways.
+    @param behind: the number of services of this gateway.
     """
     return gathered.summary(
         ServiceListing,

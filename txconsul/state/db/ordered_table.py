@@ -157,7 +157,6 @@ class OrderedTable(Table[bytes, R]):
         self.ordered.discard(key)
 
     def put(self, key: bytes, row: R) -> None:
-        """See L{Table.put}."""
         part = self._parts[hash(key) & LAST_PART]
         before = self.ordered.get(key) if self._settling else part.get(key)
         part[key] = row
@@ -167,7 +166,6 @@ class OrderedTable(Table[bytes, R]):
         self._journal.append((self, key, before, row))
 
     def remove(self, key: bytes) -> None:
-        """See L{Table.remove}."""
         before = self.get(key)
         self._parts[hash(key) & LAST_PART].pop(key, None)
         self.ordered.discard(key)
@@ -176,7 +174,6 @@ class OrderedTable(Table[bytes, R]):
         self._journal.append((self, key, before, None))
 
     def undo(self, key: bytes, before: R | None, after: R | None) -> None:
-        """See L{Table.undo}."""
         super().undo(key, before, after)
         if before is None:
             self.ordered.discard(key)

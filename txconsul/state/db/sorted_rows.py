@@ -113,7 +113,7 @@ class Range(Generic[R]):
         return self.blocks[0].rows if self._is_copy else [*self]
 
     def names(self) -> list[bytes]:
-        """All keys, likewise."""
+        """All keys as a list, which must not be changed."""
         return self.blocks[0].keys if self._is_copy else [*self.keys()]
 
     def keys(self) -> Iterator[bytes]:
@@ -256,7 +256,7 @@ class OrderedRows(Generic[R]):
         return block
 
     def settling(self) -> Iterator[None]:
-        """Steps after which L{Range.newest} returns at once. Many blocks may have lost their newest row."""
+        """Find the newest row of each block that lost it, in small steps, so that L{Range.newest} returns at once."""
         if not self.is_settled:
             self.is_settled = True
             for block in self._blocks[:]:

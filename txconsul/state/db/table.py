@@ -32,7 +32,11 @@ R_contra = TypeVar("R_contra", contravariant=True)
 
 
 def written(row: S, index: int, present: S | None) -> S:
-    """A row with its indexes: that of its creation is kept. @param present: the row that it replaces."""
+    """
+    A row with its indexes: that of its creation is kept.
+
+    @param present: the row that it replaces.
+    """
     return replace(row, create_index=index if present is None else present.create_index, modify_index=index)
 
 

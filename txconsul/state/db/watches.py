@@ -38,7 +38,7 @@ def imported(peer: str, key: Key) -> Key:
 
 
 def within(peer: str, keys: Iterable[Key]) -> list[Key]:
-    """Those of the watch keys that are for data imported from a peer, as keys within its catalog."""
+    """Select the watch keys for data imported from a peer, and return them as keys within its catalog."""
     return [key[1][1] for key in keys if key[0] == _IMPORTED and key[1][0] == peer]  # type: ignore[index]
 
 
@@ -83,7 +83,7 @@ def virtual_ip(name: str, peer: str = "") -> Key:
 
 
 def check(node: str, check_id: str) -> Key:
-    """One check."""
+    """The watch key of one check."""
     return ("check", (node.lower(), check_id.lower()))
 
 
@@ -112,8 +112,8 @@ node_sessions = _key_factory("node-sessions")
 #: One session.
 session = _key_factory("session")
 
-# Narrower keys, for one kind of answer each. The indexes of these answers cover more, so a check at the wrong moment
-# would see a higher index without a change.
+# Narrower keys, for one kind of response each. The indexes of these responses cover more, so a check at the wrong
+# moment would see a higher index without a change.
 
 #: The instances of a service and their nodes.
 instances = _key_factory("instances")
@@ -200,7 +200,7 @@ class Watches:
 
     def waking(self, touched: set[Key]) -> Iterator[None] | None:
         """
-        The same, but if there are many, call only the first ones.
+        Call the watches of these keys like L{wake}, but if there are many, call only the first ones.
 
         @return: steps that call the others; None if there are none. See L{waking_all}.
         """
@@ -240,7 +240,7 @@ class Watches:
         self._finish(self._all())
 
     def waking_all(self) -> Iterator[None]:
-        """The same in steps. Watches that are called otherwise in the meantime, or added, are not called again."""
+        """Call all watches in small steps, except those that are added or called otherwise in the meantime."""
         return self._finishing(iter(self._all()))
 
     def _finishing(self, due: Iterator[Wait]) -> Iterator[None]:

@@ -56,7 +56,7 @@ class Names:
         self._count = -1 if separator else len(entries)
 
     def counting(self) -> Iterator[None]:
-        """Steps that count the names."""
+        """Count the names in small steps."""
         count = 0
         if self._count < 0:
             for _ in self:
@@ -115,7 +115,7 @@ class KV:
         return self._tables.kv.ordered.is_settled and self._tables.tombstones.ordered.is_settled
 
     def settling(self) -> Iterator[None]:
-        """Steps that make it so."""
+        """Bring the prefix indexes up to date, in small steps."""
         yield from self._tables.kv.ordered.settling()
         yield from self._tables.tombstones.ordered.settling()
 
@@ -151,7 +151,7 @@ class KV:
         return self._index(prefix, entries), entries
 
     def between(self, lowest: bytes, above: bytes | None) -> Range[DirEntry]:
-        """The entries from one key up to, but not including, another one, likewise."""
+        """The entries from one key up to, but not including, another one. Only for use at once, like L{under}."""
         return self._tables.kv.ordered.between(lowest, above, keep=False)
 
     def count(self, spans: Iterable[tuple[bytes, bytes | None]]) -> int:

@@ -5,7 +5,7 @@ It is a log of its own (L{ILogStore}), on disk or in memory. Its entries have th
 events are empty. So the history has no gap between its first and its last index.
 
 Each server has its own, made from the entries that it applies. After a snapshot replaced the state, the entries between
-are unknown, and a new history begins.
+are unknown, and a new history starts.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from txconsul.records.raft.log import Entry
 
 #: Sizes are counted in units of this many bytes.
 SIZE_UNIT = 1 << 16
-#: The most entries, and about the most bytes, of one read. The caller goes on from there. A client that reads nothing
+#: The most entries, and about the most bytes, of one read. The caller continues from there. A client that reads nothing
 #: keeps so much in memory.
 READ_ENTRIES_MAX = 4096
 READ_BYTES_MAX = 1 << 17
@@ -72,7 +72,7 @@ class History:
     # ---- writing ----
 
     def begin(self, index: int) -> None:
-        """Forget everything, and begin after this index."""
+        """Forget everything, and start after this index."""
         self.last = index
         self._log.reset(index)
 
@@ -131,7 +131,7 @@ class History:
         @param may_read: whether events of a key are visible; None if all are.
         @return: the index up to which the history was read, and a line of JSON for each index with such events. Long
             histories are read in parts: if there is no line, there may still be some after that index.
-        @raise EventsGone: the history is damaged. A new one has begun.
+        @raise EventsGone: the history is damaged. A new one has started.
         """
         lines: list[bytes] = []
         end = min(self.last, after + READ_ENTRIES_MAX)

@@ -25,7 +25,7 @@ class Group:
 
     @ivar first: the index of the first such event; 0 before there is one.
     @ivar is_over: whether its readers are being called.
-    @ivar shared: what was read for one of them, by its rights.
+    @ivar shared: what was read for one of them, by its permissions.
     """
 
     __slots__ = ("first", "is_over", "prefix", "readers", "shared")
@@ -57,7 +57,7 @@ class Feed:
         @param applied_index: returns the index of the last log entry that is part of the state.
         @param later: carries out the remaining steps of a long wake-up.
         @param snapshot: index of the snapshot that the machine will load first; 0 for none. The log entries after it
-            are then applied again. If the history covers this index, it goes on, and ignores those that it has.
+            are then applied again. If the history covers this index, it continues, and ignores those that it has.
         """
         self.history = history
         self._store = store
@@ -75,7 +75,6 @@ class Feed:
     # ---- the state machine ----
 
     def changed(self, index: int, record: object, changes: Sequence[Change]) -> None:
-        """See L{Observer<txconsul.state.machine.Observer>}."""
         self._follow_state()
         if index <= self.history.last:
             return  # the log is repeated after a start
@@ -88,7 +87,6 @@ class Feed:
             self._events.append((index, events))
 
     def applied(self, index: int) -> None:
-        """See L{Observer<txconsul.state.machine.Observer>}."""
         self._follow_state()
         events, self._events = self._events, []
         if self._failure:
@@ -103,18 +101,17 @@ class Feed:
             self._wake(self._due(events) if self._waiting else [])
 
     def replaced(self) -> None:
-        """See L{Observer<txconsul.state.machine.Observer>}."""
         self._was_replaced = not self._awaits_snapshot
         self._awaits_snapshot = False
 
     def _follow_state(self) -> None:
-        """After a snapshot has replaced the state of a running server, begin after it."""
+        """After a snapshot has replaced the state of a running server, start after it."""
         if self._was_replaced:
             self._was_replaced = False
             self._start_history(self._applied_index())
 
     def _start_history(self, index: int) -> None:
-        """Begin a new history. Those who wait must read the keys again."""
+        """Start a new history. Those who wait must read the keys again."""
         self._events.clear()
         try:
             self.history.begin(index)
@@ -137,7 +134,7 @@ class Feed:
         """
         The index up to which all events are known.
 
-        @param after: an index from which a client goes on; 0 for none.
+        @param after: an index from which a client continues; 0 for none.
         @raise EventsGone: the events after it are not known any more.
         @raise IndexNotReached: this server is behind it, or it is of another cluster.
         @raise Unavailable: the disk failed.

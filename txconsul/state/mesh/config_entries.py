@@ -46,7 +46,7 @@ class ConfigEntries:
 
     @property
     def index(self) -> int:
-        """The index of the last change of any entry, which all answers have."""
+        """The index of the last change of any entry, which all responses have."""
         return self._tables.index(INDEX)
 
     # ---- writing ----

@@ -3,7 +3,7 @@ Checks whether a change of a config entry is consistent with the other entries.
 
 Every server must refuse the same changes, so the rules and their order are Consul's.
 
-Source: Consul's documentation of configuration entries. The error texts are Consul's.
+Source: Consul's documentation of configuration entries. The error messages are Consul's.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class Change:
         return [self._rows[key] for key in self._tables.config_entries_by_kind.keys(kind)]
 
     def present_among(self, kind: str, names: set[str]) -> list[Any]:
-        """Those of them with one of these names, which are in lower case."""
+        """The present entries of a kind with one of these names, which are in lower case."""
         rows = self._rows
         return [rows[kind, name] for name in sorted([name for name in names if (kind, name) in rows])]
 

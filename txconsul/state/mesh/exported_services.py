@@ -13,7 +13,7 @@ _KIND = "exported-services"
 #: The servers' own service is never exported.
 _SERVERS = "consul"
 
-#: The watch keys of the answers.
+#: The watch keys of the responses.
 EXPORTED: tuple[Key, ...] = (config_entries(_KIND), table("services"))
 
 

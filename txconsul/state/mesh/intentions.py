@@ -5,7 +5,7 @@ time.
 All intentions for a destination are one C{service-intentions} entry, with one source for each. An intention created
 with the legacy API has an id, which is removed when its entry is written with the config entry API.
 
-Source: Consul's documentation of intentions, their precedence and matching. The error texts are Consul's.
+Source: Consul's documentation of intentions, their precedence and matching. The error messages are Consul's.
 """
 
 from __future__ import annotations

@@ -58,7 +58,7 @@ def _place(secret: str, token: ACLToken) -> bytes:
 class ACLTables:
     """
     Policies, roles and binding rules are stored by the digits of their ids, tokens by their secrets, auth methods by
-    their names in lower case. Answers about a table have the table's index, so each table has one watch key.
+    their names in lower case. Responses about a table have the table's index, so each table has one watch key.
     """
 
     def __init__(self, journal: Journal) -> None:

@@ -1,7 +1,7 @@
 """
-Services and checks in the order of the answers.
+Services and checks in the order of the responses.
 
-A node may have thousands of services, and a service ten thousand instances. Sorting them for each answer, or looking
+A node may have thousands of services, and a service ten thousand instances. Sorting them for each response, or looking
 each up, would delay other requests. A L{Range} of these shows the state at one moment.
 
 The tables also have indexes by node and by name, from which writes take the few keys that they need. Without them,

@@ -73,7 +73,6 @@ class ChainSummaries:
         self._exported: set[str] = set()
 
     def move(self, key: EntryKey, before: ConfigEntry | None, after: ConfigEntry | None) -> None:
-        """See L{txconsul.state.db.table.Follower}."""
         if key[0] in CHAIN_KINDS:
             self._by_target.move(key, before, after)
         if key[0] == INTENTIONS:
@@ -158,7 +157,11 @@ class ChainSummaries:
         return ChainSummary(protocol, summary.is_routed, summary.export_problem)
 
     def _compile(self, service: str) -> ChainSummary:
-        """Compile a stored chain, and cache its summary. @raise InvalidRequest: it is invalid."""
+        """
+        Compile a stored chain, and cache its summary.
+
+        @raise InvalidRequest: it is invalid.
+        """
         chain, name = Chain(service, self._read), service.lower()
         summary = summary_of(chain)
         if len(chain.protocol_sources) > 1:

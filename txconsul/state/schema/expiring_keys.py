@@ -42,7 +42,6 @@ class ExpiringKeys(TreeFollower[DirEntry]):
                 self._note(NEXT_EXPIRY)
 
     def move_tree(self, rows: list[DirEntry], find: Callable[[bytes], DirEntry | None]) -> None:
-        """See L{TreeFollower}."""
         for row in rows:
             if row.expires_at:
                 self.move(row.key, row, None)

@@ -1,9 +1,9 @@
 """
 The relation between gateways and services, from the gateways' config entries and the catalog.
 
-A terminating gateway represents services outside the mesh, so its instances are included in the answers about them. An
-ingress gateway gives clients outside the mesh access to services inside. Both may have a wildcard: all services outside
-the mesh, or all inside.
+A terminating gateway represents services outside the mesh, so its instances are included in the responses about them.
+An ingress gateway gives clients outside the mesh access to services inside. Both may have a wildcard: all services
+outside the mesh, or all inside.
 
 Source: Consul's documentation of both kinds of gateways and of C{/v1/catalog/gateway-services}. Departure: in Consul's
 table, the services of a gateway can depend on whether they or the gateway's entry were written first; here they do not.
@@ -105,7 +105,7 @@ class Gateways:
             yield from self._open()
 
     def changed_by(self, service: NodeService) -> Iterator[str]:
-        """The same for an instance that is added or removed."""
+        """The gateways and services, in lower case, whose lists change when an instance is added or removed."""
         for kind in (INGRESS, TERMINATING):
             yield from self.shown_with(self._tables.config_entries.rows.get((kind, service.service.lower())))
         yield from self._open()

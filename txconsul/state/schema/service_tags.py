@@ -41,7 +41,7 @@ class ServiceTags:
                 self._changed.add(service.service.lower())
 
     def making(self) -> Iterator[None]:
-        """Steps that prepare L{all}, so that it returns at once. Later changes are excepted."""
+        """Prepare L{all} in small steps, so that it returns at once unless the services change again."""
         for name in [*self._changed]:
             yield from self._renewing(name)
             yield

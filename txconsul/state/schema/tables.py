@@ -303,7 +303,11 @@ class Tables:
                 self.indexes.put(name, index)
 
     def write(self, index: int, table: Table[K, R], key: K, row: R) -> R:
-        """Write a row with its indexes, and set that of its table. @return: the row as it is stored."""
+        """
+        Write a row with its indexes, and set that of its table.
+
+        @return: the row as it is stored.
+        """
         row = written(row, index, table.rows.get(key))
         table.put(key, row)
         self.raise_index(index, table.name)
@@ -325,7 +329,7 @@ class Tables:
         keys = self.nodes_by_id.keys(id.lower())
         return self.nodes.rows[keys[0]] if keys else None
 
-    # Answers about services include their nodes; those about health also include the checks.
+    # Responses about services include their nodes; those about health also include the checks.
 
     def _services_on(self, node: str) -> Iterator[NodeService]:
         return (self.services.rows[key] for key in self.services_by_node.keys(node))
@@ -371,7 +375,7 @@ class Tables:
 
     def _health_keys(self, service: NodeService) -> Iterator[Key]:
         """
-        The answers that include an instance's checks: those about its own name, and about the services that it makes
+        The responses that include an instance's checks: those about its own name, and about the services that it makes
         reachable in the mesh.
         """
         yield ("service", service.service.lower())
@@ -381,7 +385,7 @@ class Tables:
             yield ("mesh", name)
 
     def _instance_keys(self, service: NodeService) -> Iterator[Key]:
-        """The answers that include an instance and its node."""
+        """The responses that include an instance and its node."""
         name = service.service.lower()
         yield ("service", name)
         yield ("instances", name)
