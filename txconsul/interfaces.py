@@ -1,8 +1,8 @@
 """
 All interfaces with exchangeable implementations.
 
-Read this second, after README. Each interface has one contract test, which runs for every implementation.
-Implementations are verified once, when the agent is assembled, not for each request.
+Read this second, after README. Networks and stores have contract tests in L{txconsul.testing.contracts}, which run for
+every implementation.
 """
 
 from __future__ import annotations

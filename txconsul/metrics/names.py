@@ -40,7 +40,7 @@ _TABLE = """
     agent.tls.cert.expiry | gauge | | Seconds until the agent's certificate (C{tls.internal_rpc}) expires
     api.http | sample | method path | HTTP requests, errors and waiting included, by method and row of the API's table
     autopilot.failure_tolerance | gauge | | Voting servers that may fail without loss of the majority
-    autopilot.healthy | gauge | | 1 while there is a leader
+    autopilot.healthy | gauge | | On the leader: 1 if all servers are healthy, else 0
     cache.catalog-datacenters.* | counter | | Hits, misses and fetches of the cache, of datacenters
     cache.catalog-list-services.* | counter | | Hits, misses and fetches of the cache, of names of services
     cache.catalog-services.* | counter | | Hits, misses and fetches of the cache, of instances of services
