@@ -199,8 +199,8 @@ class _Frame:
 class _Search:
     """
     The search for one key. Operations have numbers from 1, in the order of their calls. A set of them is an int with a
-    bit for each. Those with a known outcome that are not in the order yet form a linked list that begins and ends with
-    0.
+    bit for each. Those with a known outcome that are not in the order yet form a linked list that starts and ends
+    with 0.
     """
 
     def __init__(self, key: str, operations: list[Operation], model: Model, steps_max: int) -> None:

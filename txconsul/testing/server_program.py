@@ -1,5 +1,5 @@
 """
-Runs servers for tests in another process: what L{txconsul.testing.server_process} starts.
+Runs servers for tests in another process: what L{txconsul.testing.server_process} starts::
 
     python -m txconsul.testing.server_program DESCRIPTOR
 
