@@ -21,7 +21,8 @@ export const bytesOf = (value) => Uint8Array.from(atob(value || ""), (one) => on
 
 // Keep the slashes of a key readable. A path with empty or dot segments would be redirected, so it is encoded whole.
 export function keyPath(key) {
-  return /^\/|\/\/|\/$|(^|\/)\.\.?(\/|$)/.test(key) ? encodeURIComponent(key)
+  return /^\/|\/\/|\/$|(^|\/)\.\.?(\/|$)/.test(key)
+    ? encodeURIComponent(key)
     : key.split("/").map(encodeURIComponent).join("/");
 }
 

@@ -80,10 +80,11 @@ function Sidebar({ dc, at }) {
   const [open, setOpen] = useState(false);
   useEffect(() => setOpen(false), [location.pathname]);
   const sections = [...new Set(MENU.map(([section]) => section))];
-  const links = (wanted) => MENU.filter(([section]) => section === wanted).map(([, path, text]) => {
-    const to = path === "kv" ? keyAddress(dc, "") : address(dc, ...path.split("/"));
-    return html`<a href=${to} aria-current=${at === path ? "page" : null}><${Icon} name=${path} />${text}</a>`;
-  });
+  const links = (wanted) =>
+    MENU.filter(([section]) => section === wanted).map(([, path, text]) => {
+      const to = path === "kv" ? keyAddress(dc, "") : address(dc, ...path.split("/"));
+      return html`<a href=${to} aria-current=${at === path ? "page" : null}><${Icon} name=${path} />${text}</a>`;
+    });
   return html`<aside class=${open ? "open" : ""}>
     <div class="brand"><a href=${address(dc, "services")}><${Icon} name="brand" />txconsul</a>
       <button class="menu" aria-expanded=${open} onClick=${() => setOpen(!open)}><${Icon} name="menu" />Menu</button>
@@ -103,9 +104,12 @@ function App() {
   return html`<a class="skip" href="#main" target="_self">Skip to the page</a>
     <${Sidebar} key=${`side ${version}`} dc=${dc} at=${at} />
     <main id="main" tabindex="-1">
-      ${problem && html`<div class="note lost" role="alert"><strong>${problem}</strong>
+      ${
+        problem &&
+        html`<div class="note lost" role="alert"><strong>${problem}</strong>
         <span>What you see may be old. The page tries again, at least every 30 seconds.</span>
-        <button onClick=${tryNow}>Try now</button></div>`}
+        <button onClick=${tryNow}>Try now</button></div>`
+      }
       <${Page} key=${`${version} ${peer} ${dc} ${Page.name} ${properties?.name || properties?.id || ""}`} dc=${dc}
         peer=${peer} ...${properties} /></main>
     <${Login} /><${Dialogs} />`;

@@ -9,14 +9,13 @@ export const confirmed = (title, text, action) =>
   new Promise((answer) => showQuestion({ title, text, action, answer }));
 
 // Ask for a text. Resolves to null if the user cancels.
-export const asked = (title, value, action) =>
-  new Promise((answer) => showQuestion({ title, value, action, answer }));
+export const asked = (title, value, action) => new Promise((answer) => showQuestion({ title, value, action, answer }));
 
 export const notify = (text, kind = "passing") => showNote({ text, kind });
 
 // fetch fails with a TypeError.
-export const messageOf = (error) => (error instanceof TypeError ? `The agent cannot be reached: ${error.message}.`
-  : error.message);
+export const messageOf = (error) =>
+  error instanceof TypeError ? `The agent cannot be reached: ${error.message}.` : error.message;
 
 // Do something, and say what went wrong.
 export async function attempt(action) {
@@ -30,7 +29,9 @@ export async function attempt(action) {
 
 export function Modal({ onClose, children, label }) {
   const dialog = useRef();
-  useEffect(() => { dialog.current.showModal(); }, []);
+  useEffect(() => {
+    dialog.current.showModal();
+  }, []);
   return html`<dialog ref=${dialog} aria-label=${label} onClose=${onClose}>${children}</dialog>`;
 }
 
@@ -43,8 +44,11 @@ function Question({ title, text, value, action, end }) {
   return html`<${Modal} label=${title} onClose=${() => end(forText ? null : false)}>
     <form method="post" onSubmit=${submit}>
     <h2>${title}</h2>${text && html`<p>${text}</p>`}
-    ${forText && html`<label class="field"><input name="answer" aria-label=${title} required autofocus
-      defaultValue=${value} /></label>`}
+    ${
+      forText &&
+      html`<label class="field"><input name="answer" aria-label=${title} required autofocus
+      defaultValue=${value} /></label>`
+    }
     <div class="actions"><button type="button" onClick=${() => end(forText ? null : false)}>Cancel</button>
       <button class=${forText ? "main" : "danger strong"}>${action}</button></div></form><//>`;
 }
@@ -61,8 +65,16 @@ export function Dialogs() {
     return () => removeEventListener("pointerdown", end);
   }, [note]);
   return html`
-    ${question
-      && html`<${Question} ...${question} end=${(answer) => { question.answer(answer); setQuestion(null); }} />`}
-    <div class="notes" role="status">${note && html`<div class=${`note ${note.kind}`}><span>${note.text}</span>
-      <button aria-label="Close" onClick=${() => setNote(null)}>×</button></div>`}</div>`;
+    ${
+      question &&
+      html`<${Question} ...${question} end=${(answer) => {
+        question.answer(answer);
+        setQuestion(null);
+      }} />`
+    }
+    <div class="notes" role="status">${
+      note &&
+      html`<div class=${`note ${note.kind}`}><span>${note.text}</span>
+      <button aria-label="Close" onClick=${() => setNote(null)}>×</button></div>`
+    }</div>`;
 }

@@ -28,5 +28,8 @@ export function useFields(name, stored) {
 // After a logout: the next user of the window must not see them.
 export const forgetDrafts = () => forgetAll("sessionStorage", DRAFT);
 
-export const Restored = ({ draft }) => (draft.restored ? html`<p class="soft below">These are your unsaved changes.
-  <button type="button" class="quiet" onClick=${draft.done}>Discard them</button></p>` : null);
+export const Restored = ({ draft }) =>
+  draft.restored
+    ? html`<p class="soft below">These are your unsaved changes.
+  <button type="button" class="quiet" onClick=${draft.done}>Discard them</button></p>`
+    : null;

@@ -2,7 +2,8 @@
 
 const CLOSING = { "{": "}", "[": "]", "(": ")" };
 // What is skipped, a string, a heredoc, or one more character.
-const TOKEN = /#.*|\/\/.*|\/\*[^]*?\*\/|"(?:\\.|\$\{(?:[^{}"]|"(?:\\.|[^"\\])*")*\}|(?!\$\{(?:[^{}"]|"(?:\\.|[^"\\])*")*\})[^"\\\n])*"|<<-?([A-Za-z_]\w*)\n[^]*?\n[ \t]*\1(?=\n|$)|[^]/g;
+const TOKEN =
+  /#.*|\/\/.*|\/\*[^]*?\*\/|"(?:\\.|\$\{(?:[^{}"]|"(?:\\.|[^"\\])*")*\}|(?!\$\{(?:[^{}"]|"(?:\\.|[^"\\])*")*\})[^"\\\n])*"|<<-?([A-Za-z_]\w*)\n[^]*?\n[ \t]*\1(?=\n|$)|[^]/g;
 const ATTRIBUTE = /^("|[\w.-]+)\s*=/;
 const BLOCK = /^[\w-]+(\s+("|[\w-]+))*\s*\{/;
 
@@ -16,17 +17,18 @@ export function problemOfHCL(text) {
     const isComment = /^(#|\/\/|\/\*)/.test(token);
     if (token === '"') return `line ${line}: this string has no end`;
     if (token in CLOSING) {
-      const isBlock = token === "{" && isBody() && BLOCK.test(`${statement.trim()} {`)
-        && !ATTRIBUTE.test(statement.trim());
-      if (token === "{" && isBody() && !isBlock
-        && !ATTRIBUTE.test(statement.trim())) return `line ${line}: this block has no name`;
+      const isBlock =
+        token === "{" && isBody() && BLOCK.test(`${statement.trim()} {`) && !ATTRIBUTE.test(statement.trim());
+      if (token === "{" && isBody() && !isBlock && !ATTRIBUTE.test(statement.trim()))
+        return `line ${line}: this block has no name`;
       open.push({ bracket: token, line, isBlock, before: statement });
       if (isBlock) statement = "";
     } else if (Object.values(CLOSING).includes(token)) {
       if (isBody() && wrong()) return `line ${line}: this is neither an attribute (name = value) nor a block`;
       const last = open.pop();
       if (!last) return `line ${line}: ${token} closes nothing`;
-      if (CLOSING[last.bracket] !== token) return `line ${line}: ${token} does not close the ${last.bracket} of line ${last.line}`;
+      if (CLOSING[last.bracket] !== token)
+        return `line ${line}: ${token} does not close the ${last.bracket} of line ${last.line}`;
       statement = last.isBlock ? "" : `${last.before}x`;
     } else if (token === "\n") {
       if (isBody()) {

@@ -1,7 +1,12 @@
 // The languages of values, and what is wrong with a text in one of them.
 import { problemOfHCL } from "./hcl.js";
 
-export const LANGUAGES = [["text", "Text"], ["json", "JSON"], ["yaml", "YAML"], ["hcl", "HCL"]];
+export const LANGUAGES = [
+  ["text", "Text"],
+  ["json", "JSON"],
+  ["yaml", "YAML"],
+  ["hcl", "HCL"],
+];
 
 // A guess, by the name of a key or else by how its value begins.
 export function languageOf(name, text) {

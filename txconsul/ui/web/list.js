@@ -12,10 +12,12 @@ export function Filters({ placeholder, choices = [] }) {
       value=${query.filter || ""}
       aria-keyshortcuts="/" onInput=${(event) => setQuery({ filter: event.target.value })} />
         <kbd aria-hidden="true">/</kbd></div>
-    ${choices.map(({ name, label, options }) => html`<label key=${name}><span>${label}</span>
+    ${choices.map(
+      ({ name, label, options }) => html`<label key=${name}><span>${label}</span>
       <select value=${query[name] || options[0][0]} class=${query[name] ? "chosen" : ""}
         onChange=${(event) => setQuery({ [name]: event.target.value === options[0][0] ? "" : event.target.value })}>
-        ${options.map(([value, text]) => html`<option value=${value}>${text}</option>`)}</select></label>`)}</div>`;
+        ${options.map(([value, text]) => html`<option value=${value}>${text}</option>`)}</select></label>`,
+    )}</div>`;
 }
 
 // Does one of the texts contain each word of the search?
@@ -34,9 +36,12 @@ export function List({ items, row }) {
   const more = items.length > count;
   useEffect(() => {
     if (!more) return undefined;
-    const watcher = new IntersectionObserver((seen) => {
-      if (seen.some((one) => one.isIntersecting)) setCount((before) => before + STEP);
-    }, { rootMargin: "600px" });
+    const watcher = new IntersectionObserver(
+      (seen) => {
+        if (seen.some((one) => one.isIntersecting)) setCount((before) => before + STEP);
+      },
+      { rootMargin: "600px" },
+    );
     watcher.observe(end.current);
     return () => watcher.disconnect();
   }, [more, count]);

@@ -79,7 +79,9 @@ function untilVisible(signal) {
 // Browsers open six connections to a host. A page in the background gives its own back.
 async function ask(path, signal) {
   const request = new AbortController();
-  const end = () => { if (signal.aborted || document.hidden) request.abort(); };
+  const end = () => {
+    if (signal.aborted || document.hidden) request.abort();
+  };
   signal.addEventListener("abort", end);
   document.addEventListener("visibilitychange", end);
   try {

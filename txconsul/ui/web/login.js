@@ -31,7 +31,10 @@ export function useTokenVersion() {
     };
     listeners.add(next);
     addEventListener("storage", stored); // another window logged in or out
-    return () => { listeners.delete(next); removeEventListener("storage", stored); };
+    return () => {
+      listeners.delete(next);
+      removeEventListener("storage", stored);
+    };
   }, []);
   return version.number;
 }
@@ -59,8 +62,11 @@ export function Account() {
   if (!known) return html`<div class="me"><button class="main" onClick=${openLogin}>Log in</button></div>`;
   if (!token) return html`<div class="me"></div>`;
   const name = token.Description || token.AccessorID?.slice(0, 8);
-  return html`<div class="me">${name && token.AccessorID !== ANONYMOUS
-    ? html`Logged in as <strong>${name}</strong>` : html`<strong>Your token is no longer valid</strong>`}
+  return html`<div class="me">${
+    name && token.AccessorID !== ANONYMOUS
+      ? html`Logged in as <strong>${name}</strong>`
+      : html`<strong>Your token is no longer valid</strong>`
+  }
     <button onClick=${() => logOut(token)}>Log out</button></div>`;
 }
 
@@ -68,14 +74,18 @@ export function Login() {
   const [open, setOpen] = useState(false);
   const [error, setError] = useState("");
   const [byMethod, setByMethod] = useState(false);
-  showLogin = (next) => { setError(""); setOpen(next); };
+  showLogin = (next) => {
+    setError("");
+    setOpen(next);
+  };
   if (!open) return null;
   const logIn = async (event) => {
     event.preventDefault();
     const secret = event.target.elements.secret.value.trim();
     const method = event.target.elements.method?.value.trim();
     try {
-      const token = method ? await write("POST", "/v1/acl/login", { AuthMethod: method, BearerToken: secret })
+      const token = method
+        ? await write("POST", "/v1/acl/login", { AuthMethod: method, BearerToken: secret })
         : { ...(await read(SELF, { secret })), SecretID: secret };
       setOpen(false);
       logInWith(token);
@@ -85,14 +95,19 @@ export function Login() {
     }
   };
   return html`<${Modal} label="Log in" onClose=${() => setOpen(false)}><form method="post" onSubmit=${logIn}>
-    <h2>Log in</h2><p class="soft">${byMethod ? "With a token of another program, such as a JWT."
-      : "With the secret ID of a token. It stays in this browser until you log out."}</p>
+    <h2>Log in</h2><p class="soft">${
+      byMethod
+        ? "With a token of another program, such as a JWT."
+        : "With the secret ID of a token. It stays in this browser until you log out."
+    }</p>
     ${byMethod && html`<label class="field">Name of the auth method<input name="method" required /></label>`}
-    <label class="field">${byMethod ? "Bearer token"
-      : "Secret ID"}<input name="secret" type="password" autocomplete="off" required autofocus /></label>
+    <label class="field">${
+      byMethod ? "Bearer token" : "Secret ID"
+    }<input name="secret" type="password" autocomplete="off" required autofocus /></label>
     ${error && html`<p class="problem" role="alert">${error}</p>`}
-    <button type="button" class="plain" onClick=${() => setByMethod(!byMethod)}>${byMethod ? "Use a secret ID"
-      : "Use an auth method"}</button>
+    <button type="button" class="plain" onClick=${() => setByMethod(!byMethod)}>${
+      byMethod ? "Use a secret ID" : "Use an auth method"
+    }</button>
     <div class="actions"><button type="button" onClick=${() => setOpen(false)}>Cancel</button>
       <button class="main">Log in</button></div></form><//>`;
 }

@@ -6,8 +6,8 @@ import { storedToken } from "./token.js";
 const STATUSES = ["critical", "warning", "passing"];
 
 // The worst status of some checks. Without checks, a service counts as passing.
-export const worst = (checks) => STATUSES.find((status) => (checks || []).some((one) => one.Status === status))
-  || "passing";
+export const worst = (checks) =>
+  STATUSES.find((status) => (checks || []).some((one) => one.Status === status)) || "passing";
 // The same for a service of a list, which has the numbers of its failing checks.
 export const statusOf = (one) => (one.ChecksCritical ? "critical" : one.ChecksWarning ? "warning" : "passing");
 export const rank = (status) => STATUSES.indexOf(status);
@@ -17,9 +17,10 @@ export const plural = (count, one, many = `${one}s`) => `${count.toLocaleString(
 export const ports = ({ Ports }) => (Ports || []).map((one) => `${one.Name} ${one.Port}`).join(", ");
 
 // How many fail. all: how many there are, as a number or in words.
-export const attention = (failing, all) => (
-  failing ? `${failing} of ${all.toLocaleString("en")} ${failing === 1 ? "needs" : "need"} attention`
-    : `${all.toLocaleString("en")}, all healthy`);
+export const attention = (failing, all) =>
+  failing
+    ? `${failing} of ${all.toLocaleString("en")} ${failing === 1 ? "needs" : "need"} attention`
+    : `${all.toLocaleString("en")}, all healthy`;
 
 export const Status = ({ status }) => html`<span class=${`state ${status}`}>${status}</span>`;
 
@@ -28,10 +29,15 @@ export const Tags = ({ tags }) =>
 
 // The head of a page. trail: [[text, address], ...] of the pages above it.
 export function Heading({ title, note, trail, children }) {
-  useEffect(() => { document.title = `${title} · txconsul`; }, [title]);
+  useEffect(() => {
+    document.title = `${title} · txconsul`;
+  }, [title]);
   return html`
-    ${trail && html`<nav class="trail" aria-label="Above this page">
-      ${trail.map(([text, to]) => html`<a href=${to}>${text}</a>`)}</nav>`}
+    ${
+      trail &&
+      html`<nav class="trail" aria-label="Above this page">
+      ${trail.map(([text, to]) => html`<a href=${to}>${text}</a>`)}</nav>`
+    }
     <header class="heading"><h1>${title}</h1>${note && html`<p class="soft">${note}</p>`}
       <div class="actions">${children}</div></header>`;
 }
@@ -48,7 +54,8 @@ export function Loaded({ of, what, children }) {
 }
 
 function Refused({ error, what }) {
-  if (error.status !== 403 && error.status !== 401) return html`<${Empty}
+  if (error.status !== 403 && error.status !== 401)
+    return html`<${Empty}
     title=${`${what} cannot be shown`}>${error.message}<//>`;
   if (/ACL support disabled/i.test(error.message)) {
     return html`<${Empty} title="Access control is off">Set <code>acl { enabled = true }</code> in the configuration of
@@ -81,9 +88,10 @@ export function Nothing({ answer, title, children }) {
     : html`<${Denied} title="Log in to see this" text="Access control is on, and you have not logged in." />`;
 }
 
-export const Facts = ({ facts }) => html`<dl class="facts">${facts
-  .filter(([, value]) => value !== undefined && value !== null && value !== "")
-  .map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
+export const Facts = ({ facts }) =>
+  html`<dl class="facts">${facts
+    .filter(([, value]) => value !== undefined && value !== null && value !== "")
+    .map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
 
 // Names and values, such as metadata.
 export function Pairs({ title, pairs }) {
@@ -96,20 +104,25 @@ export function Pairs({ title, pairs }) {
 export function Checks({ checks }) {
   const sorted = [...(checks || [])].sort((a, b) => rank(a.Status) - rank(b.Status) || a.Name.localeCompare(b.Name));
   if (!sorted.length) return html`<p class="soft">There are no checks. Without one, an instance counts as passing.</p>`;
-  return html`<ul class="list">${sorted.map((check) => html`<li class="row check" key=${check.CheckID}>
+  return html`<ul class="list">${sorted.map(
+    (check) => html`<li class="row check" key=${check.CheckID}>
     <${Status} status=${check.Status} />
     <div><strong>${check.Name || check.CheckID}</strong>
-      <span class="soft"> ${check.ServiceID ? `of ${check.ServiceID}` : "of the node"}${check.Type ? ` · ${check.Type}`
-        : ""}</span>
+      <span class="soft"> ${check.ServiceID ? `of ${check.ServiceID}` : "of the node"}${
+        check.Type ? ` · ${check.Type}` : ""
+      }</span>
       ${check.Notes && html`<div class="soft">${check.Notes}</div>`}
-      ${check.Output && html`<pre class=${`output ${check.Status}`}>${check.Output.trim()}</pre>`}</div></li>`)}</ul>`;
+      ${check.Output && html`<pre class=${`output ${check.Status}`}>${check.Output.trim()}</pre>`}</div></li>`,
+  )}</ul>`;
 }
 
 export function Tabs({ tabs, at }) {
   const all = useRef();
-  useEffect(() => { // on a narrow screen it may be out of view
+  useEffect(() => {
+    // on a narrow screen it may be out of view
     all.current.querySelector("[aria-current=page]")?.scrollIntoView({ block: "nearest", inline: "center" });
   }, [at]);
-  return html`<nav class="tabs" aria-label="Parts of this page" ref=${all}>${tabs.map(([name, to, text]) =>
-    html`<a href=${to} aria-current=${name === at ? "page" : null}>${text}</a>`)}</nav>`;
+  return html`<nav class="tabs" aria-label="Parts of this page" ref=${all}>${tabs.map(
+    ([name, to, text]) => html`<a href=${to} aria-current=${name === at ? "page" : null}>${text}</a>`,
+  )}</nav>`;
 }

@@ -21,14 +21,18 @@ export function useRights(dc, rights) {
       try {
         const found = await write("POST", url`/v1/internal/acl/authorize?dc=${dc}`, questions);
         const no = found.find((one) => !one.Allow);
-        const missing = no ? `Your token lacks the right ${no.Resource}:${no.Access}${no.Segment
-          ? ` for "${no.Segment}"` : ""}.` : "";
+        const missing = no
+          ? `Your token lacks the right ${no.Resource}:${no.Access}${no.Segment ? ` for "${no.Segment}"` : ""}.`
+          : "";
         if (wanted) setAnswer({ all: !no, missing });
       } catch {
         if (wanted) setAnswer(ALL); // a write that is not allowed will say so
       }
     }, WAIT_MS);
-    return () => { wanted = false; clearTimeout(timer); };
+    return () => {
+      wanted = false;
+      clearTimeout(timer);
+    };
   }, [dc, asked]);
   return answer;
 }

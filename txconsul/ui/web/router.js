@@ -31,8 +31,8 @@ function current() {
 export const address = (...parts) => base + parts.map(encodeURIComponent).join("/");
 
 // The address of a service that is imported from a peer, or of one of this cluster if the peer is empty.
-export const serviceAddress = (peer, dc, ...parts) => (peer ? `${base}:${encodeURIComponent(peer)}/` : base) + [dc,
-  "services", ...parts].map(encodeURIComponent).join("/");
+export const serviceAddress = (peer, dc, ...parts) =>
+  (peer ? `${base}:${encodeURIComponent(peer)}/` : base) + [dc, "services", ...parts].map(encodeURIComponent).join("/");
 
 // The address of a folder of keys ("" is the first), or of a key with an action: "edit" or "create".
 export function keyAddress(dc, key, action) {
@@ -63,7 +63,8 @@ export function go(to, { replace = false } = {}) {
   changed();
   if (replace) return;
   scrollTo(0, 0);
-  requestAnimationFrame(() => { // programs that read the page aloud begin there
+  requestAnimationFrame(() => {
+    // programs that read the page aloud begin there
     const main = document.getElementById("main");
     (main.querySelector("[autofocus]") || main).focus({ preventScroll: true });
   });
@@ -104,7 +105,14 @@ function returnToPlace(state, end = performance.now() + 1000) {
 export function startRouter() {
   history.scrollRestoration = "manual";
   let timer = 0;
-  addEventListener("scroll", () => { clearTimeout(timer); timer = setTimeout(savePlace, SAVE_MS); }, { passive: true });
+  addEventListener(
+    "scroll",
+    () => {
+      clearTimeout(timer);
+      timer = setTimeout(savePlace, SAVE_MS);
+    },
+    { passive: true },
+  );
   addEventListener("popstate", (event) => {
     clearTimeout(timer);
     changed();

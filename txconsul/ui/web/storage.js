@@ -15,7 +15,9 @@ export function forget(area, name) {
   unsaved.delete(name);
   try {
     window[area].removeItem(name);
-  } catch { /* disabled: nothing is there */ }
+  } catch {
+    /* disabled: nothing is there */
+  }
 }
 
 export function keep(area, name, value) {
@@ -33,6 +35,8 @@ export function forgetAll(area, beginning) {
   const names = [...unsaved.keys()];
   try {
     names.push(...Object.keys(window[area]));
-  } catch { /* disabled */ }
+  } catch {
+    /* disabled */
+  }
   for (const name of names) if (name.startsWith(beginning)) forget(area, name);
 }

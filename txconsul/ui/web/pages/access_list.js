@@ -13,15 +13,19 @@ import { address, go, useRoute } from "../router.js";
 export function AccessList({ dc, title, kind, path, texts, row, create, idOf = (one) => one.ID, about }) {
   const { query } = useRoute();
   const answer = useLive(`/v1/acl/${path}` + url`?dc=${dc}`);
-  return html`<${Heading} title=${title}>${create && !answer.error
-    && html`<a class="button main" href=${address(dc, "acls", kind, "create")}>${create}</a>`}<//>
+  return html`<${Heading} title=${title}>${
+    create && !answer.error && html`<a class="button main" href=${address(dc, "acls", kind, "create")}>${create}</a>`
+  }<//>
     <${Loaded} of=${answer} what=${title}>${(all) => {
       const found = (all || []).filter((one) => matches(query.filter, texts(one)));
       if (!all?.length) return html`<${Nothing} answer=${answer} title=${`No ${title.toLowerCase()}`}>${about}<//>`;
       return html`<${Filters} placeholder=${`Search ${title.toLowerCase()}`} />
-        ${found.length ? html`<${List} items=${found} row=${(one) => html`<li key=${idOf(one)}>
+        ${
+          found.length
+            ? html`<${List} items=${found} row=${(one) => html`<li key=${idOf(one)}>
             <a class="row access" href=${address(dc, "acls", kind, idOf(one))}>${row(one)}</a></li>`} />`
-          : html`<${Nothing} title="Nothing matches">Change the search.<//>`}`;
+            : html`<${Nothing} title="Nothing matches">Change the search.<//>`
+        }`;
     }}<//>`;
 }
 
@@ -33,17 +37,21 @@ export function useStored(dc, what, id) {
 }
 
 // What the page of one object shows, by a function, once it is read. of: its answer, and others that the page needs.
-export const Stored = ({ dc, kind, what, of, children }) => html`<${Loaded} of=${of} what=${`The ${what}`}>${
-  (one, ...more) => (one ? children(one, ...more) : html`<${Empty} title=${`There is no such ${what}`}>It may have been
-    deleted. <a href=${address(dc, "acls", kind)}>See the others</a><//>`)}<//>`;
+export const Stored = ({ dc, kind, what, of, children }) =>
+  html`<${Loaded} of=${of} what=${`The ${what}`}>${(one, ...more) =>
+    one
+      ? children(one, ...more)
+      : html`<${Empty} title=${`There is no such ${what}`}>It may have been
+    deleted. <a href=${address(dc, "acls", kind)}>See the others</a><//>`}<//>`;
 
 // The buttons under a form. saves: whether the object can be changed at all.
 export function Buttons({ dc, kind, draft, saves = true, children }) {
   const may = useRights(dc, [["acl", "write"]]);
   return html`<${Missing} right=${may} />
     <fieldset class="actions" disabled=${!may.all}>${children}<i class="space"></i>
-      <a class="button" href=${address(dc, "acls", kind)} onClick=${draft.done}>${saves ? "Cancel" : "Back"}</a>${saves
-        && html`<button class="main">Save</button>`}</fieldset>`;
+      <a class="button" href=${address(dc, "acls", kind)} onClick=${draft.done}>${saves ? "Cancel" : "Back"}</a>${
+        saves && html`<button class="main">Save</button>`
+      }</fieldset>`;
 }
 
 // Save or delete an object, then show the list. Resolves to true if that is done.
@@ -58,8 +66,8 @@ export async function change(dc, kind, method, path, value, note) {
 }
 
 export async function remove(dc, kind, path, name, text) {
-  if (await confirmed(`Delete ${name}?`, text, "Delete")) await change(dc, kind, "DELETE", path, undefined,
-    `Deleted ${name}`);
+  if (await confirmed(`Delete ${name}?`, text, "Delete"))
+    await change(dc, kind, "DELETE", path, undefined, `Deleted ${name}`);
 }
 
 // Choose some of the objects of a list, by name.
@@ -72,12 +80,18 @@ export function Links({ label, path, dc, chosen, onChange }) {
     if (one) onChange([...links, { ID: one.ID, Name: one.Name }]);
   };
   return html`<div class="field">${label}<div class="links">
-    ${links.map((one) => html`<span class="link" key=${one.ID}>${one.Name}<button type="button"
+    ${links.map(
+      (one) => html`<span class="link" key=${one.ID}>${one.Name}<button type="button"
       aria-label=${`Remove ${one.Name}`}
-      onClick=${() => onChange(links.filter(({ ID }) => ID !== one.ID))}>×</button></span>`)}
+      onClick=${() => onChange(links.filter(({ ID }) => ID !== one.ID))}>×</button></span>`,
+    )}
     <select aria-label=${`Add to ${label}`} value="" onChange=${add}><option value="">Add…</option>
-      ${all.filter((one) => !links.some(({ ID }) => ID === one.ID)).map((one) => html`<option
-        value=${one.ID}>${one.Name}</option>`)}</select></div></div>`;
+      ${all
+        .filter((one) => !links.some(({ ID }) => ID === one.ID))
+        .map(
+          (one) => html`<option
+        value=${one.ID}>${one.Name}</option>`,
+        )}</select></div></div>`;
 }
 
 // Services whose own rights a token or role has, as text with commas.
@@ -91,5 +105,5 @@ export function Identities({ identities, onChange }) {
     <input name="identities" value=${text} onChange=${set} /></label>`;
 }
 
-export const Names = ({ links }) => html`${(links || []).map((one) => html`<span class="tag">${one.Name
-  || one.ServiceName}</span> `)}`;
+export const Names = ({ links }) =>
+  html`${(links || []).map((one) => html`<span class="tag">${one.Name || one.ServiceName}</span> `)}`;

@@ -15,22 +15,31 @@ export const AuthMethods = ({ dc }) => html`<${AccessList} dc=${dc} title="Auth 
     </div><div><span class="tag">${one.Type}</span></div>`} />`;
 
 // The configuration as texts. A list has one entry a line.
-const textOf = (value) => (typeof value === "string" ? value
-  : Array.isArray(value) ? value.map(textOf).join("\n") : JSON.stringify(value));
-const shown = (config) => Object.fromEntries(
-  Object.entries(config || {}).map(([name, value]) => [name, textOf(value)]));
+const textOf = (value) =>
+  typeof value === "string" ? value : Array.isArray(value) ? value.map(textOf).join("\n") : JSON.stringify(value);
+const shown = (config) =>
+  Object.fromEntries(Object.entries(config || {}).map(([name, value]) => [name, textOf(value)]));
 
 export function AuthMethod({ dc, id }) {
   const method = useLive(url`/v1/acl/auth-method/${id}?dc=${dc}`);
   const rules = useLive(url`/v1/acl/binding-rules?dc=${dc}&authmethod=${id}`);
   return html`<${Heading} title=${id} trail=${[["Auth methods", address(dc, "acls", "auth-methods")]]} />
     <${Stored} dc=${dc} kind="auth-methods" what="auth method" of=${[method, rules]}>${(one, all) => html`
-      <${Facts} facts=${[["Type", one.Type], ["Description", one.Description], ["Tokens end after", one.MaxTokenTTL],
-        ["Tokens are valid", one.TokenLocality === "global" ? "everywhere" : "in this datacenter"]]} />
-      <section><h2>Binding rules</h2>${all?.length ? html`<ul
-        class="list">${all.map((rule) => html`<li class="row access" key=${rule.ID}>
+      <${Facts} facts=${[
+        ["Type", one.Type],
+        ["Description", one.Description],
+        ["Tokens end after", one.MaxTokenTTL],
+        ["Tokens are valid", one.TokenLocality === "global" ? "everywhere" : "in this datacenter"],
+      ]} />
+      <section><h2>Binding rules</h2>${
+        all?.length
+          ? html`<ul
+        class="list">${all.map(
+          (rule) => html`<li class="row access" key=${rule.ID}>
           <div><strong>${rule.BindType} ${rule.BindName}</strong><div class="soft">${rule.Description}</div></div>
-            <code>${rule.Selector || "for everybody"}</code></li>`)}</ul>`
-        : html`<p class="soft">There are none, so that nobody gets rights by this method.</p>`}</section>
+            <code>${rule.Selector || "for everybody"}</code></li>`,
+        )}</ul>`
+          : html`<p class="soft">There are none, so that nobody gets rights by this method.</p>`
+      }</section>
       <${Pairs} title="Configuration" pairs=${shown(one.Config)} />`}<//>`;
 }

@@ -8,8 +8,10 @@ import { go, keyAddress } from "../router.js";
 const OPERATIONS_MAX = 64; // in one transaction, as in older versions of Consul
 const BYTES_MAX = 500000; // of a transaction; an agent takes 512 KiB by default
 
-const groups = (all) => Array.from({ length: Math.ceil(all.length / OPERATIONS_MAX) },
-  (_, i) => all.slice(i * OPERATIONS_MAX, (i + 1) * OPERATIONS_MAX));
+const groups = (all) =>
+  Array.from({ length: Math.ceil(all.length / OPERATIONS_MAX) }, (_, i) =>
+    all.slice(i * OPERATIONS_MAX, (i + 1) * OPERATIONS_MAX),
+  );
 
 // The entries of those keys that are there.
 async function stored(dc, keys) {
@@ -62,7 +64,10 @@ async function alreadyCopied(dc, keys, newName) {
   const sources = new Set(keys);
   for (const some of groups(keys)) {
     const copies = new Map((await stored(dc, some.map(newName))).map((one) => [one.Key, one]));
-    for (const entry of await stored(dc, some.filter((key) => copies.has(newName(key))))) {
+    for (const entry of await stored(
+      dc,
+      some.filter((key) => copies.has(newName(key))),
+    )) {
       const { Key, Value, Flags } = copies.get(newName(entry.Key));
       if (sources.has(Key) || Value !== entry.Value || Flags !== entry.Flags) {
         throw new Error(`${Key} exists already. Nothing was changed.`);
@@ -77,7 +82,10 @@ async function copyAll(dc, keys, newName, copied) {
   const known = new Set(copied.map((one) => one.Key));
   for (const some of groups(keys.filter((key) => !known.has(key)))) {
     const entries = await stored(dc, some);
-    await create(dc, entries.map((one) => ({ ...one, Key: newName(one.Key) })));
+    await create(
+      dc,
+      entries.map((one) => ({ ...one, Key: newName(one.Key) })),
+    );
     copied.push(...entries.map(({ Key, ModifyIndex }) => ({ Key, ModifyIndex })));
     if (keys.length > OPERATIONS_MAX) notify(`Copied ${copied.length} of ${plural(keys.length, "key")}…`);
   }
@@ -106,8 +114,11 @@ async function keysOf(dc, name) {
 // from: a key, or a folder with a slash at its end. renames: whether the old keys go. Asks for the new name.
 export async function copyTo(dc, from, renames) {
   const isFolder = from.endsWith("/");
-  const answer = await asked(renames ? `New name of the ${isFolder ? "folder" : "key"}` : "Name of the copy", from,
-    renames ? "Rename" : "Copy");
+  const answer = await asked(
+    renames ? `New name of the ${isFolder ? "folder" : "key"}` : "Name of the copy",
+    from,
+    renames ? "Rename" : "Copy",
+  );
   const to = answer && isFolder ? answer.replace(/\/*$/, "/") : answer;
   if (!to || to === from) return;
   if (isFolder && to.startsWith(from)) {

@@ -25,8 +25,14 @@ export function trailOf(dc, path) {
 async function deleteFolder(dc, folder) {
   await attempt(async () => {
     const keys = await read(url`/v1/kv/${folder}?dc=${dc}&keys`);
-    if (!(await confirmed(`Delete ${folder}?`, `${plural(keys.length, "key")} will be deleted. This cannot be undone.`,
-      "Delete all"))) return;
+    if (
+      !(await confirmed(
+        `Delete ${folder}?`,
+        `${plural(keys.length, "key")} will be deleted. This cannot be undone.`,
+        "Delete all",
+      ))
+    )
+      return;
     await write("DELETE", url`/v1/kv/${folder}?dc=${dc}&recurse`);
     notify(`Deleted ${folder}`);
     go(keyAddress(dc, parentOf(folder)));
@@ -46,20 +52,26 @@ export function Folder({ dc, folder }) {
   const may = useRights(dc, [["key", "write", folder]]);
   return html`<${Heading} title=${folder ? folder.replace(/\/$/, "").split("/").pop() || "/" : "Key/Value"}
     trail=${folder && trailOf(dc, folder)}>
-      ${folder && html`<button class="quiet danger" disabled=${!may.all}
+      ${
+        folder &&
+        html`<button class="quiet danger" disabled=${!may.all}
           onClick=${() => deleteFolder(dc, folder)}>Delete</button>
         <button class="quiet" onClick=${() => copyTo(dc, folder, false)}>Copy…</button>
-        <button class="quiet" disabled=${!may.all} onClick=${() => copyTo(dc, folder, true)}>Rename…</button>`}
+        <button class="quiet" disabled=${!may.all} onClick=${() => copyTo(dc, folder, true)}>Rename…</button>`
+      }
       <a class="button main" href=${keyAddress(dc, folder, "create")}>New key</a><//>
     <${Missing} right=${may} />
     <${Filters} placeholder=${folder ? "Search this folder and all below it" : "Search all keys"} />
     <${Loaded} of=${keys} what="Keys">${(all) => {
       const here = (all || []).filter((one) => one !== folder);
-      const found = here.filter((one) => matches(search, one.slice(folder.length)))
+      const found = here
+        .filter((one) => matches(search, one.slice(folder.length)))
         .sort((a, b) => b.endsWith("/") - a.endsWith("/") || (a < b ? -1 : 1));
-      if (search && !found.length) return html`<${Nothing} answer=${keys}
+      if (search && !found.length)
+        return html`<${Nothing} answer=${keys}
         title="No key matches">The search looks at the names of keys, not at their values.<//>`;
-      if (!here.length) return html`<${Nothing} answer=${keys}
+      if (!here.length)
+        return html`<${Nothing} answer=${keys}
         title="No keys here">Create the first with "New key".<//>`;
       return html`${search && html`<p class="soft" role="status">${plural(found.length, "key")} found</p>`}
         <${List} items=${found} row=${(name) => html`<${Row} key=${name} dc=${dc} name=${name}

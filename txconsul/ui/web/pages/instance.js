@@ -5,36 +5,53 @@ import { useLive } from "../live.js";
 import { Checks, Empty, Facts, Heading, Loaded, Pairs, Status, Tags, ports, worst } from "../parts.js";
 import { address, serviceAddress } from "../router.js";
 
-const addresses = (tagged) => Object.fromEntries(
-  Object.entries(tagged || {}).map(([name, one]) => [name, one.Port ? `${one.Address}:${one.Port}` : one.Address]));
+const addresses = (tagged) =>
+  Object.fromEntries(
+    Object.entries(tagged || {}).map(([name, one]) => [name, one.Port ? `${one.Address}:${one.Port}` : one.Address]),
+  );
 
-const Exposed = ({ paths }) => (paths?.length ? html`<section><h2>Exposed paths</h2>
+const Exposed = ({ paths }) =>
+  paths?.length
+    ? html`<section><h2>Exposed paths</h2>
   <${Facts}
-    facts=${paths.map((one) => [one.Path, `port ${one.ListenerPort}, to port ${one.LocalPathPort} (${one.Protocol
-    || "http"})`])} /></section>` : null);
+    facts=${paths.map((one) => [
+      one.Path,
+      `port ${one.ListenerPort}, to port ${one.LocalPathPort} (${one.Protocol || "http"})`,
+    ])} /></section>`
+    : null;
 
-const Upstreams = ({ proxy }) => (proxy?.Upstreams?.length ? html`<section><h2>Upstreams</h2>
-  <${Facts} facts=${proxy.Upstreams.map((one) => [one.DestinationName,
-    `${one.LocalBindAddress || "127.0.0.1"}:${one.LocalBindPort}`])} /></section>` : null);
+const Upstreams = ({ proxy }) =>
+  proxy?.Upstreams?.length
+    ? html`<section><h2>Upstreams</h2>
+  <${Facts} facts=${proxy.Upstreams.map((one) => [
+    one.DestinationName,
+    `${one.LocalBindAddress || "127.0.0.1"}:${one.LocalBindPort}`,
+  ])} /></section>`
+    : null;
 
 export function Instance({ dc, peer, name, node, id }) {
   const filter = `Node.Node == ${JSON.stringify(node)} and Service.ID == ${JSON.stringify(id)}`;
   const instances = useLive(url`/v1/health/service/${name}?dc=${dc}&filter=${filter}` + (peer && url`&peer=${peer}`));
-  const trail = [peer ? [peer, address(dc, "peers", peer)] : ["Services", address(dc, "services")],
-    [name, serviceAddress(peer, dc, name, "instances")]];
+  const trail = [
+    peer ? [peer, address(dc, "peers", peer)] : ["Services", address(dc, "services")],
+    [name, serviceAddress(peer, dc, name, "instances")],
+  ];
   return html`<${Heading} title=${id} trail=${trail} />
     <${Loaded} of=${instances} what="The instance">${(found) => {
       const one = found?.[0];
-      if (!one) return html`<${Empty} title="This instance is gone">It is not registered any more. <a
+      if (!one)
+        return html`<${Empty} title="This instance is gone">It is not registered any more. <a
         href=${trail[1][1]}>See the other instances</a><//>`;
       const { Node, Service: service, Checks: checks } = one;
-      return html`<${Facts} facts=${[["Status", html`<${Status} status=${worst(checks)} />`],
-          ["Node", peer ? Node.Node : html`<a href=${address(dc, "nodes", Node.Node)}>${Node.Node}</a>`],
-          ["Address", `${service.Address || Node.Address}${service.Port ? `:${service.Port}` : ""}`],
-          ["Ports", ports(service)],
-            ["Kind", service.Kind],
-          ["Proxy of", service.Proxy?.DestinationServiceName],
-            ["Tags", service.Tags?.length ? html`<${Tags} tags=${service.Tags} />` : ""]]} />
+      return html`<${Facts} facts=${[
+        ["Status", html`<${Status} status=${worst(checks)} />`],
+        ["Node", peer ? Node.Node : html`<a href=${address(dc, "nodes", Node.Node)}>${Node.Node}</a>`],
+        ["Address", `${service.Address || Node.Address}${service.Port ? `:${service.Port}` : ""}`],
+        ["Ports", ports(service)],
+        ["Kind", service.Kind],
+        ["Proxy of", service.Proxy?.DestinationServiceName],
+        ["Tags", service.Tags?.length ? html`<${Tags} tags=${service.Tags} />` : ""],
+      ]} />
         <section><h2>Checks</h2><${Checks} checks=${checks} /></section>
         <${Upstreams} proxy=${service.Proxy} />
         <${Exposed} paths=${service.Proxy?.Expose?.Paths} />

@@ -11,8 +11,11 @@ import { accessOf, nameOf } from "./intentions.js";
 import { Permissions } from "./permissions.js";
 
 const NEW = { SourceName: "", DestinationName: "", Action: "allow", Description: "" };
-const ACCESSES = [["allow", "Allow", "The source may connect to the destination."], ["deny", "Deny", "It may not."],
-  ["app-aware", "By request", "It may send those HTTP requests that the permissions allow."]];
+const ACCESSES = [
+  ["allow", "Allow", "The source may connect to the destination."],
+  ["deny", "Deny", "It may not."],
+  ["app-aware", "By request", "It may send those HTTP requests that the permissions allow."],
+];
 
 // "[peer:NAME:]partition:namespace:source:partition:namespace:destination"
 function endsOf(id) {
@@ -22,12 +25,15 @@ function endsOf(id) {
 }
 
 const exact = (dc, { peer, source, destination }) =>
-  url`/v1/connect/intentions/exact?dc=${dc}&source=${peer ? `peer:${peer}/default/${source}`
-    : source}&destination=${destination}`;
+  url`/v1/connect/intentions/exact?dc=${dc}&source=${
+    peer ? `peer:${peer}/default/${source}` : source
+  }&destination=${destination}`;
 
 function Form({ dc, stored, ends }) {
-  const draft = useFields(`${dc} intention ${ends ? `${ends.peer} ${ends.source} ${ends.destination}` : ""}`,
-    { ...stored, access: accessOf(stored) });
+  const draft = useFields(`${dc} intention ${ends ? `${ends.peer} ${ends.source} ${ends.destination}` : ""}`, {
+    ...stored,
+    access: accessOf(stored),
+  });
   const { fields: edited, set } = draft;
   const { access } = edited;
   const names = useLive(ends ? "" : url`/v1/catalog/services?dc=${dc}`).data || {};
@@ -44,8 +50,9 @@ function Form({ dc, stored, ends }) {
     });
   };
   const remove = async () => {
-    const text = `Connections from ${nameOf(ends.source)} to ${nameOf(ends.destination)} are then decided by the`
-      + " next intention that fits, or by the default policy.";
+    const text =
+      `Connections from ${nameOf(ends.source)} to ${nameOf(ends.destination)} are then decided by the` +
+      " next intention that fits, or by the default policy.";
     if (!(await confirmed("Delete this intention?", text, "Delete"))) return;
     await attempt(async () => {
       await write("DELETE", exact(dc, ends));
@@ -57,21 +64,31 @@ function Form({ dc, stored, ends }) {
     disabled=${Boolean(ends)} name=${field}
     value=${edited[field]} onInput=${(event) => set({ [field]: event.target.value.trim() })} /></label>`;
   return html`<form class="card" onSubmit=${save}><${Restored} draft=${draft} />
-    <datalist id="services"><option value="*">all services</option>${Object.keys(names).map((name) => html`<option
-      value=${name} />`)}</datalist>
+    <datalist id="services"><option value="*">all services</option>${Object.keys(names).map(
+      (name) => html`<option
+      value=${name} />`,
+    )}</datalist>
     <div class="pair">${service("Source", "SourceName")}${service("Destination", "DestinationName")}</div>
     ${!ends && html`<p class="soft below">* stands for all services.</p>`}
-    <fieldset><legend>Access</legend>${ACCESSES.map(([value, name, text]) => html`<label class="option">
+    <fieldset><legend>Access</legend>${ACCESSES.map(
+      ([value, name, text]) => html`<label class="option">
       <input type="radio" name="access" value=${value} checked=${access === value}
         onChange=${() => set({ access: value })} />
-      <span><strong>${name}</strong><span class="soft"> ${text}</span></span></label>`)}</fieldset>
-    ${access === "app-aware" && html`<${Permissions} permissions=${edited.Permissions || []}
-      onChange=${(Permissions) => set({ Permissions })} />`}
+      <span><strong>${name}</strong><span class="soft"> ${text}</span></span></label>`,
+    )}</fieldset>
+    ${
+      access === "app-aware" &&
+      html`<${Permissions} permissions=${edited.Permissions || []}
+      onChange=${(Permissions) => set({ Permissions })} />`
+    }
     <label class="field">Description<input name="description" value=${edited.Description || ""}
       onInput=${(event) => set({ Description: event.target.value })} /></label>
     <${Missing} right=${may} />
-    <div class="actions">${ends && html`<button type="button" class="quiet danger" disabled=${!may.all}
-      onClick=${remove}>Delete</button>`}<i class="space"></i>
+    <div class="actions">${
+      ends &&
+      html`<button type="button" class="quiet danger" disabled=${!may.all}
+      onClick=${remove}>Delete</button>`
+    }<i class="space"></i>
       <a class="button" href=${address(dc, "intentions")} onClick=${draft.done}>Cancel</a>
         <button class="main" disabled=${!may.all}>Save</button></div></form>`;
 }
@@ -81,8 +98,12 @@ export function Intention({ dc, id }) {
   const answer = useLive(ends && exact(dc, ends));
   const title = ends ? `${nameOf(ends.source)} → ${nameOf(ends.destination)}` : "New intention";
   return html`<${Heading} title=${title} trail=${[["Intentions", address(dc, "intentions")]]} />
-    ${ends ? html`<${Loaded} of=${answer} what="The intention">${(stored) => (stored
-        ? html`<${Form} dc=${dc} stored=${stored} ends=${ends} />`
-          : html`<p>There is no such intention any more.</p>`)}<//>`
-      : html`<${Form} dc=${dc} stored=${NEW} />`}`;
+    ${
+      ends
+        ? html`<${Loaded} of=${answer} what="The intention">${(stored) =>
+            stored
+              ? html`<${Form} dc=${dc} stored=${stored} ends=${ends} />`
+              : html`<p>There is no such intention any more.</p>`}<//>`
+        : html`<${Form} dc=${dc} stored=${NEW} />`
+    }`;
 }

@@ -7,19 +7,35 @@ import { Heading, Loaded, Nothing, plural } from "../parts.js";
 import { address, useRoute } from "../router.js";
 
 const CHOICES = [
-  { name: "access", label: "Access", options: [["", "Any access"], ["allow", "Allow"], ["deny", "Deny"],
-    ["app-aware", "By request"]] },
+  {
+    name: "access",
+    label: "Access",
+    options: [
+      ["", "Any access"],
+      ["allow", "Allow"],
+      ["deny", "Deny"],
+      ["app-aware", "By request"],
+    ],
+  },
 ];
 
 export const nameOf = (name) => (name === "*" ? "all services" : name);
 export const accessOf = (one) => one.Action || "app-aware";
 
 // Consul's UI names an intention by partition, namespace and name of both ends.
-export const idOf = (one) => [one.SourcePeer ? `peer:${one.SourcePeer}` : "default", "default", one.SourceName,
-  "default", "default", one.DestinationName].join(":");
+export const idOf = (one) =>
+  [
+    one.SourcePeer ? `peer:${one.SourcePeer}` : "default",
+    "default",
+    one.SourceName,
+    "default",
+    "default",
+    one.DestinationName,
+  ].join(":");
 
-export const Access = ({ access }) => html`<span class=${`state ${{ allow: "passing", deny: "critical" }[access]
-  || "warning"}`}>
+export const Access = ({ access }) => html`<span class=${`state ${
+  { allow: "passing", deny: "critical" }[access] || "warning"
+}`}>
   ${access === "app-aware" ? "by request" : access}</span>`;
 
 // service: only those of this service.
@@ -28,24 +44,32 @@ export function IntentionList({ dc, service }) {
   const intentions = useLive(url`/v1/connect/intentions?dc=${dc}`);
   return html`<${Filters} placeholder="Source, destination or description" choices=${CHOICES} />
     <${Loaded} of=${intentions} what="Intentions">${(all) => {
-      const own = (all || []).filter((one) => !service || [service, "*"].includes(one.SourceName)
-        || [service, "*"].includes(one.DestinationName));
+      const own = (all || []).filter(
+        (one) => !service || [service, "*"].includes(one.SourceName) || [service, "*"].includes(one.DestinationName),
+      );
       const found = own
         .filter((one) => !query.access || accessOf(one) === query.access)
         .filter((one) => matches(query.filter, one.SourceName, one.DestinationName, one.Description))
-        .sort((a, b) => b.Precedence - a.Precedence || a.DestinationName.localeCompare(b.DestinationName)
-          || a.SourceName.localeCompare(b.SourceName));
-      if (!own.length) return html`<${Nothing} answer=${intentions}
+        .sort(
+          (a, b) =>
+            b.Precedence - a.Precedence ||
+            a.DestinationName.localeCompare(b.DestinationName) ||
+            a.SourceName.localeCompare(b.SourceName),
+        );
+      if (!own.length)
+        return html`<${Nothing} answer=${intentions}
         title="No intentions">They say which services may connect to which. Without one, the default policy of access control decides.<//>`;
       if (!found.length) return html`<${Nothing} title="No intention matches">Change the search or the filter.<//>`;
       return html`<${List} items=${found} row=${(one) => html`<li key=${idOf(one)}>
         <a class="row service intention" href=${address(dc, "intentions", idOf(one))}>
           <${Access} access=${accessOf(one)} />
-          <div class="name"><strong>${nameOf(one.SourceName)}</strong>${one.SourcePeer
-            && html`<span class="soft"> of ${one.SourcePeer}</span>`}<span class="soft"> → </span>
+          <div class="name"><strong>${nameOf(one.SourceName)}</strong>${
+            one.SourcePeer && html`<span class="soft"> of ${one.SourcePeer}</span>`
+          }<span class="soft"> → </span>
             <strong>${nameOf(one.DestinationName)}</strong></div>
-          <div class="soft">${one.Description || (one.Permissions?.length ? plural(one.Permissions.length, "permission")
-            : "")}</div></a></li>`} />
+          <div class="soft">${
+            one.Description || (one.Permissions?.length ? plural(one.Permissions.length, "permission") : "")
+          }</div></a></li>`} />
         <p class="soft below">The first one that fits a connection decides.</p>`;
     }}<//>`;
 }

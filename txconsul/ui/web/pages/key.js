@@ -32,7 +32,9 @@ function Value({ name, text, onChange, readonly }) {
   useEffect(() => {
     let wanted = true;
     problemOf(language, text).then((found) => wanted && setProblem(found));
-    return () => { wanted = false; };
+    return () => {
+      wanted = false;
+    };
   }, [language, text]);
   return html`<label class="field">Value
       <textarea spellcheck=${false} readonly=${readonly} rows=${Math.min(24, Math.max(8, text.split("\n").length + 1))}
@@ -41,8 +43,9 @@ function Value({ name, text, onChange, readonly }) {
     <div class="checked"><select aria-label="Language" value=${language}
       onChange=${(event) => choose(event.target.value)}>
         ${LANGUAGES.map(([value, label]) => html`<option value=${value}>${label}</option>`)}</select>
-      <span class=${problem ? "problem" : "soft"} role="status">${language === "text" || !text ? "" : problem
-        || "valid"}</span></div>`;
+      <span class=${problem ? "problem" : "soft"} role="status">${
+        language === "text" || !text ? "" : problem || "valid"
+      }</span></div>`;
 }
 
 function Create({ dc, folder }) {
@@ -70,8 +73,11 @@ function Create({ dc, folder }) {
         <input name="key" required autofocus value=${name}
           onInput=${(event) => draft.set({ name: event.target.value })} /></label>
       <p class="soft">Slashes make folders. A name that ends with a slash is an empty folder.</p>
-      ${!name.endsWith("/") && html`<${Value} name=${key} text=${text}
-        onChange=${(typed) => draft.set({ text: typed })} />`}
+      ${
+        !name.endsWith("/") &&
+        html`<${Value} name=${key} text=${text}
+        onChange=${(typed) => draft.set({ text: typed })} />`
+      }
       <${Missing} right=${may} />
       <div class="actions"><a class="button" href=${keyAddress(dc, folder)} onClick=${draft.done}>Cancel</a>
         <button class="main" disabled=${!may.all}>Create</button></div></form>`;
@@ -82,8 +88,11 @@ function Lock({ dc, session }) {
   const may = useRights(dc, found ? [["session", "write", found.Node]] : []);
   return html`<div class="note warning"><span>Locked by the session <strong>${found?.Name || session}</strong>
       ${found && html` of <a href=${address(dc, "nodes", found.Node, "lock-sessions")}>${found.Node}</a>`}</span>
-    ${found && html`<button disabled=${!may.all}
-      onClick=${() => endSession(dc, found)}>End the session</button>`}<${Missing} right=${may} /></div>`;
+    ${
+      found &&
+      html`<button disabled=${!may.all}
+      onClick=${() => endSession(dc, found)}>End the session</button>`
+    }<${Missing} right=${may} /></div>`;
 }
 
 function Editor({ dc, entry }) {
@@ -126,16 +135,21 @@ function Editor({ dc, entry }) {
     });
   };
   return html`${entry.Session && html`<${Lock} dc=${dc} session=${entry.Session} />`}
-    ${newer && html`<div class="note warning" role="alert">
+    ${
+      newer &&
+      html`<div class="note warning" role="alert">
       <span>The key has a newer value. Yours cannot be saved over it.</span>
       <button onClick=${draft.done}>Discard mine, show the newer</button>
       <button onClick=${() => draft.set({ base: entry })}>I have seen it, keep mine</button></div>
-      <pre class="card output">${textOf(entry.Value) ?? "no text"}</pre>`}
+      <pre class="card output">${textOf(entry.Value) ?? "no text"}</pre>`
+    }
     <form class="card" onSubmit=${save}>
       <${Restored} draft=${draft} />
-      ${stored === null
-        ? html`<p>${bytesOf(from.Value).length} bytes that are not text. They can be copied, renamed and deleted here, not edited.</p>`
-        : html`<${Value} name=${entry.Key} text=${text} readonly=${!may.all} onChange=${type} />`}
+      ${
+        stored === null
+          ? html`<p>${bytesOf(from.Value).length} bytes that are not text. They can be copied, renamed and deleted here, not edited.</p>`
+          : html`<${Value} name=${entry.Key} text=${text} readonly=${!may.all} onChange=${type} />`
+      }
       <${Missing} right=${may} />
       <div class="actions"><button type="button" class="quiet danger" disabled=${!may.all}
         onClick=${remove}>Delete</button>
@@ -152,7 +166,9 @@ export function Key({ dc, name, folder = "" }) {
   const answer = useLive(name && url`/v1/kv/${name}?dc=${dc}`);
   if (!name) return html`<${Create} dc=${dc} folder=${folder} />`;
   return html`<${Heading} title=${name.slice(parentOf(name).length)} trail=${trailOf(dc, name)} />
-    <${Loaded} of=${answer} what="The key">${(found) => (found?.[0] ? html`<${Editor} dc=${dc} entry=${found[0]} />`
-      : html`<${Nothing} answer=${answer} title="There is no such key">It may have been deleted. <a
-        href=${keyAddress(dc, parentOf(name))}>See the folder</a><//>`)}<//>`;
+    <${Loaded} of=${answer} what="The key">${(found) =>
+      found?.[0]
+        ? html`<${Editor} dc=${dc} entry=${found[0]} />`
+        : html`<${Nothing} answer=${answer} title="There is no such key">It may have been deleted. <a
+        href=${keyAddress(dc, parentOf(name))}>See the folder</a><//>`}<//>`;
 }

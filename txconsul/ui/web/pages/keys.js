@@ -21,7 +21,8 @@ export function Keys({ dc, parts }) {
   const last = parts.at(-1);
   const before = parts.slice(0, -1).join("/");
   if (last === "edit" && before) return html`<${Key} key=${before} dc=${dc} name=${before} />`;
-  if (last === "create") return html`<${Key} key="create" dc=${dc}
+  if (last === "create")
+    return html`<${Key} key="create" dc=${dc}
     folder=${before && `${before.replace(/\/$/, "")}/`} />`;
   const path = parts.join("/");
   if (path && !path.endsWith("/")) return html`<${KeyOrFolder} key=${path} dc=${dc} name=${path} />`;

@@ -8,18 +8,32 @@ import { address } from "../router.js";
 import { RoundTrips } from "./round_trips.js";
 import { Sessions } from "./sessions.js";
 
-const TABS = [["health-checks", "Checks"], ["service-instances", "Services"], ["lock-sessions", "Lock sessions"],
-  ["round-trip-time", "Round-trip times"], ["metadata", "Metadata"]];
+const TABS = [
+  ["health-checks", "Checks"],
+  ["service-instances", "Services"],
+  ["lock-sessions", "Lock sessions"],
+  ["round-trip-time", "Round-trip times"],
+  ["metadata", "Metadata"],
+];
 
 function Services({ dc, node }) {
   if (!node.Services?.length) return html`<${Empty} title="No services">Nothing is registered on this node.<//>`;
   const checks = (id) => (node.Checks || []).filter((one) => !one.ServiceID || one.ServiceID === id);
-  return html`<ul class="list">${node.Services.map((one) => html`<li key=${one.ID}>
-    <a class="row service" href=${address(dc, "services", one.Service, "instances", node.Node, one.ID,
-      "health-checks")}>
+  return html`<ul class="list">${node.Services.map(
+    (one) => html`<li key=${one.ID}>
+    <a class="row service" href=${address(
+      dc,
+      "services",
+      one.Service,
+      "instances",
+      node.Node,
+      one.ID,
+      "health-checks",
+    )}>
       <${Status} status=${worst(checks(one.ID))} /><div class="name"><strong>${one.Service}</strong>
         <div class="soft">${one.ID}${one.Port ? ` · port ${one.Port}` : ""}</div></div>
-      <div><${Tags} tags=${one.Tags} /></div></a></li>`)}</ul>`;
+      <div><${Tags} tags=${one.Tags} /></div></a></li>`,
+  )}</ul>`;
 }
 
 export function Node({ dc, name, tab }) {
@@ -30,13 +44,17 @@ export function Node({ dc, name, tab }) {
     "service-instances": () => html`<${Services} dc=${dc} node=${node} />`,
     "lock-sessions": () => html`<${Sessions} dc=${dc} node=${name} />`,
     "round-trip-time": () => html`<${RoundTrips} dc=${dc} node=${name} />`,
-    metadata: () => (Object.keys(node.Meta || {}).length ? html`<${Facts} facts=${Object.entries(node.Meta).sort()} />`
-      : html`<${Empty} title="No metadata">The configuration of the node's agent sets it: <code>node_meta</code>.<//>`),
+    metadata: () =>
+      Object.keys(node.Meta || {}).length
+        ? html`<${Facts} facts=${Object.entries(node.Meta).sort()} />`
+        : html`<${Empty} title="No metadata">The configuration of the node's agent sets it: <code>node_meta</code>.<//>`,
   };
   return html`<${Heading} title=${name} note=${node?.Address} trail=${[["Nodes", address(dc, "nodes")]]} />
-    <${Loaded} of=${answer} what="The node">${() => (node
-      ? html`<${Tabs} tabs=${tabs} at=${tab} />${(parts[tab] || (() => html`<${Checks} checks=${node.Checks} />`))()}`
-      : html`<${Empty} title="There is no such node">It may have left ${dc}${options.accessControl
-        ? ", or you have no right to read it" : ""}. <a
-        href=${address(dc, "nodes")}>See all nodes</a><//>`)}<//>`;
+    <${Loaded} of=${answer} what="The node">${() =>
+      node
+        ? html`<${Tabs} tabs=${tabs} at=${tab} />${(parts[tab] || (() => html`<${Checks} checks=${node.Checks} />`))()}`
+        : html`<${Empty} title="There is no such node">It may have left ${dc}${
+            options.accessControl ? ", or you have no right to read it" : ""
+          }. <a
+        href=${address(dc, "nodes")}>See all nodes</a><//>`}<//>`;
 }

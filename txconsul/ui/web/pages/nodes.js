@@ -7,10 +7,25 @@ import { Heading, Loaded, Nothing, Status, attention, plural, rank, worst } from
 import { address, useRoute } from "../router.js";
 
 const CHOICES = [
-  { name: "status", label: "Status", options: [["", "Any status"], ["critical", "Critical"], ["warning", "Warning"],
-    ["passing", "Passing"]] },
-  { name: "sort", label: "Sort by", options: [["Status:asc", "Unhealthy first"], ["Node:asc", "Name, A to Z"],
-    ["Node:desc", "Name, Z to A"]] },
+  {
+    name: "status",
+    label: "Status",
+    options: [
+      ["", "Any status"],
+      ["critical", "Critical"],
+      ["warning", "Warning"],
+      ["passing", "Passing"],
+    ],
+  },
+  {
+    name: "sort",
+    label: "Sort by",
+    options: [
+      ["Status:asc", "Unhealthy first"],
+      ["Node:asc", "Name, A to Z"],
+      ["Node:desc", "Name, Z to A"],
+    ],
+  },
 ];
 
 const byName = (a, b) => a.Node.localeCompare(b.Node);
@@ -21,19 +36,25 @@ const ORDERS = {
 };
 
 function Row({ dc, node, leader }) {
-  const failing = (node.Checks || []).filter((one) => one.Status !== "passing").sort((a,
-    b) => rank(a.Status) - rank(b.Status));
+  const failing = (node.Checks || [])
+    .filter((one) => one.Status !== "passing")
+    .sort((a, b) => rank(a.Status) - rank(b.Status));
   return html`<li><a class="row service" href=${address(dc, "nodes", node.Node)}>
     <${Status} status=${worst(node.Checks)} />
     <div class="name"><strong>${node.Node}</strong>${leader && html` <span class="tag">leader</span>`}
       <div class="soft">${node.Address} · ${plural((node.Services || []).length, "service")}</div></div>
-    <div>${failing.slice(0, 2).map((check) => html`<div class="reason" key=${check.CheckID}>
-        <span class="soft">${check.ServiceName ? `${check.ServiceName} · ` : ""}<strong>${check.Name
-          || check.CheckID}</strong></span>
-        <div class=${`output short ${check.Status}`}>${check.Output || "no output"}</div></div>`)}
+    <div>${failing.slice(0, 2).map(
+      (check) => html`<div class="reason" key=${check.CheckID}>
+        <span class="soft">${check.ServiceName ? `${check.ServiceName} · ` : ""}<strong>${
+          check.Name || check.CheckID
+        }</strong></span>
+        <div class=${`output short ${check.Status}`}>${check.Output || "no output"}</div></div>`,
+    )}
       ${failing.length > 2 && html`<span class="soft">and ${plural(failing.length - 2, "more failing check")}</span>`}
-      ${!failing.length && html`<span class="soft">${node.Meta?.["consul-version"]
-        ? `Consul ${node.Meta["consul-version"]}` : ""}</span>`}</div></a></li>`;
+      ${
+        !failing.length &&
+        html`<span class="soft">${node.Meta?.["consul-version"] ? `Consul ${node.Meta["consul-version"]}` : ""}</span>`
+      }</div></a></li>`;
 }
 
 export function Nodes({ dc }) {
@@ -41,16 +62,21 @@ export function Nodes({ dc }) {
   const nodes = useLive(url`/v1/internal/ui/nodes?dc=${dc}`);
   const leader = String(useLive(url`/v1/status/leader?dc=${dc}`).data || "").replace(/:\d+$/, "");
   const all = nodes.data || [];
-  const found = useMemo(() => all
-    .filter((one) => !query.status || worst(one.Checks) === query.status)
-    .filter((one) => matches(query.filter, one.Node, one.Address, Object.entries(one.Meta || {})))
-    .sort(ORDERS[query.sort] || ORDERS["Status:asc"]), [nodes.data, query.status, query.filter, query.sort]);
+  const found = useMemo(
+    () =>
+      all
+        .filter((one) => !query.status || worst(one.Checks) === query.status)
+        .filter((one) => matches(query.filter, one.Node, one.Address, Object.entries(one.Meta || {})))
+        .sort(ORDERS[query.sort] || ORDERS["Status:asc"]),
+    [nodes.data, query.status, query.filter, query.sort],
+  );
   const bad = all.filter((one) => worst(one.Checks) !== "passing").length;
   const isLeader = (node) => node.Address === leader && (node.Services || []).some((one) => one.Service === "consul");
   return html`<${Heading} title="Nodes" note=${all.length ? attention(bad, all.length) : ""} />
     <${Filters} placeholder="Name, address or metadata" choices=${CHOICES} />
     <${Loaded} of=${nodes} what="Nodes">${() => {
-      if (!all.length) return html`<${Nothing} answer=${nodes}
+      if (!all.length)
+        return html`<${Nothing} answer=${nodes}
         title="No nodes">An agent that joins the cluster is shown here.<//>`;
       if (!found.length) return html`<${Nothing} title="No node matches">Change the search or the status.<//>`;
       return html`<${List} items=${found} row=${(one) => html`<${Row} key=${one.Node} dc=${dc} node=${one}

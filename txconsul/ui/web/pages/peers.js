@@ -20,15 +20,18 @@ function Add({ dc }) {
   const invite = (event) => {
     event.preventDefault();
     const PeerName = event.target.elements.name.value.trim();
-    return attempt(async () => setMade((await write("POST", url`/v1/peering/token?dc=${dc}`,
-      { PeerName })).PeeringToken));
+    return attempt(async () =>
+      setMade((await write("POST", url`/v1/peering/token?dc=${dc}`, { PeerName })).PeeringToken),
+    );
   };
   const join = (event) => {
     event.preventDefault();
     const { name, token } = event.target.elements;
     return attempt(async () => {
-      await write("POST", url`/v1/peering/establish?dc=${dc}`,
-        { PeerName: name.value.trim(), PeeringToken: token.value.trim() });
+      await write("POST", url`/v1/peering/establish?dc=${dc}`, {
+        PeerName: name.value.trim(),
+        PeeringToken: token.value.trim(),
+      });
       notify("The clusters are peered.");
       event.target.reset();
     });
@@ -38,8 +41,11 @@ function Add({ dc }) {
     <form class="card" onSubmit=${invite}>
       <p class="soft below">Begin here: make a token, and enter it at the other cluster.</p>
       <label class="field">Name of the other cluster<input name="name" required /></label>
-      ${made && html`<label class="field">Token for the other cluster<textarea readonly rows="5" value=${made}
-        onFocus=${(event) => event.target.select()}></textarea></label>`}
+      ${
+        made &&
+        html`<label class="field">Token for the other cluster<textarea readonly rows="5" value=${made}
+        onFocus=${(event) => event.target.select()}></textarea></label>`
+      }
       <div class="actions"><button class="main">Make a token</button></div></form>
     <form class="card" onSubmit=${join}><p class="soft below">Or enter the token that was made at the other cluster.</p>
       <label class="field">Name of the other cluster<input name="name" required /></label>
@@ -50,13 +56,18 @@ function Add({ dc }) {
 export function Peers({ dc }) {
   const peers = useLive(url`/v1/peerings?dc=${dc}`, { polls: true });
   return html`<${Heading} title="Peers" /><${Loaded} of=${peers} what="Peers">${(all) => html`
-    ${all?.length ? html`<${List} items=${all} row=${(one) => html`<li key=${one.ID}>
+    ${
+      all?.length
+        ? html`<${List} items=${all} row=${(one) => html`<li key=${one.ID}>
       <a class="row service" href=${address(dc, "peers", one.Name)}>
         <${State} state=${one.State} /><strong>${one.Name}</strong>
-        <div class="soft">${plural(imported(one).length, "imported service")} · ${plural(exported(one).length,
-          "exported service")}</div></a></li>`} />`
-      : html`<${Nothing} answer=${peers}
-        title="No peers">A peered cluster can use services of this one, and the other way round.<//>`}
+        <div class="soft">${plural(imported(one).length, "imported service")} · ${plural(
+          exported(one).length,
+          "exported service",
+        )}</div></a></li>`} />`
+        : html`<${Nothing} answer=${peers}
+        title="No peers">A peered cluster can use services of this one, and the other way round.<//>`
+    }
     <${Add} dc=${dc} />`}<//>`;
 }
 
@@ -64,26 +75,45 @@ export function Peer({ dc, name }) {
   const answer = useLive(url`/v1/peering/${name}?dc=${dc}`, { polls: true });
   const may = useRights(dc, RIGHT);
   const end = async () => {
-    if (!(await confirmed(`End the peering with ${name}?`,
-      "Services that are imported from it can no longer be reached.", "End the peering"))) return;
+    if (
+      !(await confirmed(
+        `End the peering with ${name}?`,
+        "Services that are imported from it can no longer be reached.",
+        "End the peering",
+      ))
+    )
+      return;
     await attempt(async () => {
       await write("DELETE", url`/v1/peering/${name}?dc=${dc}`);
       notify("The peering ends.");
       go(address(dc, "peers"));
     });
   };
-  const services = (title, names, none, peer) => html`<section><h2>${title}</h2>${names.length
-    ? html`<ul class="list">${names.map((one) => html`<li key=${one}>
-      <a class="row" href=${serviceAddress(peer, dc, one, "instances")}>${one}</a></li>`)}</ul>`
-      : html`<p class="soft">${none}</p>`}</section>`;
+  const services = (title, names, none, peer) =>
+    html`<section><h2>${title}</h2>${
+      names.length
+        ? html`<ul class="list">${names.map(
+            (one) => html`<li key=${one}>
+      <a class="row" href=${serviceAddress(peer, dc, one, "instances")}>${one}</a></li>`,
+          )}</ul>`
+        : html`<p class="soft">${none}</p>`
+    }</section>`;
   return html`<${Heading} title=${name} trail=${[["Peers", address(dc, "peers")]]}>
     <button class="quiet danger" disabled=${!may.all} onClick=${end}>End the peering</button><//>
     <${Missing} right=${may} />
-    <${Loaded} of=${answer} what="The peer">${(one) => (one ? html`
-      <${Facts} facts=${[["State", html`<${State} state=${one.State} />`],
-        ["Server addresses", (one.PeerServerAddresses || []).join(", ")]]} />
+    <${Loaded} of=${answer} what="The peer">${(one) =>
+      one
+        ? html`
+      <${Facts} facts=${[
+        ["State", html`<${State} state=${one.State} />`],
+        ["Server addresses", (one.PeerServerAddresses || []).join(", ")],
+      ]} />
       ${services("Imported services", imported(one), "None. The other cluster exports them.", name)}
-      ${services("Exported services", exported(one),
-        "None. A configuration entry of the kind exported-services exports them.", "")}`
-      : html`<${Empty} title="There is no such peer"><a href=${address(dc, "peers")}>See all peers</a><//>`)}<//>`;
+      ${services(
+        "Exported services",
+        exported(one),
+        "None. A configuration entry of the kind exported-services exports them.",
+        "",
+      )}`
+        : html`<${Empty} title="There is no such peer"><a href=${address(dc, "peers")}>See all peers</a><//>`}<//>`;
 }

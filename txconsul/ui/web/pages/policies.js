@@ -17,15 +17,20 @@ export const Policies = ({ dc }) => html`<${AccessList} dc=${dc} title="Policies
 function Explained({ rules }) {
   const lines = explained(rules);
   return html`<div class="field explained">What it allows
-    ${lines.length ? html`<ul>${lines.map(([name, access]) => html`<li>
+    ${
+      lines.length
+        ? html`<ul>${lines.map(
+            ([name, access]) => html`<li>
       <span class=${`state ${{ write: "warning", deny: "critical" }[access] || "passing"}`}>${access}</span>
-      <span>${name}</span></li>`)}</ul>`
-      : html`<p class="soft">Nothing yet. For example:</p><pre class="output">key_prefix "config/" {
+      <span>${name}</span></li>`,
+          )}</ul>`
+        : html`<p class="soft">Nothing yet. For example:</p><pre class="output">key_prefix "config/" {
   policy = "read"
 }
 service "web" {
   policy = "write"
-}</pre>`}</div>`;
+}</pre>`
+    }</div>`;
 }
 
 function Form({ dc, stored }) {
@@ -37,8 +42,8 @@ function Form({ dc, stored }) {
   const save = async (event) => {
     event.preventDefault();
     const { Hash, ...policy } = edited;
-    if (await change(dc, "policies", "PUT", id ? url`policy/${id}` : "policy", policy,
-      `Saved ${edited.Name}`)) draft.done();
+    if (await change(dc, "policies", "PUT", id ? url`policy/${id}` : "policy", policy, `Saved ${edited.Name}`))
+      draft.done();
   };
   return html`<form class="card" onSubmit=${save}><${Restored} draft=${draft} />
     <div class="pair"><label class="field">Name<input name="name" required autofocus=${!id} disabled=${builtIn}
@@ -50,10 +55,19 @@ function Form({ dc, stored }) {
       value=${rules} onInput=${(event) => set({ Rules: event.target.value })}></textarea></label>
       <${Explained} rules=${rules} /></div>
     ${builtIn && html`<p class="soft">This policy comes with Consul and cannot be changed.</p>`}
-    <${Buttons} dc=${dc} kind="policies" draft=${draft} saves=${!builtIn}>${id && !builtIn
-      && html`<button type="button" class="quiet danger"
-      onClick=${() => remove(dc, "policies", url`policy/${id}`, stored.Name,
-      "Tokens and roles that use it lose its rights at once.")}>Delete</button>`}<//></form>`;
+    <${Buttons} dc=${dc} kind="policies" draft=${draft} saves=${!builtIn}>${
+      id &&
+      !builtIn &&
+      html`<button type="button" class="quiet danger"
+      onClick=${() =>
+        remove(
+          dc,
+          "policies",
+          url`policy/${id}`,
+          stored.Name,
+          "Tokens and roles that use it lose its rights at once.",
+        )}>Delete</button>`
+    }<//></form>`;
 }
 
 export function Policy({ dc, id }) {
@@ -61,7 +75,10 @@ export function Policy({ dc, id }) {
   const answer = useStored(dc, "policy", id);
   return html`<${Heading} title=${isNew ? "New policy" : answer.data?.Name || "Policy"}
     trail=${[["Policies", address(dc, "acls", "policies")]]} />
-    ${isNew ? html`<${Form} dc=${dc} stored=${{}} />`
-      : html`<${Stored} dc=${dc} kind="policies" what="policy" of=${answer}>${(stored) => html`<${Form} dc=${dc}
-      stored=${stored} />`}<//>`}`;
+    ${
+      isNew
+        ? html`<${Form} dc=${dc} stored=${{}} />`
+        : html`<${Stored} dc=${dc} kind="policies" what="policy" of=${answer}>${(stored) => html`<${Form} dc=${dc}
+      stored=${stored} />`}<//>`
+    }`;
 }

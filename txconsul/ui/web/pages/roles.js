@@ -30,10 +30,18 @@ function Form({ dc, stored }) {
       onChange=${(Policies) => set({ Policies })} />
     <${Identities} identities=${edited.ServiceIdentities}
       onChange=${(ServiceIdentities) => set({ ServiceIdentities })} />
-    <${Buttons} dc=${dc} kind="roles" draft=${draft}>${id
-      && html`<button type="button" class="quiet danger"
-      onClick=${() => remove(dc, "roles", url`role/${id}`, stored.Name,
-      "Tokens that have it lose its rights at once.")}>Delete</button>`}<//></form>`;
+    <${Buttons} dc=${dc} kind="roles" draft=${draft}>${
+      id &&
+      html`<button type="button" class="quiet danger"
+      onClick=${() =>
+        remove(
+          dc,
+          "roles",
+          url`role/${id}`,
+          stored.Name,
+          "Tokens that have it lose its rights at once.",
+        )}>Delete</button>`
+    }<//></form>`;
 }
 
 export function Role({ dc, id }) {
@@ -41,7 +49,10 @@ export function Role({ dc, id }) {
   const answer = useStored(dc, "role", id);
   return html`<${Heading} title=${isNew ? "New role" : answer.data?.Name || "Role"}
     trail=${[["Roles", address(dc, "acls", "roles")]]} />
-    ${isNew ? html`<${Form} dc=${dc} stored=${{}} />`
-      : html`<${Stored} dc=${dc} kind="roles" what="role" of=${answer}>${(stored) => html`<${Form} dc=${dc}
-      stored=${stored} />`}<//>`}`;
+    ${
+      isNew
+        ? html`<${Form} dc=${dc} stored=${{}} />`
+        : html`<${Stored} dc=${dc} kind="roles" what="role" of=${answer}>${(stored) => html`<${Form} dc=${dc}
+      stored=${stored} />`}<//>`
+    }`;
 }

@@ -18,12 +18,16 @@ export function RoundTrips({ dc, node }) {
   return html`<${Loaded} of=${coordinates} what="Round-trip times">${(all) => {
     const own = all?.find((one) => one.Node === node);
     const others = own ? all.filter((one) => one.Node !== node && one.Segment === own.Segment) : [];
-    if (!others.length) return html`<${Empty}
+    if (!others.length)
+      return html`<${Empty}
       title="No round-trip times">They need two nodes that have been in the cluster for a while.<//>`;
     const times = others.map((one) => [one.Node, distance(own.Coord, one.Coord)]).sort((a, b) => a[1] - b[1]);
     const median = times[Math.floor((times.length - 1) / 2)][1];
-    return html`<${Facts} facts=${[["Lowest", shown(times[0][1])], ["Median", shown(median)],
-      ["Highest", shown(times.at(-1)[1])]]} />
+    return html`<${Facts} facts=${[
+      ["Lowest", shown(times[0][1])],
+      ["Median", shown(median)],
+      ["Highest", shown(times.at(-1)[1])],
+    ]} />
       <section><h2>To each node</h2><${Facts} facts=${times.map(([name, time]) => [name, shown(time)])} /></section>`;
   }}<//>`;
 }

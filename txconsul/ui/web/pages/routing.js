@@ -7,11 +7,14 @@ import { Facts, Loaded } from "../parts.js";
 // What a route looks at, in words.
 function condition({ Match: match }) {
   const http = match?.HTTP || {};
-  const parts = [http.PathExact && `path is ${http.PathExact}`, http.PathPrefix
-    && `path begins with ${http.PathPrefix}`,
-    http.PathRegex && `path matches ${http.PathRegex}`, http.Methods?.length && http.Methods.join(" or "),
+  const parts = [
+    http.PathExact && `path is ${http.PathExact}`,
+    http.PathPrefix && `path begins with ${http.PathPrefix}`,
+    http.PathRegex && `path matches ${http.PathRegex}`,
+    http.Methods?.length && http.Methods.join(" or "),
     ...(http.Header || []).map((one) => `header ${one.Name}`),
-      ...(http.QueryParam || []).map((one) => `parameter ${one.Name}`)].filter(Boolean);
+    ...(http.QueryParam || []).map((one) => `parameter ${one.Name}`),
+  ].filter(Boolean);
   return parts.every((one) => one === "path begins with /") ? "all other requests" : parts.join(", ");
 }
 
@@ -19,18 +22,23 @@ function Step({ chain, name }) {
   const node = chain.Nodes[name];
   if (!node) return null;
   if (node.Type === "router") {
-    return html`<ol class="chain">${node.Routes.map((one) => html`<li>
+    return html`<ol class="chain">${node.Routes.map(
+      (one) => html`<li>
       <span class="soft">${condition(one.Definition || {})}</span><${Step} chain=${chain} name=${one.NextNode} />
-      </li>`)}</ol>`;
+      </li>`,
+    )}</ol>`;
   }
   if (node.Type === "splitter") {
-    return html`<ul class="chain">${node.Splits.map((one) => html`<li><span class="soft">${one.Weight}% of them</span>
-      <${Step} chain=${chain} name=${one.NextNode} /></li>`)}</ul>`;
+    return html`<ul class="chain">${node.Splits.map(
+      (one) => html`<li><span class="soft">${one.Weight}% of them</span>
+      <${Step} chain=${chain} name=${one.NextNode} /></li>`,
+    )}</ul>`;
   }
   const target = chain.Targets[node.Resolver.Target] || {};
   const failover = node.Resolver.Failover?.Targets || [];
-  return html`<div><strong>${target.Service}</strong>${target.ServiceSubset
-    && ` · subset ${target.ServiceSubset}`}<span class="soft"> in ${target.Datacenter}</span>
+  return html`<div><strong>${target.Service}</strong>${
+    target.ServiceSubset && ` · subset ${target.ServiceSubset}`
+  }<span class="soft"> in ${target.Datacenter}</span>
     ${failover.length > 0 && html`<div class="soft">fails over to ${failover.join(", ")}</div>`}</div>`;
 }
 

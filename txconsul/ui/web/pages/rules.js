@@ -1,10 +1,20 @@
 // What the rules of a policy allow, in words.
 
 const NAMES = {
-  acl: "access control", agent: "agents", event: "events", identity: "identities", intention: "intentions", key: "keys",
-    keyring: "the gossip keys",
-  mesh: "the service mesh", node: "nodes", operator: "operation of the cluster", peering: "peers",
-    query: "prepared queries", service: "services", session: "sessions",
+  acl: "access control",
+  agent: "agents",
+  event: "events",
+  identity: "identities",
+  intention: "intentions",
+  key: "keys",
+  keyring: "the gossip keys",
+  mesh: "the service mesh",
+  node: "nodes",
+  operator: "operation of the cluster",
+  peering: "peers",
+  query: "prepared queries",
+  service: "services",
+  session: "sessions",
 };
 
 // The objects that a rule is about.

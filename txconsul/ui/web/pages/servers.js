@@ -7,11 +7,16 @@ import { address } from "../router.js";
 
 // The catalog in numbers. The servers count now and then; before that there is nothing.
 function numbers(catalog) {
-  return [["Nodes", catalog?.Nodes], ["Services", catalog?.Services],
-    ["Checks", catalog?.Checks]].filter(([, rows]) => rows?.length).map(([name, rows]) => {
-    const sum = (status) => rows.reduce((all, one) => all + (one[status] || 0), 0);
-    return [name, `${sum("Passing")} passing, ${sum("Warning")} warning, ${sum("Critical")} critical`];
-  });
+  return [
+    ["Nodes", catalog?.Nodes],
+    ["Services", catalog?.Services],
+    ["Checks", catalog?.Checks],
+  ]
+    .filter(([, rows]) => rows?.length)
+    .map(([name, rows]) => {
+      const sum = (status) => rows.reduce((all, one) => all + (one[status] || 0), 0);
+      return [name, `${sum("Passing")} passing, ${sum("Warning")} warning, ${sum("Critical")} critical`];
+    });
 }
 
 export function Servers({ dc }) {
@@ -19,8 +24,9 @@ export function Servers({ dc }) {
   const catalog = useLive(url`/v1/internal/ui/catalog-overview?dc=${dc}`).data;
   return html`<${Heading} title="Servers" />
     <${Loaded} of=${state} what="The servers">${(found) => {
-      const servers = Object.values(found.Servers || {}).sort((a, b) => a.Healthy - b.Healthy
-        || a.Name.localeCompare(b.Name));
+      const servers = Object.values(found.Servers || {}).sort(
+        (a, b) => a.Healthy - b.Healthy || a.Name.localeCompare(b.Name),
+      );
       const spare = found.FailureTolerance;
       return html`<div class="cards">
           <div class="card"><${Status} status=${found.Healthy ? "passing" : "critical"} />
@@ -28,16 +34,23 @@ export function Servers({ dc }) {
           <div class="card"><${Status} status=${spare ? "passing" : "warning"} />
             <strong>${spare ? `${plural(spare, "server")} can fail` : "No server can fail"}</strong>
             <p class="soft">while the cluster keeps working</p></div></div>
-        <section><ul class="list">${servers.map((one) => html`<li key=${one.ID}>
+        <section><ul class="list">${servers.map(
+          (one) => html`<li key=${one.ID}>
           <a class="row service" href=${address(dc, "nodes", one.Name)}>
           <${Status} status=${one.Healthy ? "passing" : "critical"} />
-          <div class="name"><strong>${one.Name}</strong>${one.ID === found.Leader
-            && html` <span class="tag yours">leader</span>`}<div class="soft">${one.Address}</div></div>
+          <div class="name"><strong>${one.Name}</strong>${
+            one.ID === found.Leader && html` <span class="tag yours">leader</span>`
+          }<div class="soft">${one.Address}</div></div>
           <div class="soft">${one.NodeType || one.Status} · ${one.NodeStatus} · Consul ${one.Version}<br />
-            ${one.ID === found.Leader ? "" : `last contact with the leader ${one.LastContact} ago · `}${`index ${
-              one.LastIndex.toLocaleString("en")}`}
-          </div></a></li>`)}</ul></section>
-        <section><${Facts} facts=${[["Voters", String((found.Voters || []).length)],
-          ["Servers", String(servers.length)], ...numbers(catalog)]} /></section>`;
+            ${one.ID === found.Leader ? "" : `last contact with the leader ${one.LastContact} ago · `}${`index ${one.LastIndex.toLocaleString(
+              "en",
+            )}`}
+          </div></a></li>`,
+        )}</ul></section>
+        <section><${Facts} facts=${[
+          ["Voters", String((found.Voters || []).length)],
+          ["Servers", String(servers.length)],
+          ...numbers(catalog),
+        ]} /></section>`;
     }}<//>`;
 }

@@ -13,8 +13,16 @@ import { Routing } from "./routing.js";
 import { Topology } from "./topology.js";
 
 const CHOICES = [
-  { name: "status", label: "Status", options: [["", "Any status"], ["critical", "Critical"], ["warning", "Warning"],
-    ["passing", "Passing"]] },
+  {
+    name: "status",
+    label: "Status",
+    options: [
+      ["", "Any status"],
+      ["critical", "Critical"],
+      ["warning", "Warning"],
+      ["passing", "Passing"],
+    ],
+  },
 ];
 
 const byHealth = (a, b) => rank(worst(a.Checks)) - rank(worst(b.Checks)) || a.Node.Node.localeCompare(b.Node.Node);
@@ -23,14 +31,23 @@ const port = (service) => (service.Ports ? ` · ${ports(service)}` : service.Por
 function Row({ dc, peer, name, entry: { Node: node, Service: service, Checks: checks } }) {
   const failing = checks.filter((one) => one.Status !== "passing").sort((a, b) => rank(a.Status) - rank(b.Status));
   const silent = peer ? `${peer} shares the state of its services, not the output of their checks` : "no output";
-  return html`<li><a class="row service" href=${serviceAddress(peer, dc, name, "instances", node.Node, service.ID,
-    "health-checks")}>
+  return html`<li><a class="row service" href=${serviceAddress(
+    peer,
+    dc,
+    name,
+    "instances",
+    node.Node,
+    service.ID,
+    "health-checks",
+  )}>
     <${Status} status=${worst(checks)} />
     <div class="name"><strong>${service.ID}</strong>
       <div class="soft">${node.Node} · ${service.Address || node.Address}${port(service)}</div></div>
-    <div>${failing.map((check) => html`<div class="reason" key=${check.CheckID}>
+    <div>${failing.map(
+      (check) => html`<div class="reason" key=${check.CheckID}>
       <strong>${check.Name || check.CheckID}</strong>
-        <pre class=${`output ${check.Status}`}>${(check.Output || silent).trim()}</pre></div>`)}
+        <pre class=${`output ${check.Status}`}>${(check.Output || silent).trim()}</pre></div>`,
+    )}
       ${!failing.length && html`<span class="soft">${plural(checks.length, "check")} passing</span> `}<${Tags}
         tags=${service.Tags} /></div></a></li>`;
 }
@@ -39,14 +56,24 @@ function Instances({ dc, peer, name, instances }) {
   const { query } = useRoute();
   return html`<${Filters} placeholder="Instance, node, address, tag or metadata" choices=${CHOICES} />
     <${Loaded} of=${instances} what="Instances">${(all) => {
-      if (!all?.length) return html`<${Nothing} answer=${instances}
+      if (!all?.length)
+        return html`<${Nothing} answer=${instances}
         title="No instances">${name} is not registered in ${dc}.<//>`;
       const found = all
         .filter((one) => !query.status || worst(one.Checks) === query.status)
-        .filter(({ Node: node, Service: service }) => matches(query.filter, service.ID, node.Node, service.Address
-          || node.Address,
-          String(service.Port), ports(service), service.Tags, Object.entries(service.Meta || {}),
-          Object.entries(node.Meta || {})))
+        .filter(({ Node: node, Service: service }) =>
+          matches(
+            query.filter,
+            service.ID,
+            node.Node,
+            service.Address || node.Address,
+            String(service.Port),
+            ports(service),
+            service.Tags,
+            Object.entries(service.Meta || {}),
+            Object.entries(node.Meta || {}),
+          ),
+        )
         .sort(byHealth);
       if (!found.length) return html`<${Nothing} title="No instance matches">Change the search or the status.<//>`;
       return html`<${List} items=${found} row=${(one) => html`<${Row} key=${`${one.Node.Node} ${one.Service.ID}`}
@@ -54,11 +81,13 @@ function Instances({ dc, peer, name, instances }) {
     }}<//>`;
 }
 
-const TagsPage = ({ instances }) => html`<${Loaded} of=${instances} what="Tags">${(all) => {
-  const tags = [...new Set((all || []).flatMap((one) => one.Service.Tags || []))].sort();
-  return tags.length ? html`<${Tags} tags=${tags} />`
-    : html`<${Nothing} answer=${instances} title="No tags">No instance has a tag.<//>`;
-}}<//>`;
+const TagsPage = ({ instances }) =>
+  html`<${Loaded} of=${instances} what="Tags">${(all) => {
+    const tags = [...new Set((all || []).flatMap((one) => one.Service.Tags || []))].sort();
+    return tags.length
+      ? html`<${Tags} tags=${tags} />`
+      : html`<${Nothing} answer=${instances} title="No tags">No instance has a tag.<//>`;
+  }}<//>`;
 
 export function Service({ dc, peer, name, tab }) {
   const instances = useLive(url`/v1/health/service/${name}?dc=${dc}` + (peer && url`&peer=${peer}`));
@@ -67,22 +96,49 @@ export function Service({ dc, peer, name, tab }) {
   const to = (part) => serviceAddress(peer, dc, name, part);
   const kind = all[0]?.Service.Kind || "";
   const leads = kind.endsWith("-gateway") && kind !== "mesh-gateway";
-  return html`<${Heading} title=${name} trail=${peer
-    ? [["Peers", address(dc, "peers")], [peer, address(dc, "peers", peer)]] : [["Services", address(dc, "services")]]}
+  return html`<${Heading} title=${name} trail=${
+    peer
+      ? [
+          ["Peers", address(dc, "peers")],
+          [peer, address(dc, "peers", peer)],
+        ]
+      : [["Services", address(dc, "services")]]
+  }
       note=${all.length ? attention(bad, plural(all.length, "instance")) : ""}>
-      ${options.dashboard && html`<a class="button" href=${dashboardOf(name, dc)} target="_blank"
-        rel="noreferrer">Open dashboard</a>`}<//>
-    <${Tabs} at=${tab} tabs=${peer ? [["instances", to("instances"), "Instances"], ["tags", to("tags"), "Tags"]]
-      : [["instances", to("instances"), "Instances"],
-      ...(leads ? [["services", to("services"), "Linked services"]] : []), ["topology", to("topology"), "Topology"],
-      ...(options.metrics === "prometheus" ? [["metrics", to("metrics"), "Metrics"]] : []),
-      ["intentions", to("intentions"), "Intentions"], ["routing", to("routing"), "Routing"],
-      ["tags", to("tags"), "Tags"]]} />
-    ${tab === "topology" ? html`<${Topology} dc=${dc} name=${name} kind=${kind} />`
-      : tab === "services" || tab === "upstreams" ? html`<${Linked} dc=${dc} gateway=${name} />`
-      : tab === "intentions" ? html`<${IntentionList} dc=${dc} service=${name} />`
-      : tab === "metrics" ? html`<${Graphs} dc=${dc} service=${name} />`
-      : tab === "routing" ? html`<${Routing} dc=${dc} name=${name} />`
-      : tab === "tags" ? html`<${TagsPage} instances=${instances} />`
-      : html`<${Instances} dc=${dc} peer=${peer} name=${name} instances=${instances} />`}`;
+      ${
+        options.dashboard &&
+        html`<a class="button" href=${dashboardOf(name, dc)} target="_blank"
+        rel="noreferrer">Open dashboard</a>`
+      }<//>
+    <${Tabs} at=${tab} tabs=${
+      peer
+        ? [
+            ["instances", to("instances"), "Instances"],
+            ["tags", to("tags"), "Tags"],
+          ]
+        : [
+            ["instances", to("instances"), "Instances"],
+            ...(leads ? [["services", to("services"), "Linked services"]] : []),
+            ["topology", to("topology"), "Topology"],
+            ...(options.metrics === "prometheus" ? [["metrics", to("metrics"), "Metrics"]] : []),
+            ["intentions", to("intentions"), "Intentions"],
+            ["routing", to("routing"), "Routing"],
+            ["tags", to("tags"), "Tags"],
+          ]
+    } />
+    ${
+      tab === "topology"
+        ? html`<${Topology} dc=${dc} name=${name} kind=${kind} />`
+        : tab === "services" || tab === "upstreams"
+          ? html`<${Linked} dc=${dc} gateway=${name} />`
+          : tab === "intentions"
+            ? html`<${IntentionList} dc=${dc} service=${name} />`
+            : tab === "metrics"
+              ? html`<${Graphs} dc=${dc} service=${name} />`
+              : tab === "routing"
+                ? html`<${Routing} dc=${dc} name=${name} />`
+                : tab === "tags"
+                  ? html`<${TagsPage} instances=${instances} />`
+                  : html`<${Instances} dc=${dc} peer=${peer} name=${name} instances=${instances} />`
+    }`;
 }

@@ -16,19 +16,44 @@ const KINDS = {
 };
 
 const CHOICES = [
-  { name: "status", label: "Status", options: [["", "Any status"], ["critical", "Critical"], ["warning", "Warning"],
-    ["passing", "Passing"]] },
-  { name: "kind", label: "Kind", options: [["", "Any kind"], ["service", "Services"], ["mesh", "In the mesh"],
-    ["gateway", "Gateways"]] },
-  { name: "sort", label: "Sort by", options: [["Status:asc", "Unhealthy first"], ["Name:asc", "Name, A to Z"],
-    ["Name:desc", "Name, Z to A"], ["Count:desc", "Most instances"]] },
+  {
+    name: "status",
+    label: "Status",
+    options: [
+      ["", "Any status"],
+      ["critical", "Critical"],
+      ["warning", "Warning"],
+      ["passing", "Passing"],
+    ],
+  },
+  {
+    name: "kind",
+    label: "Kind",
+    options: [
+      ["", "Any kind"],
+      ["service", "Services"],
+      ["mesh", "In the mesh"],
+      ["gateway", "Gateways"],
+    ],
+  },
+  {
+    name: "sort",
+    label: "Sort by",
+    options: [
+      ["Status:asc", "Unhealthy first"],
+      ["Name:asc", "Name, A to Z"],
+      ["Name:desc", "Name, Z to A"],
+      ["Count:desc", "Most instances"],
+    ],
+  },
 ];
 
 // Where services come from, such as Kubernetes or Nomad, if any come from elsewhere.
 function sourceChoice(services) {
   const names = [...new Set(services.flatMap((one) => one.ExternalSources || []))].sort();
-  return names.length ? [{ name: "source", label: "Source",
-    options: [["", "Any source"], ...names.map((name) => [name, name])] }] : [];
+  return names.length
+    ? [{ name: "source", label: "Source", options: [["", "Any source"], ...names.map((name) => [name, name])] }]
+    : [];
 }
 
 const inMesh = (one) => one.ConnectedWithProxy || one.ConnectedWithGateway || one.ConnectNative;
@@ -49,9 +74,11 @@ function reasons(checks) {
     if (!map.has(name)) map.set(name, []);
     map.get(name).push(check);
   }
-  return (service) => [...(found.service.get(service.Name) || []),
-    ...(service.Nodes || []).flatMap((node) => found.node.get(node) || [])]
-    .sort((a, b) => rank(a.Status) - rank(b.Status));
+  return (service) =>
+    [
+      ...(found.service.get(service.Name) || []),
+      ...(service.Nodes || []).flatMap((node) => found.node.get(node) || []),
+    ].sort((a, b) => rank(a.Status) - rank(b.Status));
 }
 
 function Row({ dc, service, failing }) {
@@ -60,11 +87,15 @@ function Row({ dc, service, failing }) {
     <${Status} status=${statusOf(service)} />
     <div class="name"><strong>${service.Name}</strong>
       <div class="soft">${plural(service.InstanceCount, "instance")}${kind && ` · ${kind}`}</div></div>
-    <div>${failing.slice(0, SHOWN).map((check) => html`<div class="reason" key=${`${check.Node} ${check.CheckID}`}>
+    <div>${failing.slice(0, SHOWN).map(
+      (check) => html`<div class="reason" key=${`${check.Node} ${check.CheckID}`}>
         <span class="soft">${check.Node} · <strong>${check.Name || check.CheckID}</strong></span>
-        <div class=${`output short ${check.Status}`}>${check.Output || "no output"}</div></div>`)}
-      ${failing.length > SHOWN && html`<span class="soft">and ${plural(failing.length - SHOWN,
-        "more failing check")}</span>`}
+        <div class=${`output short ${check.Status}`}>${check.Output || "no output"}</div></div>`,
+    )}
+      ${
+        failing.length > SHOWN &&
+        html`<span class="soft">and ${plural(failing.length - SHOWN, "more failing check")}</span>`
+      }
       ${!failing.length && html`<${Tags} tags=${service.Tags} />`}</div></a></li>`;
 }
 
@@ -84,7 +115,8 @@ export function Services({ dc }) {
   return html`<${Heading} title="Services" note=${all.length ? attention(bad, all.length) : ""} />
     <${Filters} placeholder="Name, tag or node" choices=${[...CHOICES, ...sourceChoice(all)]} />
     <${Loaded} of=${services} what="Services">${() => {
-      if (!all.length) return html`<${Nothing} answer=${services}
+      if (!all.length)
+        return html`<${Nothing} answer=${services}
         title="No services yet">Register one with <code>consul services register</code> or the API.<//>`;
       if (!found.length) return html`<${Nothing} title="No service matches">Change the search or the filters.<//>`;
       return html`<${List} items=${found} row=${(one) => html`<${Row} key=${one.Name} dc=${dc} service=${one}

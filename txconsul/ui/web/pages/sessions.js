@@ -18,12 +18,15 @@ export async function endSession(dc, session) {
 export function Sessions({ dc, node }) {
   const sessions = useLive(url`/v1/session/node/${node}?dc=${dc}`);
   const may = useRights(dc, [["session", "write", node]]);
-  return html`<${Loaded} of=${sessions} what="Sessions">${(all) => (all?.length
-    ? html`<${Missing} right=${may} /><ul class="list">${all.map((one) => html`<li class="row entry" key=${one.ID}>
+  return html`<${Loaded} of=${sessions} what="Sessions">${(all) =>
+    all?.length
+      ? html`<${Missing} right=${may} /><ul class="list">${all.map(
+          (one) => html`<li class="row entry" key=${one.ID}>
         <div><strong>${one.Name || "Session without a name"}</strong><div class="soft"><code>${one.ID}</code></div>
-          <div class="soft">${one.TTL ? `ends ${one.TTL} after its last renewal`
-            : "no time limit"} · at its end, its keys are ${one.Behavior === "delete" ? "deleted"
-            : "unlocked"}</div></div>
-        <button disabled=${!may.all} onClick=${() => endSession(dc, one)}>End</button></li>`)}</ul>`
-    : html`<${Nothing} answer=${sessions} title="No sessions">No program on this node holds a lock.<//>`)}<//>`;
+          <div class="soft">${
+            one.TTL ? `ends ${one.TTL} after its last renewal` : "no time limit"
+          } · at its end, its keys are ${one.Behavior === "delete" ? "deleted" : "unlocked"}</div></div>
+        <button disabled=${!may.all} onClick=${() => endSession(dc, one)}>End</button></li>`,
+        )}</ul>`
+      : html`<${Nothing} answer=${sessions} title="No sessions">No program on this node holds a lock.<//>`}<//>`;
 }

@@ -15,10 +15,15 @@ const MANAGEMENT = "00000000-0000-0000-0000-000000000001";
 export const Tokens = ({ dc }) => html`<${AccessList} dc=${dc} title="Tokens" kind="tokens" path="tokens"
   create="New token"
   idOf=${(one) => one.AccessorID}
-  texts=${(one) => [one.Description, one.AccessorID,
-    [...(one.Policies || []), ...(one.Roles || [])].map(({ Name }) => Name), one.AuthMethod]}
-  row=${(one) => html`<div><strong>${nameOf(one)}</strong>${one.AccessorID === storedToken()?.AccessorID
-    && html` <span class="tag yours">yours</span>`}
+  texts=${(one) => [
+    one.Description,
+    one.AccessorID,
+    [...(one.Policies || []), ...(one.Roles || [])].map(({ Name }) => Name),
+    one.AuthMethod,
+  ]}
+  row=${(one) => html`<div><strong>${nameOf(one)}</strong>${
+    one.AccessorID === storedToken()?.AccessorID && html` <span class="tag yours">yours</span>`
+  }
       <div class="soft"><code>${one.AccessorID}</code></div></div>
     <div><${Names} links=${[...(one.Policies || []), ...(one.Roles || []), ...(one.ServiceIdentities || [])]} />
       </div>`} />`;
@@ -27,8 +32,12 @@ function Secret({ secret }) {
   const [shown, show] = useState(false);
   return html`<div class="field">Secret ID<div class="links"><code>${shown ? secret : "•".repeat(12)}</code>
     <button type="button" onClick=${() => show(!shown)}>${shown ? "Hide" : "Show"}</button>
-    ${shown && navigator.clipboard && html`<button type="button"
-      onClick=${() => navigator.clipboard.writeText(secret).then(() => notify("Copied."))}>Copy</button>`}</div></div>`;
+    ${
+      shown &&
+      navigator.clipboard &&
+      html`<button type="button"
+      onClick=${() => navigator.clipboard.writeText(secret).then(() => notify("Copied."))}>Copy</button>`
+    }</div></div>`;
 }
 
 function Form({ dc, stored }) {
@@ -41,18 +50,23 @@ function Form({ dc, stored }) {
     if (!id && ExpirationTTL) token.ExpirationTTL = ExpirationTTL;
     if (await change(dc, "tokens", "PUT", id ? url`token/${id}` : "token", token, "The token is saved.")) draft.done();
   };
-  const clone = () => attempt(async () => {
-    const made = await write("PUT", url`/v1/acl/token/${id}/clone?dc=${dc}`,
-      { Description: `Copy of ${nameOf(stored)}` });
-    notify("This is the copy.");
-    go(address(dc, "acls", "tokens", made.AccessorID));
-  });
+  const clone = () =>
+    attempt(async () => {
+      const made = await write("PUT", url`/v1/acl/token/${id}/clone?dc=${dc}`, {
+        Description: `Copy of ${nameOf(stored)}`,
+      });
+      notify("This is the copy.");
+      go(address(dc, "acls", "tokens", made.AccessorID));
+    });
   const text = stored.Policies?.some(({ ID }) => ID === MANAGEMENT)
     ? "It may manage everything. Make sure that you have another such token."
     : "Programs that use it lose their rights at once.";
   return html`<form class="card" onSubmit=${save}><${Restored} draft=${draft} />
-    ${id && html`<div class="field">Accessor ID<div class="links"><code>${id}</code></div></div>
-      <${Secret} secret=${stored.SecretID} />`}
+    ${
+      id &&
+      html`<div class="field">Accessor ID<div class="links"><code>${id}</code></div></div>
+      <${Secret} secret=${stored.SecretID} />`
+    }
     <label class="field">Description<input name="description" autofocus=${!id} value=${edited.Description || ""}
       onInput=${(event) => set({ Description: event.target.value })} /></label>
     <${Links} label="Policies" path="policies" dc=${dc} chosen=${edited.Policies}
@@ -60,16 +74,21 @@ function Form({ dc, stored }) {
     <${Links} label="Roles" path="roles" dc=${dc} chosen=${edited.Roles} onChange=${(Roles) => set({ Roles })} />
     <${Identities} identities=${edited.ServiceIdentities}
       onChange=${(ServiceIdentities) => set({ ServiceIdentities })} />
-    ${!id && html`<label class="field">Ends after <span class="soft">such as 8h; empty: never</span>
+    ${
+      !id &&
+      html`<label class="field">Ends after <span class="soft">such as 8h; empty: never</span>
       <input name="ttl" value=${edited.ExpirationTTL || ""}
       onInput=${(event) => set({ ExpirationTTL: event.target.value.trim() })} /></label>
       <label class="option"><input type="checkbox" checked=${edited.Local}
-        onChange=${(event) => set({ Local: event.target.checked })} /><span>Only valid in ${dc}</span></label>`}
-    <${Buttons} dc=${dc} kind="tokens" draft=${draft}>${id
-      && html`<button type="button" class="quiet danger"
+        onChange=${(event) => set({ Local: event.target.checked })} /><span>Only valid in ${dc}</span></label>`
+    }
+    <${Buttons} dc=${dc} kind="tokens" draft=${draft}>${
+      id &&
+      html`<button type="button" class="quiet danger"
       onClick=${() => remove(dc, "tokens", url`token/${id}`, nameOf(stored), text)}>Delete</button>
         <button type="button" class="quiet" onClick=${clone}>Clone</button>
-        <button type="button" class="quiet" onClick=${() => logInWith(stored)}>Log in with it</button>`}<//></form>`;
+        <button type="button" class="quiet" onClick=${() => logInWith(stored)}>Log in with it</button>`
+    }<//></form>`;
 }
 
 export function Token({ dc, id }) {
@@ -79,7 +98,10 @@ export function Token({ dc, id }) {
   const isMissing = /^token (does not exist|has expired)/.test(answer.error?.message);
   return html`<${Heading} title=${isNew ? "New token" : answer.data ? nameOf(answer.data) : "Token"}
     trail=${[["Tokens", address(dc, "acls", "tokens")]]} />
-    ${isNew ? html`<${Form} dc=${dc} stored=${{}} />`
-      : html`<${Stored} dc=${dc} kind="tokens" what="token"
-      of=${isMissing ? { data: null } : answer}>${(stored) => html`<${Form} dc=${dc} stored=${stored} />`}<//>`}`;
+    ${
+      isNew
+        ? html`<${Form} dc=${dc} stored=${{}} />`
+        : html`<${Stored} dc=${dc} kind="tokens" what="token"
+      of=${isMissing ? { data: null } : answer}>${(stored) => html`<${Form} dc=${dc} stored=${stored} />`}<//>`
+    }`;
 }

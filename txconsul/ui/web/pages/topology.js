@@ -7,21 +7,30 @@ import { address } from "../router.js";
 
 function Allowed({ intention }) {
   if (intention?.HasPermissions) return html`<div class="soft">allowed for some requests</div>`;
-  return intention?.Allowed ? html`<div class="soft">allowed</div>`
+  return intention?.Allowed
+    ? html`<div class="soft">allowed</div>`
     : html`<div class="soft denied">denied by intentions</div>`;
 }
 
 const Column = ({ dc, title, note, services, none }) => html`<section><h2>${title} <span class="soft">${note}</span>
   </h2>
-  ${services?.length ? html`<ul class="list">${services.map((one) => html`<li key=${one.Name}>
+  ${
+    services?.length
+      ? html`<ul class="list">${services.map(
+          (one) => html`<li key=${one.Name}>
       <a class="row neighbour" href=${address(one.Datacenter || dc, "services", one.Name, "topology")}>
         <${Status} status=${statusOf(one)} /><div><strong>${one.Name}</strong>
-          <${Allowed} intention=${one.Intention} /></div></a></li>`)}</ul>`
-    : html`<p class="soft">${none}</p>`}</section>`;
+          <${Allowed} intention=${one.Intention} /></div></a></li>`,
+        )}</ul>`
+      : html`<p class="soft">${none}</p>`
+  }</section>`;
 
 export function Topology({ dc, name, kind }) {
-  const topology = useLive(url`/v1/internal/ui/service-topology/${name}?dc=${dc}&kind=${kind === "ingress-gateway"
-    || kind === "api-gateway" ? kind : ""}`);
+  const topology = useLive(
+    url`/v1/internal/ui/service-topology/${name}?dc=${dc}&kind=${
+      kind === "ingress-gateway" || kind === "api-gateway" ? kind : ""
+    }`,
+  );
   return html`<${Loaded} of=${topology} what="The topology">${(found) => html`<div class="topology">
     <${Column} dc=${dc} title="Downstreams" note="They call this service." services=${found?.Downstreams}
       none="None is known." />
