@@ -1,4 +1,4 @@
-"""Logs, facts, and what an agent does to its process."""
+"""Logs, introspection, and what an agent does to its process."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from tests.waiting import DEADLINE_SECONDS
-from txconsul.agent.introspection.agent_self import AgentFacts, AgentInfo
+from txconsul.agent.introspection.agent_self import AgentInfo, Introspection
 from txconsul.agent.logs.file import CannotLog, LogFile
 from txconsul.agent.logs.formatting import LEVELS, at_level, json_line, text_line
 from txconsul.agent.monitoring.telemetry import Telemetry
@@ -269,22 +269,22 @@ class FactsTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         """An agent that was asked one thing."""
-        portrait = AgentInfo(outline={"NodeName": "a"}, node_meta={"rack": "1"})
+        info = AgentInfo(outline={"NodeName": "a"}, node_meta={"rack": "1"})
         self.telemetry = Telemetry(Metrics(), Clock(), lambda: 5.0)
-        self.facts = AgentFacts(portrait, lambda: {"a": 1}, lambda: ORIGIN, dict, self.telemetry, ClosedPools())
+        self.introspection = Introspection(info, lambda: {"a": 1}, lambda: ORIGIN, dict, self.telemetry, ClosedPools())
 
     def test_document(self) -> None:
         """Configuration, member and metadata."""
-        document = self.facts.document()
+        document = self.introspection.document()
         self.assertEqual((document["Config"]["NodeName"], document["Meta"]), ("a", {"rack": "1"}))
         self.assertEqual(document["DebugConfig"], {"a": 1})
         self.assertEqual(document["Coord"], ORIGIN)
         self.assertNotIn("xDS", document)
-        self.assertEqual(list(self.facts.members() or ()), [])
+        self.assertEqual(list(self.introspection.members() or ()), [])
 
     def test_host(self) -> None:
         """The machine, without errors on this one."""
-        host = self.successResultOf(self.facts.host())
+        host = self.successResultOf(self.introspection.host())
         self.assertIsNone(host["Errors"])
         self.assertGreater(host["Memory"]["total"], 0)
         self.assertGreater(host["Disk"]["total"], 0)
@@ -292,10 +292,10 @@ class FactsTests(SynchronousTestCase):
     def test_metrics(self) -> None:
         """In both forms, and as they come, until the agent stops."""
         self.telemetry.metrics.counter("asked").add()
-        self.assertEqual([one["Name"] for one in self.facts.metrics()["Counters"]], ["consul.asked"])
-        self.assertIn("consul.asked", [one.name for one in self.facts.exposed_metrics()])
-        follower, watcher = self.facts.follow_metrics(), self.facts.follow_log("err", False)
-        self.facts.end()
+        self.assertEqual([one["Name"] for one in self.introspection.metrics()["Counters"]], ["consul.asked"])
+        self.assertIn("consul.asked", [one.name for one in self.introspection.exposed_metrics()])
+        follower, watcher = self.introspection.follow_metrics(), self.introspection.follow_log("err", False)
+        self.introspection.end()
         for stream in (follower, watcher):
             self.assertRaises(StopIteration, next, stream)
 

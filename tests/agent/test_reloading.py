@@ -94,17 +94,17 @@ class ReloadingTests(ConfigurationTestCase):
     def test_gates(self) -> None:
         """Request limits: at a server for all requests, at an agent for its own."""
         served = Served()
-        gates = RateLimiters(self.load(hcl="server = true"), served.door, served.clock.seconds, Metrics())
-        take_up = reloading.at_once(gates.change)
+        rate_limiters = RateLimiters(self.load(hcl="server = true"), served.door, served.clock.seconds, Metrics())
+        take_up = reloading.at_once(rate_limiters.change)
         asked = ("KVS.Get", KeyRequest(key=b"a"), Context())
         self.take_up('server = true limits { request_limits { mode = "enforcing" read_rate = 0 } }', take_up)
-        for gate in (gates.own, gates.others):
-            self.assertRaises(RetryElsewhere, gate.call, *asked)
+        for limiter in (rate_limiters.own, rate_limiters.others):
+            self.assertRaises(RetryElsewhere, limiter.call, *asked)
         self.take_up("server = true limits { rpc_rate = 1 rpc_max_burst = 0 }", take_up)
-        self.assertRaises(TooManyRequests, gates.own.call, *asked)
+        self.assertRaises(TooManyRequests, rate_limiters.own.call, *asked)
         self.take_up("server = true", take_up)
-        for gate in (gates.own, gates.others):
-            gate.call(*asked)
+        for limiter in (rate_limiters.own, rate_limiters.others):
+            limiter.call(*asked)
 
 
 class Recorder:

@@ -74,7 +74,7 @@ class UITests(SynchronousTestCase):
     def test_versions(self) -> None:
         """A node at a member's address has the member's version, unless its own metadata has one."""
         member = {"Addr": "10.9.9.9", "Tags": {"build": "1.2.3:abcdef"}}
-        self.asking.served.context.facts.members = lambda wan=False: (
+        self.asking.served.context.introspection.members = lambda wan=False: (
             None if wan else [member, {"Addr": "x", "Tags": {}}]
         )
         self.register("n3", address="10.9.9.9")

@@ -128,7 +128,7 @@ class Timers:
         self.forgotten.append(session_id)
 
 
-class NoFacts:
+class NoIntrospection:
     """An agent without any facts."""
 
     def document(self) -> dict[str, Any]:
@@ -202,7 +202,7 @@ class Served:
             max_query_time=600.0,
             hold_timeout=7.0,
             node_name=lambda id: "a",
-            facts=NoFacts(),
+            introspection=NoIntrospection(),
             snapshots=None,
             autopilot=NobodyLooks(),
         )

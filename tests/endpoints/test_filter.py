@@ -165,8 +165,8 @@ class HTTPTests(SynchronousTestCase):
         """Members by their tags, numbers and names; addresses are bytes, which have no text."""
         asking = Asking()
         member = {"Name": "s1", "Addr": "127.0.0.1", "Port": 8301, "Tags": {"dc": "dc1"}, "Status": 1}
-        facts = asking.served.context.facts
-        self.patch(type(facts), "members", lambda _, wan: [member])
+        introspection = asking.served.context.introspection
+        self.patch(type(introspection), "members", lambda _, wan: [member])
         for expression, count in (
             ("Tags.dc+==+dc1+and+Status+==+1", 1),
             ("Name+!=+s1", 0),

@@ -28,7 +28,7 @@ from txconsul.agent.configuration.addresses import is_any
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.environment import Environment
 from txconsul.agent.graceful_leave import GracefulLeave
-from txconsul.agent.introspection.agent_self import AgentFacts, agent_stats, portrait
+from txconsul.agent.introspection.agent_self import Introspection, agent_info, agent_stats
 from txconsul.agent.introspection.host_info import CPUTimes, DiskUsage, host_gauges
 from txconsul.agent.introspection.operator_doctor import Examiner
 from txconsul.agent.introspection.profiles import Profiles
@@ -154,10 +154,10 @@ class Agent(MultiService):
             acl.tokens, token_file(configuration.data_dir, acl.enable_token_persistence), self._file_writer
         )
         self.tokens.changed = self._tokens_changed
-        self._facts = self._make_facts()
+        self._introspection = self._make_introspection()
         self.delegate = self._make_delegate()
         self.delegate.setServiceParent(self)
-        self.door, self.context = self.delegate.gates.own, self.delegate.context
+        self.door, self.context = self.delegate.rate_limiters.own, self.delegate.context
         self.pools.listen(self.delegate.on_event)
         note = last_seen_file(configuration)
         if note is not None:
@@ -334,11 +334,11 @@ class Agent(MultiService):
             self._telemetry.metrics,
         )
 
-    def _make_facts(self) -> AgentFacts:
+    def _make_introspection(self) -> Introspection:
         waiting = getattr(self._clock, "getDelayedCalls", list)
         profiles = Profiles(self._clock, self._environment.wall_ns, waiting)
-        return AgentFacts(
-            portrait(self._configuration, self._stores.node_id),
+        return Introspection(
+            agent_info(self._configuration, self._stores.node_id),
             lambda: debug_config(self.reloading.current, self._stores.node_id),
             lambda: None if self._configuration.disable_coordinates else self.context.position,
             lambda: agent_stats(self.delegate, self.pools, self.local, self._running_checks),
@@ -358,7 +358,7 @@ class Agent(MultiService):
                 pools=self.pools,
                 routing=self.routing,
                 forwarder=self._coalescer,
-                facts=self._facts,
+                introspection=self._introspection,
                 metrics=metrics,
             )
         return ServerDelegate(
@@ -373,7 +373,7 @@ class Agent(MultiService):
             routing=self.routing,
             forwarder=self._coalescer,
             tokens=self.tokens,
-            facts=self._facts,
+            introspection=self._introspection,
             metrics=metrics,
             registration=registration_of(self._configuration, self._stores.node_id),
             failed=self._failed,
@@ -432,7 +432,7 @@ class Agent(MultiService):
             tls=self.tls,
             grpc_tls=self._grpc_tls,
             metrics=self._telemetry.metrics,
-            log=self._facts.log,
+            log=self._introspection.log,
             auditing=self._auditing,
         )
 
@@ -527,7 +527,7 @@ class Agent(MultiService):
     def _change_node_meta(self, configuration: Configuration) -> None:
         if configuration.node_meta != self._configuration.node_meta:
             now = self._configuration = msgspec.structs.replace(self._configuration, node_meta=configuration.node_meta)
-            self._facts.portrait = portrait(now, self._stores.node_id)
+            self._introspection.info = agent_info(now, self._stores.node_id)
             self.catalog.change(registration_of(now, self._stores.node_id))
 
     # ---- starting and stopping ----
@@ -618,7 +618,7 @@ class Agent(MultiService):
         self.delegate.door.close()
         self.local.wake_watchers()
         self._user_events.wake()
-        self._facts.end()
+        self._introspection.end()
         await self.listeners.finish()
         if not self.leaving.begun:  # a leave has already given the other agents time
             await self.delegate.finish()

@@ -65,7 +65,7 @@ class CatalogSync(MultiService):
         registration: RegisterRequest,
         local: LocalState,
         entries: ServiceEntries,
-        part: Delegate,
+        delegate: Delegate,
         pools: Pools,
         tokens: AgentTokens,
         network: INetwork,
@@ -73,9 +73,9 @@ class CatalogSync(MultiService):
     ) -> None:
         """@param registration: see L{registration_of}."""
         super().__init__()
-        self._part = part
+        self._delegate = delegate
         self._entries = entries
-        door = part.gates.own
+        door = delegate.rate_limiters.own
 
         def members() -> int:
             return len(pools.lan.core.members)
@@ -88,7 +88,7 @@ class CatalogSync(MultiService):
             rng,
             members,
             tokens if configuration.acl.sends_tokens else None,
-            part.context.metrics,
+            delegate.context.metrics,
         )
         self.anti_entropy.setServiceParent(self)
         if not configuration.disable_coordinates:
@@ -96,7 +96,7 @@ class CatalogSync(MultiService):
                 with_token(door, lambda: tokens.agent, configuration.acl),
                 configuration.datacenter,
                 configuration.node_name,
-                lambda: part.context.position,
+                lambda: delegate.context.position,
                 members,
                 network.clock,
                 rng,
@@ -105,7 +105,7 @@ class CatalogSync(MultiService):
 
     def change(self, registration: RegisterRequest) -> None:
         """Change the registration of the agent's own node."""
-        self._part.register(registration)
+        self._delegate.register(registration)
         self.anti_entropy.change_node(_node_of(registration))
 
     def settled(self) -> Deferred[None] | None:

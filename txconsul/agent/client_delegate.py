@@ -20,7 +20,7 @@ from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.requests.routing import Routing
-from txconsul.door.agent_context import Facts
+from txconsul.door.agent_context import AgentIntrospection
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import DoorContext
 from txconsul.door.request_routing import AgentStatus
@@ -50,12 +50,12 @@ class ClientDelegate(MultiService):
         self,
         configuration: Configuration,
         network: INetwork,
-        outside: Environment,
+        environment: Environment,
         *,
         pools: Pools,
         routing: Routing,
         forwarder: RequestForwarder,
-        facts: Facts,
+        introspection: AgentIntrospection,
         metrics: Metrics,
     ) -> None:
         super().__init__()
@@ -72,11 +72,11 @@ class ClientDelegate(MultiService):
             ask=ask,
             store=Store(),
             clock=network.clock,
-            rng=outside.fork_random(),
+            rng=environment.fork_random(),
             default_query_time=configuration.default_query_time,
             max_query_time=configuration.max_query_time,
             hold_timeout=configuration.performance.rpc_hold_timeout,
-            facts=facts,
+            introspection=introspection,
             own_name=configuration.node_name,
             initial_position=None if configuration.disable_coordinates else ORIGIN,
             metrics=metrics,
@@ -88,7 +88,7 @@ class ClientDelegate(MultiService):
                 configuration.datacenter,
                 configuration.node_name,
                 network.clock.seconds,
-                outside.wall_ns,
+                environment.wall_ns,
                 metrics=metrics,
             )
             if configuration.acl.enabled
@@ -96,7 +96,7 @@ class ClientDelegate(MultiService):
             acl_default_allow=configuration.acl.default_policy == "allow",
         )
         self.door = Door(self.context, METHODS)
-        self.gates = RateLimiters(configuration, self.door, network.clock.seconds, metrics)
+        self.rate_limiters = RateLimiters(configuration, self.door, network.clock.seconds, metrics)
 
     def startService(self) -> None:
         """Requests that come while the agent joins wait until it has found a server, like those without a leader."""
@@ -122,7 +122,7 @@ class ClientDelegate(MultiService):
 
     def reloadable(self) -> list[reloading.Part]:
         """See L{Delegate<txconsul.agent.delegate.Delegate>}."""
-        return [reloading.at_once(self.gates.change)]
+        return [reloading.at_once(self.rate_limiters.change)]
 
     def gauges(self) -> Iterator[Gauge]:
         """See L{Delegate<txconsul.agent.delegate.Delegate>}."""

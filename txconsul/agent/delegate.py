@@ -27,13 +27,13 @@ class Delegate(Protocol):
     L{txconsul.agent.client_delegate.ClientDelegate}.
 
     @ivar door: runs every request.
-    @ivar gates: the rate limits in front of it, for all requests but the cluster's internal ones.
+    @ivar rate_limiters: the rate limits in front of it, for all requests but the cluster's internal ones.
     @ivar context: the context that its requests run in.
     @ivar ready: fires when the servers of the datacenter can be called for the first time.
     """
 
     door: Door
-    gates: RateLimiters
+    rate_limiters: RateLimiters
     context: DoorContext
     ready: Deferred[None]
 

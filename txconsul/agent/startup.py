@@ -104,9 +104,9 @@ def assemble(
     @raise TxconsulError: the data directory cannot be used, or its state is too old.
     @raise OSError: the data directory cannot be read or written.
     """
-    outside = this_process()
-    check_last_seen(configuration, outside.now_utc())
-    stores = open_stores(configuration, reactor, outside.new_id)
+    environment = this_process()
+    check_last_seen(configuration, environment.now_utc())
+    stores = open_stores(configuration, reactor, environment.new_id)
 
     failures: list[Failure] = []
 
@@ -124,7 +124,7 @@ def assemble(
         stop_once(reactor)
 
     agent = Agent(
-        configuration, stores, DirectNetwork(reactor, early=early), outside, failed, reread, change_log_level, ended
+        configuration, stores, DirectNetwork(reactor, early=early), environment, failed, reread, change_log_level, ended
     )
     LongTurns(reactor, agent.context.metrics).setServiceParent(agent)
     return agent

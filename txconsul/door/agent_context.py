@@ -94,7 +94,7 @@ class EventBuffer(Protocol):
         """Call back at each new event. @return: call this to stop that."""
 
 
-class Facts(Protocol):
+class AgentIntrospection(Protocol):
     """What C{/v1/agent/self} and its neighbours say of an agent and its machine."""
 
     def document(self) -> dict[str, Any]:

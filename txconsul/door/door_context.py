@@ -13,7 +13,7 @@ from typing import Any
 
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.door.agent_context import AgentContext, Facts
+from txconsul.door.agent_context import AgentContext, AgentIntrospection
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenResolver
 from txconsul.door.cached_reads import View, Views
 from txconsul.door.method_registry import Answer, Endpoint
@@ -75,7 +75,7 @@ class DoorContext:
     default_query_time: float
     max_query_time: float
     hold_timeout: float
-    facts: Facts
+    introspection: AgentIntrospection
     own_name: str = ""
     initial_position: Position | None = field(default_factory=lambda: ORIGIN)
     metrics: Metrics = field(default_factory=Metrics)

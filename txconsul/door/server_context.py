@@ -124,7 +124,7 @@ class Authority(Protocol):
         """Change the configuration. That may make a new root certificate."""
 
 
-class PeeringDesk(Protocol):
+class PeeringTokens(Protocol):
     """Peering tokens on the leader; L{txconsul.leader.peering.tokens.PeeringTokens} implements it."""
 
     def generate_token(self, request: PeeringGenerateTokenRequest) -> Deferred[str]:
@@ -205,9 +205,9 @@ class ServerContext(DoorContext):
     acl: ACLContext = field(default_factory=ACLContext)
     kv_events: Feed | None = None
     mesh_authority: InitVar[Authority | None] = None
-    peering_tokens: InitVar[PeeringDesk | None] = None
+    peering_tokens: InitVar[PeeringTokens | None] = None
 
-    def __post_init__(self, mesh_authority: Authority | None, peering_tokens: PeeringDesk | None) -> None:
+    def __post_init__(self, mesh_authority: Authority | None, peering_tokens: PeeringTokens | None) -> None:
         super().__post_init__()
         if mesh_authority is not None:
             self.authority = mesh_authority

@@ -313,7 +313,7 @@ def may_read_metrics(server: DoorContext, request: DCSpecificRequest, authorizer
 @server("UI.Versions", DCSpecificRequest, Rule.AGENT, checks_token=False)
 def versions(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, str]:
     """The version of Consul at each address, from the gossip pool."""
-    members = [*(server.facts.members(True) or ()), *(server.facts.members() or ())]
+    members = [*(server.introspection.members(True) or ()), *(server.introspection.members() or ())]
     return {
         member["Addr"]: member["Tags"]["build"].partition(":")[0] for member in members if member["Tags"].get("build")
     }

@@ -117,14 +117,14 @@ class MemoryAgent:
             close=lambda: succeed(None),
             kv_events=MemoryLogStore(self.events_disk) if configuration.kv_events.enabled else None,
         )
-        outside = Environment(
+        environment = Environment(
             random=Random(f"{self._cluster.seed} {self.name} {self.runs}"),
             wall_ns=self._wall_ns,
             hostname=self.name,
             begin=lambda: FILES,
             notify=lambda state: None,
         )
-        self.agent = Agent(configuration, stores, self._network, outside, self._failed, ended=self.stop)
+        self.agent = Agent(configuration, stores, self._network, environment, self._failed, ended=self.stop)
         self.agent.startService()
 
     def stop(self) -> Deferred[Any]:

@@ -122,11 +122,11 @@ class TestServer:
                 started.callback(self)
 
         configuration = self._load()
-        outside = replace(this_process(), begin=lambda: _FILES, notify=lambda state: None)
-        self._node_id = self._node_id or configuration.node_id or outside.new_id()
+        environment = replace(this_process(), begin=lambda: _FILES, notify=lambda state: None)
+        self._node_id = self._node_id or configuration.node_id or environment.new_id()
         self._disk.crash()  # the stores of an earlier start must not write any more
         stores = volatile(self._reactor, self._node_id, kv_events=configuration.kv_events.enabled, disk=self._disk)
-        self._agent = agent = Agent(configuration, stores, self._network, outside, failed, ended=self.stop)
+        self._agent = agent = Agent(configuration, stores, self._network, environment, failed, ended=self.stop)
         dns = self._network.listening(_DNS) if configuration.dns_addresses else succeed(0)
         parts: list[Deferred[Any]] = [self._network.listening(_HTTP), dns, agent.delegate.ready]
         gatherResults(parts).addCallbacks(ready, failed)

@@ -12,7 +12,7 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.endpoints.serving import NoFacts
+from tests.endpoints.serving import NoIntrospection
 from txconsul.agent.environment import Environment
 from txconsul.agent.server.server import Server
 from txconsul.agent.server.settings import ServerSettings
@@ -74,7 +74,7 @@ class OneServer:
             Environment(Random(1), lambda: 0, "a", begin=lambda: 0, notify=lambda state: None),
             transport=Transport(Network(self.clock, Random(1), lambda line: None), ID),
             clock=self.clock,
-            facts=NoFacts(),
+            introspection=NoIntrospection(),
             failed=self.failures.append,
         )
         self.server.startService()

@@ -79,7 +79,9 @@ class ScheduleTests(SynchronousTestCase):
         """A metric of the leader; of a sample, its count."""
         agent = self.leader().agent
         assert agent is not None
-        (found,) = [one for one in agent._facts.exposed_metrics() if one.name == f"consul.snapshot_agent.{name}"]
+        (found,) = [
+            one for one in agent._introspection.exposed_metrics() if one.name == f"consul.snapshot_agent.{name}"
+        ]
         return found.count if found.kind == "summary" else found.value
 
     def test_retention(self) -> None:

@@ -30,7 +30,7 @@ class MetricsTests(SynchronousTestCase):
     def asking(self, **changes: Any) -> Asking:
         """An API whose agent measured something."""
         asking = Asking(**changes)
-        self.patch(asking.served.context.facts, "exposed_metrics", lambda: EXPOSED)
+        self.patch(asking.served.context.introspection, "exposed_metrics", lambda: EXPOSED)
         return asking
 
     def test_prometheus(self) -> None:
@@ -87,7 +87,7 @@ class MembersTests(SynchronousTestCase):
         """C{?wan} with any value selects the WAN pool, and without a value the LAN pool."""
         asking = Asking()
         asked: list[bool] = []
-        self.patch(asking.served.context.facts, "members", lambda wan: asked.append(wan))
+        self.patch(asking.served.context.introspection, "members", lambda wan: asked.append(wan))
         for target, wanted in (("", False), ("?wan", False), ("?wan=1", True), ("?wan=no&segment=_all", True)):
             self.assertEqual(asking.get("/v1/agent/members" + target), None)
             self.assertEqual(asked.pop(), wanted)
@@ -117,7 +117,7 @@ class MonitorTests(SynchronousTestCase):
             asked.append((level, json))
             return iter([b"a line\n"])
 
-        self.patch(asking.served.context.facts, "follow_log", follow)
+        self.patch(asking.served.context.introspection, "follow_log", follow)
         for target, wanted in (
             ("", ("INFO", False)),
             ("?loglevel=", ("INFO", False)),
@@ -131,7 +131,7 @@ class MonitorTests(SynchronousTestCase):
     def test_metrics(self) -> None:
         """C{/v1/agent/metrics/stream} is the metrics of each ten seconds, likewise, and never compressed."""
         asking = Asking()
-        self.patch(asking.served.context.facts, "follow_metrics", lambda: iter([b"{}\n"]))
+        self.patch(asking.served.context.introspection, "follow_metrics", lambda: iter([b"{}\n"]))
         answer = asking.ask("GET", "/v1/agent/metrics/stream", accept_encoding="gzip")
         self.assertEqual((answer.status, list(answer.body)), (200, [b"{}\n"]))
         self.assertNotIn(b"Content-", answer.head)

@@ -345,7 +345,7 @@ class RightsTests(SynchronousTestCase):
         served.context.peering = _Showing()  # type: ignore[assignment]
         served.context.own_name = "hush-node"
         served.context.key_replications = lambda: [KeyReplicationStatus(prefix="a", destination="hush/")]
-        served.context.facts.members = lambda wan=False: [{"Name": "hush-node"}]  # type: ignore[method-assign]
+        served.context.introspection.members = lambda wan=False: [{"Name": "hush-node"}]  # type: ignore[method-assign]
 
     def ask(self, method: str, token: str) -> Any:
         """An answer, or the error."""

@@ -53,9 +53,9 @@ class AgentInfo(msgspec.Struct, frozen=True, kw_only=True):
     xds: dict[str, Any] | None = None
 
 
-class AgentFacts:
+class Introspection:
     """
-    See L{Facts<txconsul.door.agent_context.Facts>}.
+    What C{/v1/agent/self} and the related routes report of this agent and its machine.
 
     @param debug: returns the whole current configuration, without secrets.
     @param coordinate: returns the network coordinates; None if not known.
@@ -63,13 +63,13 @@ class AgentFacts:
     @param pools: the gossip pools.
     @param profiles: creates profiles of the process; None if they are disabled.
     @param worker: reads the facts about the machine.
-    @ivar portrait: may be replaced at any time.
+    @ivar info: may be replaced at any time.
     @ivar log: the clients that follow the log.
     """
 
     def __init__(
         self,
-        portrait: AgentInfo,
+        info: AgentInfo,
         debug: Callable[[], dict[str, Any]],
         coordinate: Callable[[], Position | None],
         stats: Callable[[], dict[str, dict[str, str]]],
@@ -78,7 +78,7 @@ class AgentFacts:
         profiles: Callable[[], Profiles | None] = lambda: None,
         worker: Worker | None = None,
     ) -> None:
-        self.portrait = portrait
+        self.info = info
         self._debug = debug
         self._coordinate = coordinate
         self._stats = stats
@@ -94,28 +94,25 @@ class AgentFacts:
 
     def document(self) -> dict[str, Any]:
         """Return the configuration and the current state of the agent."""
-        portrait = self.portrait
         document = {
-            "Config": portrait.outline,
+            "Config": self.info.outline,
             "DebugConfig": self._debug(),
             "Coord": self._coordinate(),
             "Member": member_of(self._pools.lan),
             "Stats": self._stats(),
-            "Meta": portrait.node_meta,
+            "Meta": self.info.node_meta,
         }
-        if portrait.xds is not None:
-            document["xDS"] = portrait.xds
+        if self.info.xds is not None:
+            document["xDS"] = self.info.xds
         return document
 
     def profile(self, name: str, seconds: int, as_text: bool) -> bytes | Deferred[bytes]:
-        """See L{Facts<txconsul.door.agent_context.Facts>}."""
         profiles = self._profiles()
         if profiles is None:
             raise NotFound("Profiles need enable_debug = true in this agent's configuration")
         return profiles.make(name, seconds, as_text)
 
     def members(self, wan: bool = False) -> Iterable[dict[str, Any]] | None:
-        """See L{Facts<txconsul.door.agent_context.Facts>}."""
         pool = self._pools.wan if wan else self._pools.lan
         return None if pool is None else members_of(pool)
 
@@ -142,7 +139,7 @@ def xds(configuration: Configuration) -> dict[str, Any] | None:
     }
 
 
-def portrait(configuration: Configuration, node_id: str) -> AgentInfo:
+def agent_info(configuration: Configuration, node_id: str) -> AgentInfo:
     """Return all static facts of the agent."""
     return AgentInfo(
         outline={

@@ -34,7 +34,7 @@ class Auditing:
         authorizer: Callable[[str], Authorizer],
         facility: str,
         clock: Any,
-        outside: Environment,
+        environment: Environment,
         worker: Worker | None = None,
     ) -> None:
         """
@@ -46,7 +46,7 @@ class Auditing:
         self._worker = worker
         self._authorizer = authorizer
         self._clock = clock
-        self._outside = outside
+        self._environment = environment
         self._facility = facility
         self._used: tuple[AuditSink, ...] = ()
         self._sinks: AuditSinks | None = None
@@ -84,9 +84,9 @@ class Auditing:
             if self._sinks is None:
                 self._sinks = AuditSinks(self._clock, self._worker)
             self._sinks.change(destinations)
-            outside = self._outside
+            environment = self._environment
             self._log = (
-                AuditLog(self._api, self._authorizer, self._sinks.write, outside.wall_ns, outside.new_id)
+                AuditLog(self._api, self._authorizer, self._sinks.write, environment.wall_ns, environment.new_id)
                 if sinks
                 else None
             )

@@ -81,16 +81,16 @@ def dns_settings(configuration: Configuration) -> DNSSettings:
 
 
 def dns_server(
-    configuration: Configuration, door: IDoor, network: INetwork, metrics: Metrics, outside: Environment
+    configuration: Configuration, door: IDoor, network: INetwork, metrics: Metrics, environment: Environment
 ) -> DNSServer:
     """Create the DNS server, which does not listen yet."""
     return DNSServer(
         door,
         dns_settings(configuration),
         network,
-        rng=outside.fork_random(),
-        secret_rng=outside.random,
-        now_utc=outside.now_utc,
+        rng=environment.fork_random(),
+        secret_rng=environment.random,
+        now_utc=environment.now_utc,
         metrics=metrics,
         node=configuration.node_name,
     )

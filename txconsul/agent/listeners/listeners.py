@@ -64,7 +64,7 @@ class Listeners:
         self,
         configuration: Configuration,
         network: INetwork,
-        outside: Environment,
+        environment: Environment,
         api: API,
         *,
         dns_door: IDoor,
@@ -87,7 +87,7 @@ class Listeners:
         """
         self._configuration = configuration
         self._network = network
-        self._outside = outside
+        self._environment = environment
         self._api = api
         self._dns_door = dns_door
         self._proxies = proxies
@@ -124,7 +124,7 @@ class Listeners:
         if config.https_addresses:
             self._https = HTTPSOptions(config, self._tls.given)
             if self._server is not None and config.connect.enabled and not config.tls.https.cert_file:
-                self._https_renewal = ServerCertificateRenewal(self._server, self._outside.now_utc, self._https.use)
+                self._https_renewal = ServerCertificateRenewal(self._server, self._environment.now_utc, self._https.use)
                 self._https_renewal.startService()
             secure = wrap(self._https, http, self._network.clock)
             for address in wildcard_last(config.https_addresses):
@@ -143,7 +143,7 @@ class Listeners:
             if serves_envoys(config):
                 await self._serve_envoys_with_tls(self._envoys)
         if config.dns_addresses:
-            self.dns = dns_server(config, self._dns_door, self._network, self._metrics, self._outside)
+            self.dns = dns_server(config, self._dns_door, self._network, self._metrics, self._environment)
             for address in wildcard_last(config.dns_addresses):
                 await self._ports.datagrams("DNS", address, self.dns.datagrams())
                 await self._ports.listen("DNS", address, self.dns.streams)
@@ -172,7 +172,7 @@ class Listeners:
             handshake_seconds_max=config.limits.https_handshake_timeout,
             head_seconds_max=config.http.read_header_timeout,
             limits=_time_limits(config.http),
-            now_utc=self._outside.now_utc,
+            now_utc=self._environment.now_utc,
         )
 
     def _choose_application(self) -> None:

@@ -35,7 +35,7 @@ from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.snapshots.schedule import Archiving, Names, ScheduledSnapshots
 from txconsul.agent.tokens import AgentTokens
 from txconsul.door.acl_context import ACLContext
-from txconsul.door.agent_context import Facts
+from txconsul.door.agent_context import AgentIntrospection
 from txconsul.door.authorizer import TokenResolver
 from txconsul.door.door_context import Ask
 from txconsul.door.retries import RequestForwarder
@@ -75,7 +75,7 @@ class ServerDelegate(MultiService):
         routing: Routing,
         forwarder: RequestForwarder,
         tokens: AgentTokens,
-        facts: Facts,
+        introspection: AgentIntrospection,
         metrics: Metrics,
         registration: RegisterRequest,
         failed: Callable[[Failure], object],
@@ -97,7 +97,7 @@ class ServerDelegate(MultiService):
             environment,
             transport=self.port.raft,
             clock=network.clock,
-            facts=facts,
+            introspection=introspection,
             failed=failed,
             metrics=metrics,
             group=group,
@@ -107,14 +107,16 @@ class ServerDelegate(MultiService):
             remote_tokens=_remote_tokens(configuration, network, environment, metrics),
         )
         self.departing = ServerLeave(stores.node_id, self.server.consensus, network.clock)
-        self.gates = RateLimiters(configuration, self.server.door, network.clock.seconds, metrics)
-        self.port.serve(self.server, self.gates.others, pools)
+        self.rate_limiters = RateLimiters(configuration, self.server.door, network.clock.seconds, metrics)
+        self.port.serve(self.server, self.rate_limiters.others, pools)
         calls = GRPCClientMetrics(metrics, "external")
         peers = self.server.mesh.peers
         if peers is not None:
             peers.dial = partial(call_peer, network, environment.now_utc, calls)
             if configuration.connect.enabled and configuration.grpc_tls_addresses:
-                port = PeerPort(configuration, self.server, peers, self.gates.others, grpc_tls, environment.now_utc)
+                port = PeerPort(
+                    configuration, self.server, peers, self.rate_limiters.others, grpc_tls, environment.now_utc
+                )
                 port.setServiceParent(self)
         self._schedule_snapshots(stores, network, environment, metrics)
         self._bootstrap_expect = BootstrapExpect(
@@ -187,7 +189,7 @@ class ServerDelegate(MultiService):
             reloading.at_once(self._pools.change_tls),
             reloading.at_once(lambda _: self.port.port.insist()),
             reloading.at_once(self.port.change),
-            reloading.at_once(self.gates.change),
+            reloading.at_once(self.rate_limiters.change),
         ]
 
     def gauges(self) -> Iterator[Gauge]:

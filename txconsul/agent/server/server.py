@@ -28,7 +28,7 @@ from txconsul.agent.server.stores import Stores
 from txconsul.agent.timers import cancel
 from txconsul.consensus import Consensus, Observer
 from txconsul.door.acl_context import ACLContext
-from txconsul.door.agent_context import Facts
+from txconsul.door.agent_context import AgentIntrospection
 from txconsul.door.authorizer import TokenResolver
 from txconsul.door.call_duration_metrics import CALL, MeasuredDoor
 from txconsul.door.dispatcher import Door
@@ -99,7 +99,7 @@ class Server(MultiService, Observer):
         *,
         transport: IRaftTransport,
         clock: IReactorTime,
-        facts: Facts,
+        introspection: AgentIntrospection,
         failed: Callable[[Failure], object],
         metrics: Metrics | None = None,
         group: Group | None = None,
@@ -190,7 +190,7 @@ class Server(MultiService, Observer):
             max_query_time=settings.max_query_time,
             hold_timeout=settings.hold_timeout,
             node_name=group.name_of,
-            facts=facts,
+            introspection=introspection,
             snapshots=SnapshotArchives(self.consensus, stores.snapshots, slices, self._restored),
             metrics=metrics,
             own_name=settings.name,

@@ -29,61 +29,61 @@ from txconsul.records.member import ForceLeaveRequest, JoinRequest, Member
 def self_(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, Any]:
     """The agent's configuration and state."""
     authorizer.require("read", "agent", server.own_name)
-    return {**server.facts.document(), "Coord": server.position}
+    return {**server.introspection.document(), "Coord": server.position}
 
 
 @server("Agent.Version", DCSpecificRequest, Rule.AGENT, checks_token=False)
 def version(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, str]:
     """The version of the program. Anyone may read that."""
-    return server.facts.version()
+    return server.introspection.version()
 
 
 @server("Agent.Host", DCSpecificRequest, Rule.AGENT)
 async def host(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, Any]:
     """The machine: memory, processors, disk."""
     authorizer.require("read", "operator")
-    return await server.facts.host()
+    return await server.introspection.host()
 
 
 @server("Agent.Metrics", DCSpecificRequest, Rule.AGENT)
 def metrics(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, Any]:
     """All metrics."""
     authorizer.require("read", "agent", server.own_name)
-    return server.facts.metrics()
+    return server.introspection.metrics()
 
 
 @server("Agent.ExposedMetrics", DCSpecificRequest, Rule.AGENT)
 def exposed_metrics(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> list[Exposed]:
     """All metrics, for Prometheus."""
     authorizer.require("read", "agent", server.own_name)
-    return server.facts.exposed_metrics()
+    return server.introspection.exposed_metrics()
 
 
 @server("Agent.MetricsStream", DCSpecificRequest, Rule.AGENT)
 def metrics_stream(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> Iterator[Any]:
     """All metrics, every ten seconds: a response body that ends when the agent stops."""
     authorizer.require("read", "agent", server.own_name)
-    return server.facts.follow_metrics()
+    return server.introspection.follow_metrics()
 
 
 @server("Agent.Monitor", MonitorRequest, Rule.AGENT)
 def monitor(server: DoorContext, request: MonitorRequest, authorizer: Authorizer) -> Iterator[Any]:
     """The log as it is written: a response body that ends when the agent stops."""
     authorizer.require("read", "agent", server.own_name)
-    return server.facts.follow_log(request.level, request.json)
+    return server.introspection.follow_log(request.level, request.json)
 
 
 @server("Agent.Profile", ProfileRequest, Rule.AGENT)
 def profile(server: DoorContext, request: ProfileRequest, authorizer: Authorizer) -> bytes | Deferred[bytes]:
     """A profile of the agent's process."""
     authorizer.require("read", "operator")
-    return server.facts.profile(request.name, request.seconds, request.as_text)
+    return server.introspection.profile(request.name, request.seconds, request.as_text)
 
 
 @server("Agent.Members", MembersRequest, Rule.AGENT)
 def members(server: DoorContext, request: MembersRequest, authorizer: Authorizer) -> Any:
     """The members of a gossip pool, as this agent knows them."""
-    found = server.facts.members(request.wan)
+    found = server.introspection.members(request.wan)
     if found is None:
         return LocalAnswer(None)
     return server.slices.result(_selected_members(found, request, authorizer.for_answer()))
