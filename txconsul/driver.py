@@ -123,7 +123,7 @@ class Driver:
         self._carry_out = carry_out
         self._drained = drained
         self._failed = failed
-        self._alarm = Alarm(clock, self._rung)
+        self._alarm = Alarm(clock, self._on_alarm)
         self._soon: IDelayedCall | None = None
         self._draining = False
         self._stopped = False
@@ -156,7 +156,7 @@ class Driver:
             if not self._stopped:
                 self._alarm.set(self.core.next_deadline())
         except Exception:
-            self._broke()
+            self._handle_error()
         finally:
             self._draining = False
 
@@ -187,14 +187,14 @@ class Driver:
         self._soon = None
         self.drain()
 
-    def _rung(self) -> None:
+    def _on_alarm(self) -> None:
         try:
             self.core.wake(self._clock.seconds())
         except Exception:
-            self._broke()
+            self._handle_error()
         self.drain()
 
-    def _broke(self) -> None:
+    def _handle_error(self) -> None:
         """Handle the current exception: stop, since the core's state may be inconsistent."""
         self.stop()
         if self._failed is None:
@@ -251,7 +251,7 @@ class TimeSlicer:
         end = self._clock.seconds() + self._slice_seconds
         try:
             next(steps)  # usually this is the only step
-            steps = _pausing(steps)
+            steps = _with_final_pause(steps)
             while self._clock.seconds() < end:
                 next(steps)
         except StopIteration as over:
@@ -262,10 +262,10 @@ class TimeSlicer:
         """Like L{result}, but no step runs now. This is for work that many callers may start in one turn."""
         done: Deferred[R] = Deferred(self._cancelled)
         self._waiting.append((steps, done))
-        self._go_on()
+        self._schedule_slice()
         return done
 
-    def _go_on(self) -> None:
+    def _schedule_slice(self) -> None:
         if self._waiting and self._call is None:
             self._call = self._clock.callLater(self._gap_seconds, self._slice)
 
@@ -280,11 +280,11 @@ class TimeSlicer:
                     break
         except StopIteration as over:
             self._waiting.popleft()
-            self._go_on()
+            self._schedule_slice()
             done.callback(over.value)
         except Exception:
             self._waiting.popleft()
-            self._go_on()
+            self._schedule_slice()
             if not done.called:  # a step may have cancelled it, which can cause this exception
                 done.errback()
         else:
@@ -292,7 +292,7 @@ class TimeSlicer:
             if done.called:  # a step cancelled its own work
                 self._waiting.pop()
                 steps.close()
-            self._go_on()
+            self._schedule_slice()
 
     def _cancelled(self, done: Deferred[Any]) -> None:
         for work in self._waiting:
@@ -361,11 +361,11 @@ class FairQueue:
             self._call = self._clock.callLater(0, self._run_waiting) if groups else None
 
 
-def _pausing(steps: Generator[object, None, R]) -> Generator[object, None, R]:
+def _with_final_pause(steps: Generator[object, None, R]) -> Generator[object, None, R]:
     """Add one step at the end, so that the result is used in a new slice."""
-    found = yield from steps
+    result = yield from steps
     yield None
-    return found
+    return result
 
 
 def _exhausting(steps: Iterable[object]) -> Generator[object, None, None]:

@@ -39,7 +39,7 @@ def mistake(text: str) -> Callable[[Callable[[], Any]], Callable[[], Any]]:
 @mistake("a server stands for election without asking whether it could win")
 def no_pre_vote() -> Any:
     """Raft dissertation 9.6."""
-    return patch.object(RaftCore, "_request_pre_votes", lambda self, now: self._stand(now, transfer=False))
+    return patch.object(RaftCore, "_request_pre_votes", lambda self, now: self._start_election(now, transfer=False))
 
 
 @mistake("a follower acknowledges entries before they are synced")
@@ -194,12 +194,12 @@ def snapshot_ahead_of_state() -> Any:
     take = SnapshotTransfer.take
 
     def hasty(self: Any) -> Any:
-        applied = self._applying.applied
-        self._applying.applied = self._core.log.last
+        applied = self._applier.applied
+        self._applier.applied = self._core.log.last
         try:
             return take(self)
         finally:
-            self._applying.applied = applied
+            self._applier.applied = applied
 
     return patch.object(SnapshotTransfer, "take", hasty)
 
@@ -238,7 +238,7 @@ def read_before_apply() -> Any:
     @contextmanager
     def plant() -> Iterator[None]:
         def ready(self: Any, output: Any) -> None:
-            self._asked.pop(output.ticket).callback(None)
+            self._unconfirmed.pop(output.ticket).callback(None)
 
         with patch.object(ReadBarriers, "ready", ready), patch.object(Applier, "commit", apply_late):
             yield

@@ -1,5 +1,5 @@
 """
-Applies committed entries to the state machine in order, and answers the proposals.
+Applies committed entries to the state machine in order, and returns the results to the proposers.
 
 For its own proposals, the leader applies the record that it still has in memory; all other entries are read from the
 log. A long catch-up, such as the replay after a start, runs in slices and logs its progress.
@@ -84,10 +84,10 @@ class Applier:
         self._working = False
         #: The share of the latest slice that applying its entries took.
         self._apply_share = 1.0
-        self._answers: list[tuple[Deferred[Any], object]] = []
+        self._results: list[tuple[Deferred[Any], object]] = []
         self._logged_at: float | None = None
-        self._began_at = 0.0
-        self._began_with = 0
+        self._started_at = 0.0
+        self._started_at_index = 0
         self.keeps_state = False
         self.applied = 0
         self.committed = 0
@@ -174,8 +174,8 @@ class Applier:
             self._soon.cancel()
             self._soon = None
         self.give_up(0, error)
-        answers, self._answers = self._answers, []
-        for waiting, _ in answers:
+        results, self._results = self._results, []
+        for waiting, _ in results:
             waiting.errback(error())
 
     def _next_slice(self) -> None:
@@ -183,10 +183,16 @@ class Applier:
         self._work()
 
     def _work(self) -> None:
-        if self._paused or self._stopped or self._working or self.obstacle or self.applied >= self._reachable():
+        if (
+            self._paused
+            or self._stopped
+            or self._working
+            or self.obstacle
+            or self.applied >= self._last_applicable_index()
+        ):
             return
         self._working = True
-        before, began = self.applied, self._clock.seconds()
+        before, started_at = self.applied, self._clock.seconds()
         try:
             try:
                 self._slice()
@@ -194,22 +200,22 @@ class Applier:
                 self.obstacle = f"log entry {self.applied + 1} needs a newer release of txconsul: {error}"
                 self.blocked_at = self._clock.seconds()
             if self.applied > before:
-                self._end_batch(began)
+                self._end_batch(started_at)
         except Exception:
             self._stopped = True
             self._failed(f"applying entry {self.applied + 1}", Failure())
             return
         finally:
             self._working = False
-        answers, self._answers = self._answers, []
-        for waiting, result in answers:
+        results, self._results = self._results, []
+        for waiting, result in results:
             if isinstance(result, Exception):
                 waiting.errback(result)
             else:
                 waiting.callback(result)
         if self.obstacle:
             self._blocked()
-        elif self.applied < self._reachable() and not self._stopped:
+        elif self.applied < self._last_applicable_index() and not self._stopped:
             self._log_progress(before)
             if self._soon is None:
                 self._soon = self._clock.callLater(0, self._next_slice)
@@ -223,7 +229,7 @@ class Applier:
         total = self._clock.seconds() - began
         self._apply_share = max(applying / total, _APPLY_SHARE_MIN) if total > 0 else 1.0
 
-    def _reachable(self) -> int:
+    def _last_applicable_index(self) -> int:
         """
         The last committed entry that is in the log. A full disk may have dropped later ones; they will be sent again.
         """
@@ -233,7 +239,7 @@ class Applier:
     def _slice(self) -> None:
         pending = self._pending
         apply: Callable[[int, bytes | None, object], object] = self._machine.apply
-        answers = self._answers
+        results = self._results
         seconds = self._clock.seconds
         now = seconds()
         if self._committed_at is not None:
@@ -242,13 +248,13 @@ class Applier:
         end = now + _SLICE_SECONDS * self._apply_share
         command = EntryType.COMMAND.value
         index = self.applied + 1
-        committed = self._reachable()
+        committed = self._last_applicable_index()
         while index <= committed:
             if pending and pending[0][0] == index:
                 _, kind, data, record, waiting = pending[0]
                 result = apply(index, data, record) if kind == command else index
                 del pending[0]
-                answers.append((waiting, result))
+                results.append((waiting, result))
                 self.applied = index
                 index += 1
             else:
@@ -272,19 +278,19 @@ class Applier:
         if self._logged_at is None:
             if left < _LOG_FROM:
                 return
-            self._logged_at = self._began_at = now
-            self._began_with = before
+            self._logged_at = self._started_at = now
+            self._started_at_index = before
             self.log.info("applying {left} entries of the log", left=left + self.applied - before)
         elif now - self._logged_at >= _LOG_SECONDS:
             self._logged_at = now
             self.log.info(
-                "applied {done} entries of the log, {left} to go", done=self.applied - self._began_with, left=left
+                "applied {done} entries of the log, {left} to go", done=self.applied - self._started_at_index, left=left
             )
 
     def _log_end(self) -> None:
         self._logged_at = None
         self.log.info(
             "applied {done} entries of the log in {seconds:.1f} s",
-            done=self.applied - self._began_with,
-            seconds=self._clock.seconds() - self._began_at,
+            done=self.applied - self._started_at_index,
+            seconds=self._clock.seconds() - self._started_at,
         )

@@ -119,7 +119,7 @@ class Consensus(Status):
         )
         self._snapshots = Snapshots(snapshot_store, machine, clock, slices or TimeSlicer(clock), self._measures)
         self._policy = policy or SnapshotPolicy()
-        self._applying = Applier(
+        self._applier = Applier(
             log_store,
             machine,
             clock,
@@ -128,8 +128,8 @@ class Consensus(Status):
             self._on_obstacle,
             self._measures.waited,
         )
-        self._reads = ReadBarriers(self._applying, clock)
-        self._proposed = self._applying.proposed
+        self._reads = ReadBarriers(self._applier, clock)
+        self._proposed = self._applier.proposed
         self._observers = Observers()
         self._driver: Driver | None = None
         self._stopped = False
@@ -157,10 +157,10 @@ class Consensus(Status):
         """
 
         async def work() -> None:
-            beginning = Startup(
-                self._log_store, self._stable_store, self._snapshots, self._applying, self._reads.reached, self._wall
+            startup = Startup(
+                self._log_store, self._stable_store, self._snapshots, self._applier, self._reads.reached, self._wall
             )
-            self._begin(await beginning.run(bootstrap, recovery))
+            self._start(await startup.run(bootstrap, recovery))
 
         self._starting = Deferred.fromCoroutine(work())
         return self._starting
@@ -174,7 +174,7 @@ class Consensus(Status):
         self.core.bootstrap(configuration, self._seconds())
         self._schedule_drain()
 
-    def _begin(self, stored: Stored) -> None:
+    def _start(self, stored: Stored) -> None:
         if self._stopped:
             return
         meta = stored.meta
@@ -203,10 +203,10 @@ class Consensus(Status):
             timed=self._measures.timed_sync,
             failed=self._fail,
         )
-        self._traffic = traffic = SnapshotTransfer(
+        self._snapshot_transfer = traffic = SnapshotTransfer(
             core,
             snapshots=self._snapshots,
-            applying=self._applying,
+            applying=self._applier,
             log_store=self._log_store,
             transport=self._transport,
             clock=self._clock,
@@ -263,10 +263,10 @@ class Consensus(Status):
         if self._driver is not None:
             self._driver.stop()
             self._durability.stop()
-            self._traffic.stop()
+            self._snapshot_transfer.stop()
             self.core.stop(self._seconds())
         led, self.is_leader = self.is_leader, False
-        self._applying.stop(LeadershipLost)
+        self._applier.stop(LeadershipLost)
         self._reads.stop()
         if self._driver is not None:
             self._transfer.stop()
@@ -301,10 +301,10 @@ class Consensus(Status):
         if self._driver is None or self._stopped:
             return DiscardedSnapshot()
         self.core.receive(message, sender, self._seconds())
-        self._traffic.offer(message)
+        self._snapshot_transfer.offer(message)
         self._driver.drain()
-        self._traffic.offer(None)
-        return self._traffic.receiver(message)
+        self._snapshot_transfer.offer(None)
+        return self._snapshot_transfer.receiver(message)
 
     def unreachable(self, server: str) -> None:
         """The transport lost its connection to a server, or could not connect."""
@@ -354,7 +354,7 @@ class Consensus(Status):
         The records of this leader's proposals that are not applied yet, in order; None while a user's snapshot is being
         restored.
         """
-        return None if self._restoring.holds_writes else self._applying.unapplied()
+        return None if self._restoring.holds_writes else self._applier.unapplied()
 
     def recent_syncs(self, seconds: float) -> list[float]:
         """How long each sync of the log took that ended in the last C{seconds}, in seconds; at most the last 16."""
@@ -445,13 +445,13 @@ class Consensus(Status):
         """
         if self._driver is None:
             return fail(Unavailable("the server is still starting"))
-        return self._traffic.take()
+        return self._snapshot_transfer.take()
 
     def change_policy(self, policy: SnapshotPolicy) -> None:
         """Change when snapshots are written. This takes effect at the next check."""
         self._policy = policy
         if self._driver is not None:
-            self._traffic.policy = policy
+            self._snapshot_transfer.policy = policy
 
     def restore(self, meta: SnapshotMeta, stream: BinaryIO) -> Deferred[None]:
         """
@@ -468,14 +468,14 @@ class Consensus(Status):
             return fail(Unavailable("a snapshot is being restored"))
 
         async def take_over() -> None:
-            await self._traffic.take_over(meta, stream)
+            await self._snapshot_transfer.take_over(meta, stream)
             self._drain()
 
-        began = self._seconds()
+        started_at = self._seconds()
         self._measures.user_restores.add()
 
         def over(result: Any) -> Any:
-            self._measures.restoring_for_user.add((self._seconds() - began) * 1000)
+            self._measures.restoring_for_user.add((self._seconds() - started_at) * 1000)
             return result
 
         return self._restoring.run(lambda: Deferred.fromCoroutine(take_over())).addBoth(over)
@@ -498,7 +498,7 @@ class Consensus(Status):
         self._appended_at = None
         self._durability.drained()
         if self.core.no_space:
-            self._applying.give_up(self._applying.committed, NoSpaceAtOthers)
+            self._applier.give_up(self._applier.committed, NoSpaceAtOthers)
         if not self._caught_up and self.core.has_caught_up():
             self._caught_up = True
             # This fails only when the server stops.
@@ -519,12 +519,12 @@ class Consensus(Status):
         self._durability.persist(output)
 
     def _on_commit(self, output: raft.Commit) -> None:
-        self._measures.committed_logs.value = output.index - self._applying.committed
+        self._measures.committed_logs.value = output.index - self._applier.committed
         self._measures.committed(output.index)
-        self._applying.commit(output.index)
+        self._applier.commit(output.index)
 
     def _on_role(self, output: raft.RoleChanged) -> None:
-        led, self.is_leader = self.is_leader, output.role is Role.LEADER and not self._applying.obstacle
+        led, self.is_leader = self.is_leader, output.role is Role.LEADER and not self._applier.obstacle
         self._measures.became(output.role)
         if output.role is Role.LEADER and not self.is_leader:
             self._transfer.hand_over()
@@ -532,7 +532,7 @@ class Consensus(Status):
             return
         if led:
             self.log.info("lost leadership in term {term}", term=output.term)
-            self._applying.give_up(self._applying.committed, self._leadership_lost)
+            self._applier.give_up(self._applier.committed, self._leadership_lost)
             self._transfer.succeeded()
         else:
             self.log.info("leading in term {term}", term=output.term)
@@ -551,7 +551,7 @@ class Consensus(Status):
             "{obstacle}. Until it is upgraded, this server applies no more entries and answers only stale reads",
             obstacle=obstacle,
         )
-        self._applying.give_up(self.applied_index, self._leadership_lost)
+        self._applier.give_up(self.applied_index, self._leadership_lost)
         if self.is_leader:
             self._on_role(raft.RoleChanged(Role.LEADER, self.core.term))
 
@@ -567,7 +567,7 @@ class Consensus(Status):
             self.log.info("the Raft servers are {servers}", servers=servers or "empty")
 
     def _on_dropped(self, output: raft.Dropped) -> None:
-        self._applying.give_up(output.after, DiskFull if self._durability.full else LeadershipLost)
+        self._applier.give_up(output.after, DiskFull if self._durability.full else LeadershipLost)
 
     def _on_disk_stalled(self, output: raft.DiskStalled) -> None:
         self.log.warn("the disk has stalled, transferring leadership to {to}", to=output.to)

@@ -18,9 +18,9 @@ class ReadBarriers:
     """Reads wait until leadership is confirmed, then until the committed entries are applied."""
 
     def __init__(self, applying: Applier, clock: IReactorTime) -> None:
-        self._applying = applying
+        self._applier = applying
         self._queue = FairQueue(clock, _TURN_SECONDS)
-        self._asked: dict[int, Deferred[None]] = {}
+        self._unconfirmed: dict[int, Deferred[None]] = {}
         self._confirmed: list[tuple[int, Deferred[None]]] = []
 
     def add(self, ticket: int) -> Deferred[None]:
@@ -30,13 +30,13 @@ class ReadBarriers:
         @return: a Deferred firing when it may be served, or failing with L{NoLeader}.
         """
         waiting: Deferred[None] = Deferred()
-        self._asked[ticket] = waiting
+        self._unconfirmed[ticket] = waiting
         return waiting
 
     def ready(self, output: ReadReady) -> None:
         """Leadership is confirmed for a read."""
-        waiting = self._asked.pop(output.ticket)
-        if self._applying.keeps_state:
+        waiting = self._unconfirmed.pop(output.ticket)
+        if self._applier.keeps_state:
             self._release(waiting)
         else:
             self._serve(output.index, waiting)
@@ -51,7 +51,7 @@ class ReadBarriers:
         return waiting
 
     def _serve(self, index: int, waiting: Deferred[None]) -> None:
-        if self._applying.applied >= index:
+        if self._applier.applied >= index:
             self._release(waiting)
         else:
             self._confirmed.append((index, waiting))
@@ -62,21 +62,21 @@ class ReadBarriers:
 
     def failed(self, output: ReadFailed) -> None:
         """Leadership was lost before it was confirmed."""
-        self._asked.pop(output.ticket).errback(NoLeader())
+        self._unconfirmed.pop(output.ticket).errback(NoLeader())
 
     def applied(self) -> None:
         """More entries are applied."""
         if self._confirmed:
-            applied = self._applying.applied
+            applied = self._applier.applied
             ready = [waiting for index, waiting in self._confirmed if index <= applied]
-            self._confirmed = [each for each in self._confirmed if each[0] > applied]
+            self._confirmed = [read for read in self._confirmed if read[0] > applied]
             for waiting in ready:
                 self._release(waiting)
 
     def stop(self) -> None:
         """Fail all waiting reads."""
-        waiting = [*self._asked.values(), *(each for _, each in self._confirmed)]
-        self._asked.clear()
+        waiting = [*self._unconfirmed.values(), *(read for _, read in self._confirmed)]
+        self._unconfirmed.clear()
         self._confirmed.clear()
-        for each in waiting:
-            each.errback(NoLeader())
+        for read in waiting:
+            read.errback(NoLeader())

@@ -86,12 +86,12 @@ class RaftMetrics:
 
     def timed_sync(self, done: Deferred[int]) -> Deferred[int]:
         """Measure a sync of the log, if it succeeds."""
-        began = self._seconds()
+        started_at = self._seconds()
 
         def over(index: int) -> int:
             now = self._seconds()
-            self._syncs[self._leads].add((now - began) * 1000)
-            self.syncs.append((now, now - began))
+            self._syncs[self._leads].add((now - started_at) * 1000)
+            self.syncs.append((now, now - started_at))
             return index
 
         return done.addCallback(over)

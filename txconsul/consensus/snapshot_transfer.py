@@ -52,7 +52,7 @@ class SnapshotTransfer:
         self.meta = meta
         self._core = core
         self._snapshots = snapshots
-        self._applying = applying
+        self._applier = applying
         self._log_store = log_store
         self._transport = transport
         self._clock = clock
@@ -92,12 +92,12 @@ class SnapshotTransfer:
 
     def _check(self) -> None:
         self._schedule_check()
-        if self._applying.applied - self.meta.index >= self.policy.threshold and self._replacing is None:
+        if self._applier.applied - self.meta.index >= self.policy.threshold and self._replacing is None:
             self.take().addErrback(lambda failure: self.log.warn("Cannot write a snapshot: {why}", why=failure.value))
 
     def take(self) -> Deferred[SnapshotMeta]:
-        index = self._applying.applied
-        if self._stopped or self._replacing is not None or self._applying.keeps_state:
+        index = self._applier.applied
+        if self._stopped or self._replacing is not None or self._applier.keeps_state:
             return fail(Unavailable("the state is being replaced"))
         if self._saving is None:
             if index and index == self.meta.index:
@@ -221,7 +221,7 @@ class SnapshotTransfer:
             message.configuration,
             message.configuration_index,
         )
-        self._receiver = IncomingSnapshot(message, create, self._whole, self._broken)
+        self._receiver = IncomingSnapshot(message, create, self._on_received, self._on_receive_failed)
 
     def receiver(self, message: InstallSnapshot) -> ISnapshotReceiver:
         """The receiver for the bytes after C{message}."""
@@ -229,12 +229,12 @@ class SnapshotTransfer:
             return self._receiver
         return DiscardedSnapshot()
 
-    def _broken(self, receiver: IncomingSnapshot) -> None:
+    def _on_receive_failed(self, receiver: IncomingSnapshot) -> None:
         self._receiver = None
         if not self._stopped:
             self._report(self._core.snapshot_refused)
 
-    def _whole(self, receiver: IncomingSnapshot, sink: ISnapshotSink) -> None:
+    def _on_received(self, receiver: IncomingSnapshot, sink: ISnapshotSink) -> None:
         self._receiver = None
 
         async def work() -> None:
@@ -245,17 +245,17 @@ class SnapshotTransfer:
                 self._report(self._core.snapshot_refused)
                 return
             self._give_up_saving()
-            self._applying.pause()
+            self._applier.pause()
             try:
                 await self._snapshots.load(meta.id)
             except Corrupt as error:  # from a leader with a newer release, or damaged
                 self.log.error("Cannot load the leader's snapshot, keeping the old state: {error}", error=error)
                 await self._snapshots.store.discard(meta.id)
-                self._applying.resume()
+                self._applier.resume()
                 self._report(self._core.snapshot_refused)
                 return
             self.meta = meta
-            self._applying.restored(meta.index)
+            self._applier.restored(meta.index)
             self._report(self._core.snapshot_installed)
 
         self._replace(Deferred.fromCoroutine(work()), "installing a snapshot")
@@ -281,7 +281,7 @@ class SnapshotTransfer:
 
         @raise LeadershipLost: the snapshot will not be used, or the next leader decides that.
         """
-        core, applying = self._core, self._applying
+        core, applying = self._core, self._applier
         if self._replacing is not None:
             raise Unavailable("the state is being replaced")
         index, term = core.begin_restore(meta.index, self._clock.seconds())
@@ -291,9 +291,9 @@ class SnapshotTransfer:
         self._replacing = Deferred(lambda _: work.cancel())
         applying.keep_for_archive()
         try:
-            taken, swap = await work
+            restored_meta, swap = await work
             if core.role is not Role.LEADER or core.term != term:
-                await self._snapshots.store.discard(taken.id)
+                await self._snapshots.store.discard(restored_meta.id)
                 raise LeadershipLost
         except Exception as error:
             applying.resume()
@@ -307,7 +307,7 @@ class SnapshotTransfer:
             self._replacing = None
         if self._stopped:
             raise LeadershipLost()
-        self.meta = taken
+        self.meta = restored_meta
         core.restored(self._clock.seconds())
         applying.replace(index, swap)
         self._schedule_drain()

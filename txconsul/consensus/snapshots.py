@@ -82,7 +82,7 @@ class Snapshots:
         """
 
         async def work() -> SnapshotMeta:
-            began = self._clock.seconds()
+            started_at = self._clock.seconds()
             measures, seconds = self._measures, self._clock.seconds
             pieces = self._machine.freeze()
             frozen = seconds()
@@ -91,15 +91,15 @@ class Snapshots:
             await self._fill(sink, pieces)
             meta: SnapshotMeta = await sink.finish()
             written = seconds()
-            measures.freezing.add((frozen - began) * 1000)
+            measures.freezing.add((frozen - started_at) * 1000)
             measures.creating.add((created - frozen) * 1000)
             measures.writing.add((written - created) * 1000)
-            measures.snapshots.add((written - began) * 1000)
+            measures.snapshots.add((written - started_at) * 1000)
             self.log.info(
                 "Wrote snapshot id={id} bytes={size} seconds={seconds:.1f}",
                 id=meta.id,
                 size=meta.size,
-                seconds=self._clock.seconds() - began,
+                seconds=self._clock.seconds() - started_at,
             )
             return meta
 
@@ -162,7 +162,7 @@ class Snapshots:
 
     async def _restore(self, stream: BinaryIO, size: int, what: str) -> Swap:
         """@return: a function that replaces the present state with the loaded one."""
-        began = logged_at = self._clock.seconds()
+        started_at = logged_at = self._clock.seconds()
         self.log.info("restoring {what} bytes={size}", what=what, size=size)
         restoring = self._machine.restore(stream)
 
@@ -178,12 +178,12 @@ class Snapshots:
                         "restoring {what}: {percent:.0f} % after {seconds:.1f} s",
                         what=what,
                         percent=share * 100,
-                        seconds=now - began,
+                        seconds=now - started_at,
                     )
                 yield
 
         await self._slices.run(steps())
-        seconds = self._clock.seconds() - began
+        seconds = self._clock.seconds() - started_at
         self._measures.restoring.add(seconds * 1000)
         self.log.info("restored {what} in {seconds:.1f} s", what=what, seconds=seconds)
         return lambda: deque(restoring, maxlen=0)

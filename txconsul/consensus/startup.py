@@ -79,7 +79,7 @@ class Startup:
         self._log_store = log_store
         self._stable_store = stable_store
         self._snapshots = snapshots
-        self._applying = applying
+        self._applier = applying
         self._reached = reached
         self._wall = wall
 
@@ -88,7 +88,7 @@ class Startup:
         meta = self._snapshots.newest()
         if meta is not None:
             await self._snapshots.load(meta.id)
-            self._applying.restored(meta.index)
+            self._applier.restored(meta.index)
         elif bootstrap is not None and not term and not self._log_store.last:
             await self._bootstrap(bootstrap)
         last = self._log_store.last
@@ -127,16 +127,16 @@ class Startup:
             recovery.used()
             return meta
         configuration = recovery.configuration(latest)
-        self._applying.commit(log.last)
+        self._applier.commit(log.last)
         await self._reached(log.last)
-        taken: SnapshotMeta = await self._snapshots.save(log.last, log.last_term, configuration, 1)
+        saved_meta: SnapshotMeta = await self._snapshots.save(log.last, log.last_term, configuration, 1)
         self._log_store.reset(log.last)
         await self._log_store.sync()
         recovery.used()
         self._log.warn(
             "recovered up to entry {index} of term {term}: the group is now {servers}",
-            index=taken.index,
-            term=taken.term,
+            index=saved_meta.index,
+            term=saved_meta.term,
             servers=", ".join(f"{server.id} at {server.address}" for server in configuration.servers),
         )
-        return taken
+        return saved_meta

@@ -16,7 +16,7 @@ from txconsul.records.base import Time
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import NO_TIME, Configuration, Suffrage
 
-#: How many entries at the beginning of the log may be read for the time of the oldest one, and how many bytes.
+#: How many entries at the start of the log may be read for the time of the oldest one, and how many bytes.
 _OLDEST_ENTRIES = 4
 _OLDEST_BYTES = 1 << 16
 
@@ -32,7 +32,7 @@ class Status:
 
     core: RaftCore
     is_leader: bool
-    _applying: Applier
+    _applier: Applier
     _driver: Driver | None
     _durability: Durability
     _log_store: ILogStore
@@ -40,7 +40,7 @@ class Status:
     _releases: Callable[[], Mapping[str, tuple[int, int, int]]] | None
     _seconds: Callable[[], float]
     _stopped: bool
-    _traffic: SnapshotTransfer
+    _snapshot_transfer: SnapshotTransfer
 
     @property
     def is_running(self) -> bool:
@@ -57,7 +57,7 @@ class Status:
         """Why this server cannot lead or accept entries; empty if it can."""
         if self._driver is not None and self._durability.full:
             return NO_SPACE
-        return self._applying.obstacle
+        return self._applier.obstacle
 
     @property
     def leader_id(self) -> str:
@@ -87,7 +87,7 @@ class Status:
     @property
     def applied_index(self) -> int:
         """The index of the newest applied entry."""
-        return self._applying.applied
+        return self._applier.applied
 
     @property
     def configuration(self) -> Configuration:
@@ -112,7 +112,7 @@ class Status:
         return (
             self.is_leader
             and self.core.lease_valid(self._seconds())
-            and (self._applying.applied >= self.core.commit_index or self._applying.keeps_state)
+            and (self._applier.applied >= self.core.commit_index or self._applier.keeps_state)
         )
 
     def last_contact(self) -> float | None:
@@ -122,8 +122,8 @@ class Status:
         """
         if self.is_leader:
             return 0.0
-        if self._applying.obstacle:
-            return self._seconds() - self._applying.blocked_at
+        if self._applier.obstacle:
+            return self._seconds() - self._applier.blocked_at
         if self._driver is None:
             return None
         contact, held_since = self.core.last_contact, self._durability.held_since
@@ -155,7 +155,7 @@ class Status:
         """The Raft part of C{consul info}; empty during the start."""
         if self._driver is None:
             return {}
-        return _stats(self.core, self.applied_index, self.last_contact(), self._traffic.meta)
+        return _stats(self.core, self.applied_index, self.last_contact(), self._snapshot_transfer.meta)
 
 
 def _stats(core: RaftCore, applied: int, contact: float | None, snapshot: SnapshotMeta) -> dict[str, str]:

@@ -1,7 +1,7 @@
 """
 Parse the addresses of agents: C{10.0.0.1}, C{10.0.0.1:8301}, C{[fd00::1]:8301}, C{consul.example.com}.
 
-Source: memberlist's documentation of C{Join}; the error texts are those of Go for such addresses.
+Source: memberlist's documentation of C{Join}; the error messages are those of Go for such addresses.
 """
 
 from __future__ import annotations
@@ -53,8 +53,8 @@ def parse(text: str, default_port: int) -> JoinAddress:
             raise BadAddress(f"address {rest}: missing ']' in address")
         behind = host.partition("]")[2]
         if behind:
-            what = "too many colons" if behind.startswith(":") else "missing port"
-            raise BadAddress(f"address {rest}: {what} in address")
+            problem = "too many colons" if behind.startswith(":") else "missing port"
+            raise BadAddress(f"address {rest}: {problem} in address")
         host = host[1:-1]
     for bracket in "[]":
         if bracket in host:

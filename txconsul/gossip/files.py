@@ -1,7 +1,7 @@
 """
 The files of a gossip pool: Serf's snapshot, from which a restarted node rejoins, and the keyring.
 
-Gossip goes on if a file cannot be written: the error is logged, and the file is written again later.
+Gossip continues if a file cannot be written: the error is logged, and the file is written again later.
 """
 
 from __future__ import annotations

@@ -224,10 +224,10 @@ class GossipProtocol(DatagramProtocol):
         if type(request.message) is PushPull:
             self._push_pulls[request.number] = self.clock.seconds()
         quoted = host_of(addr).replace(":", r"\:")
-        asking = OutgoingStream(self, request, max(0.0, request.deadline - self.clock.seconds()))
-        factory = Factory.forProtocol(lambda: asking)  # type: ignore[arg-type]
+        outgoing = OutgoingStream(self, request, max(0.0, request.deadline - self.clock.seconds()))
+        factory = Factory.forProtocol(lambda: outgoing)  # type: ignore[arg-type]
         factory.noisy = False
-        self._network.connect(f"tcp:{quoted}:{port}", factory).addErrback(asking.not_connected)
+        self._network.connect(f"tcp:{quoted}:{port}", factory).addErrback(outgoing.not_connected)
 
     def answered(self, number: int, answer: StreamMessage | None) -> None:
         """A request was answered."""
@@ -240,9 +240,9 @@ class GossipProtocol(DatagramProtocol):
         self._pool.do(lambda node, now: node.failed(number, reason, now))
 
     def _end_request(self, number: int) -> None:
-        began = self._push_pulls.pop(number, None)
-        if began is not None:
-            self._pool.on_measured("memberlist.pushPullNode", (self.clock.seconds() - began) * 1000)
+        started_at = self._push_pulls.pop(number, None)
+        if started_at is not None:
+            self._pool.on_measured("memberlist.pushPullNode", (self.clock.seconds() - started_at) * 1000)
 
 
 class Stream(TimeoutMixin, Protocol):
@@ -365,13 +365,13 @@ class OutgoingStream(Stream):
 
     def _read_response(self, data: bytes) -> Steps[None]:
         try:
-            answer = yield from self.read(data)
+            response = yield from self.read(data)
         except BadGossip as error:
             self._fail(str(error))
             self.transport.abortConnection()
             return
-        if answer is not None:
-            self._end(lambda: self._owner.answered(self._request.number, answer))
+        if response is not None:
+            self._end(lambda: self._owner.answered(self._request.number, response))
             self.transport.loseConnection()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
@@ -389,8 +389,8 @@ class OutgoingStream(Stream):
         return f"tcp [{host}]:{port}" if host.version == 6 else f"tcp {host}:{port}"
 
     def timeoutConnection(self) -> None:
-        what = "dial" if self.transport is None else "read"
-        self._fail(f"{what} {self._target()}: i/o timeout")
+        operation = "dial" if self.transport is None else "read"
+        self._fail(f"{operation} {self._target()}: i/o timeout")
         self.abandon()
 
     def _fail(self, reason: str) -> None:

@@ -114,13 +114,13 @@ class Options(UsageOptions):
 def _address(text: str) -> tuple[str, int]:
     """@raise UsageError: the text is not an IP address, with or without a port."""
     try:
-        place = parse(text, DEFAULT_PORT)
+        address = parse(text, DEFAULT_PORT)
     except BadAddress as error:
         raise UsageError(str(error)) from None
-    host = address_of(place.host)
-    if host is None or place.node:
+    host = address_of(address.host)
+    if host is None or address.node:
         raise UsageError(f"{text} is not an IP address")
-    return host, place.port
+    return host, address.port
 
 
 class PoolService(Service):
@@ -194,19 +194,23 @@ class PoolService(Service):
     def _log_event(self, event: Event) -> None:
         match event:
             case MemberEvent():
-                _log.info("{kind}: {member}", kind=event.kind.value, member=_described(event.member))
+                _log.info("{kind}: {member}", kind=event.kind.value, member=_describe_member(event.member))
             case UserEventReceived():
                 _log.info("event: {name} {payload!r}", name=printable(event.name), payload=event.payload)
             case QueryReceived():
-                asked = {"name": printable(event.name), "payload": event.payload, "source": printable(event.source)}
-                _log.info("query: {name} {payload!r} from {source}", **asked)
+                query_fields = {
+                    "name": printable(event.name),
+                    "payload": event.payload,
+                    "source": printable(event.source),
+                }
+                _log.info("query: {name} {payload!r} from {source}", **query_fields)
             case NameLost():
                 _log.critical("another node has this node's name, and the pool has decided for the other one")
 
 
-def _described(member: Member) -> str:
-    place = format_address(str(ip_address(member.addr)), member.port)
-    return " ".join([printable(member.name), place, *[printable(f"{key}={member.tags[key]}") for key in member.tags]])
+def _describe_member(member: Member) -> str:
+    address = format_address(str(ip_address(member.addr)), member.port)
+    return " ".join([printable(member.name), address, *[printable(f"{key}={member.tags[key]}") for key in member.tags]])
 
 
 def makeService(options: Options) -> IService:

@@ -96,7 +96,7 @@ class Call(HTTP2Connection):
             ],
         )
         self._conversation = self._converse(self)
-        self._incoming = Incoming(self._conversation, self._taken, self.fail, self._all_received)
+        self._incoming = Incoming(self._conversation, self._acknowledge_data, self.fail, self._all_received)
         self.wake()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
@@ -135,7 +135,7 @@ class Call(HTTP2Connection):
             case WindowUpdated() | RemoteSettingsChanged():
                 self.wake()
 
-    def _taken(self, size: int) -> None:
+    def _acknowledge_data(self, size: int) -> None:
         if not self.ended.called:
             self.http.acknowledge_received_data(size, self._number)
             self.flush()

@@ -85,19 +85,19 @@ class Incoming:
         self._owed = 0
         self._is_last = False
         self._is_busy = False
-        self._is_looking = False
+        self._is_processing = False
         self._is_over = False
 
     def feed(self, data: bytes, size: int) -> None:
         """@param size: the size for flow control."""
         self._data += data
         self._owed += size
-        self._look()
+        self._process_messages()
 
     def end(self) -> None:
         """The stream has ended."""
         self._is_last = True
-        self._look()
+        self._process_messages()
 
     def stop(self) -> int:
         """
@@ -110,21 +110,21 @@ class Incoming:
         owed, self._owed = self._owed, 0
         return owed
 
-    def _look(self) -> None:
-        if self._is_looking or self._is_over:
+    def _process_messages(self) -> None:
+        if self._is_processing or self._is_over:
             return
-        self._is_looking = True
+        self._is_processing = True
         try:
             while not self._is_busy and (message := self._next()) is not None:
                 waiting = self._conversation.received(message)
                 if waiting is not None:
                     self._is_busy = True
-                    waiting.addCallbacks(self._go_on, self._broke)
+                    waiting.addCallbacks(self._resume, self._on_error)
         except Exception as error:
             self._fail(error)
             return
         finally:
-            self._is_looking = False
+            self._is_processing = False
         if self._is_busy:
             return
         if self._owed:
@@ -134,11 +134,11 @@ class Incoming:
             self._is_busy = True
             self._finished()
 
-    def _go_on(self, _: object) -> None:
+    def _resume(self, _: object) -> None:
         self._is_busy = False
-        self._look()
+        self._process_messages()
 
-    def _broke(self, reason: Failure) -> None:
+    def _on_error(self, reason: Failure) -> None:
         self._fail(reason.value or TooLarge())
 
     def _fail(self, error: BaseException) -> None:

@@ -35,7 +35,7 @@ class GRPCMetrics:
         self.connections.value += 1
 
     def requested(self) -> None:
-        """A call begins."""
+        """A call starts."""
         self._requests.add()
         self._streams.add()
         self.streams.value += 1
@@ -51,7 +51,7 @@ class GRPCClientMetrics:
         self._requests = metrics.counter("grpc.client.request.count", server_type=server_type)
 
     def connected(self, call: Call) -> None:
-        """A call begins on its new connection."""
+        """A call starts on its new connection."""
         self._opened.add()
         self._requests.add()
         self._connections.value += 1

@@ -396,7 +396,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
             stream.incoming.end()
         if stream.incoming is not None or stream.ending is not None:
             return
-        request = self._taken(stream)
+        request = self._take_request(stream)
         serve = self._server.methods[stream.path]
         if len(request) < PREFIX_BYTES or request[0] or int.from_bytes(request[1:5]) != len(request) - PREFIX_BYTES:
             stream.end(Status.INTERNAL, "expected one message without compression")
@@ -407,7 +407,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
                 stream.fail(error)
             self.send(stream)
 
-    def _taken(self, stream: Stream) -> bytes:
+    def _take_request(self, stream: Stream) -> bytes:
         """Return the received bytes of a request, and release them from the count."""
         request = bytes(stream.request)
         if request:
@@ -420,7 +420,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
         if stream is None:
             return
         self._server.metrics.streams.value -= 1
-        self._taken(stream)
+        self._take_request(stream)
         if stream.incoming is not None:
             self._http.acknowledge_received_data(stream.incoming.stop(), number)
         if stream.answers is not None:
@@ -455,13 +455,13 @@ class _Connection(TimeoutMixin, BaseProtocol):
         self._flush()
 
     def _send_messages(self, stream: Stream) -> None:
-        http, number, answers = self._http, stream.number, stream.answers
+        http, number, responses = self._http, stream.number, stream.answers
         while not self._held_up:
             if not stream.unsent:
-                if stream.ending is not None or answers is None:
+                if stream.ending is not None or responses is None:
                     return
                 try:
-                    message = answers.next()
+                    message = responses.next()
                 except Exception as error:
                     stream.fail(error)
                     return

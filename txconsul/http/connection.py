@@ -120,7 +120,7 @@ class HTTPConnection:
         self.factory.connected(self)
         transport.registerProducer(self, True)
         if INegotiated.providedBy(transport):
-            self._time(self.factory.handshaking)
+            self._set_deadline(self.factory.handshaking)
 
     def connectionMade(self) -> None:
         """See L{IProtocol}. L{makeConnection} does all of it."""
@@ -130,7 +130,7 @@ class HTTPConnection:
             self._lingered += len(data)
             if self._lingered > LINGER_BYTES_MAX:
                 self.transport.abortConnection()
-        elif self._reading and not (self._queue and self._full()) and self._stream is None:
+        elif self._reading and not (self._queue and self._is_queue_full()) and self._stream is None:
             self._serve(data)
         else:
             self._reader.hold(data)
@@ -146,7 +146,7 @@ class HTTPConnection:
             self.transport.loseConnection()
             return
         if self._queue or self._stream is not None:
-            self._time(self.factory.half_closed)
+            self._set_deadline(self.factory.half_closed)
         self._settle(False)
 
     def writeConnectionLost(self) -> None:
@@ -172,12 +172,12 @@ class HTTPConnection:
         """The transport's buffer is full: stop reading and writing."""
         self.paused = True
         self._set_reading()
-        self._time(self.factory.unread)
+        self._set_deadline(self.factory.unread)
 
     def resumeProducing(self) -> None:
         """The client has read the buffer."""
         self.paused = False
-        self._time(self.factory.half_closed if self._half_closed else None)
+        self._set_deadline(self.factory.half_closed if self._half_closed else None)
         self._advance()
 
     def stopProducing(self) -> None:
@@ -196,18 +196,18 @@ class HTTPConnection:
             request = reader.receive(data) if data else reader.next()
             while request is not None:
                 try:
-                    answer = factory.application(request)
+                    response = factory.application(request)
                 except Exception:  # any error: a failed request must not affect others
-                    answer = factory.failed(request, Failure())  # type: ignore[no-untyped-call]
-                if answer.__class__ is Response and not self._queue and self._stream is None:
-                    self._put(request, answer, out)
+                    response = factory.failed(request, Failure())  # type: ignore[no-untyped-call]
+                if response.__class__ is Response and not self._queue and self._stream is None:
+                    self._put(request, response, out)
                 else:
-                    self._wait(request, answer)
+                    self._wait(request, response)
                     self._put_ready(out)
                 if reader.empty or self._closing:
                     break
                 left -= 1 + (len(out[-1]) // REQUEST_BYTES if out else 0)
-                if left <= 0 or self.paused or self._stream is not None or self._full():
+                if left <= 0 or self.paused or self._stream is not None or self._is_queue_full():
                     break
                 request = reader.next()
         except RequestUnreadable as error:
@@ -217,10 +217,10 @@ class HTTPConnection:
         self._serving = False
         if out:
             self.transport.write(out[0] if len(out) == 1 else b"".join(out))
-        if not reader.empty or self._unsettled():
+        if not reader.empty or self._is_unsettled():
             self._settle(left <= 0)
 
-    def _unsettled(self) -> bool:
+    def _is_unsettled(self) -> bool:
         """Whether more than the next request decides how to continue."""
         return (
             self._timing is not None
@@ -243,9 +243,9 @@ class HTTPConnection:
             if not self._queue:
                 self._finish()
             elif self._timing is factory.slow_heads or self._timing is factory.slow_bodies:
-                self._time(None)
+                self._set_deadline(None)
             return
-        wanting = False
+        needs_data = False
         if turn_over and not reader.empty:
             self.wait_for_turn()
         elif reader.waiting is not None:
@@ -258,15 +258,15 @@ class HTTPConnection:
             if reader.expecting:
                 reader.expecting = False
                 self.transport.write(_CONTINUE)
-            wanting = not reader.empty
-        if wanting:
+            needs_data = not reader.empty
+        if needs_data:
             # The time limit for a head runs from its first byte, that for a body from its last received byte.
             if reader.in_body:
-                self._time(factory.slow_bodies)
+                self._set_deadline(factory.slow_bodies)
             elif self._timing is not factory.slow_heads:
-                self._time(factory.slow_heads)
+                self._set_deadline(factory.slow_heads)
         elif self._timing in (factory.slow_heads, factory.slow_bodies, factory.handshaking):
-            self._time(None)
+            self._set_deadline(None)
         self._set_reading()
 
     def _wait_for_sink(self) -> None:
@@ -287,7 +287,7 @@ class HTTPConnection:
         waited.addBoth(proceed)
 
     def _set_reading(self) -> None:
-        busy = self._stream is not None or self._full()
+        busy = self._stream is not None or self._is_queue_full()
         wanted = self._closing or (
             not self.paused
             and not self._yielded
@@ -301,7 +301,7 @@ class HTTPConnection:
             else:
                 self.transport.pauseProducing()
 
-    def _full(self) -> bool:
+    def _is_queue_full(self) -> bool:
         """Whether enough requests wait for responses, or the last one may write, so that the next must wait."""
         queue = self._queue
         if not queue:
@@ -329,7 +329,7 @@ class HTTPConnection:
         if not self._lost:
             self._advance()
 
-    def _time(self, deadlines: Any) -> None:
+    def _set_deadline(self, deadlines: Any) -> None:
         """Use this one of the factory's L{Deadlines}, and no other."""
         if self._timing is not None and self._timing is not deadlines:
             self._timing.stop(self)
@@ -361,13 +361,13 @@ class HTTPConnection:
         self._queue.append(slot)
         if isinstance(answer, Deferred):
             slot.deferred = answer
-            answer.addCallbacks(self._answered, self._failed, callbackArgs=(slot,), errbackArgs=(slot,))
+            answer.addCallbacks(self._on_response, self._failed, callbackArgs=(slot,), errbackArgs=(slot,))
         else:
-            self._answered(answer, slot)
+            self._on_response(answer, slot)
         if not request.keep_alive:
             self._closing = True
 
-    def _answered(self, response: Any, slot: _Slot) -> None:
+    def _on_response(self, response: Any, slot: _Slot) -> None:
         slot.deferred = None
         if not isinstance(response, Response):
             response = self.factory.failed(slot.request, Failure(TypeError(f"not a response: {response!r}")))  # type: ignore[no-untyped-call]
@@ -381,7 +381,7 @@ class HTTPConnection:
     def _failed(self, failure: Failure, slot: _Slot) -> None:
         slot.deferred = None
         if slot in self._queue:
-            self._answered(self.factory.failed(slot.request, failure), slot)
+            self._on_response(self.factory.failed(slot.request, failure), slot)
 
     def _put_ready(self, out: list[bytes]) -> None:
         """Add the responses that are ready and next in order."""
@@ -412,8 +412,8 @@ class HTTPConnection:
             self.transport.write(b"".join(out))
         if self._stream is not None or (stream is not None and not self._closing and not self._reader.empty):
             self.wait_for_turn()
-        elif self._closing or self._reader.empty or self.paused or self._full():
-            if not self._reader.empty or self._unsettled():
+        elif self._closing or self._reader.empty or self.paused or self._is_queue_full():
+            if not self._reader.empty or self._is_unsettled():
                 self._settle(False)
         else:
             self._serve()
@@ -506,9 +506,9 @@ class HTTPConnection:
         if self._lingered and not self._half_closed and not INegotiated.providedBy(transport):
             half_close = getattr(transport, "loseWriteConnection", None)
         if half_close is None:
-            self._time(self.factory.unread)
+            self._set_deadline(self.factory.unread)
             transport.loseConnection()
         else:
-            self._time(self.factory.lingering)
+            self._set_deadline(self.factory.lingering)
             half_close()
             self._set_reading()

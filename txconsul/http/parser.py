@@ -6,10 +6,10 @@ client causes no repeated work.
 Rule 2: input that two programs could read differently is refused: bare line feeds, folded lines, two lengths, a length
 together with C{Transfer-Encoding}.
 
-This module parses the request line, since Consul answers unknown methods itself; httptools (llhttp) parses the header
+This module parses the request line, since Consul handles unknown methods itself; httptools (llhttp) parses the header
 lines. Clients repeat the same header lines, and often the same request, so the results are cached by their bytes.
 
-Sources: RFC 9112 (syntax, framing), RFC 9110 (Expect, Host); Go's net/http for statuses and texts, which Consul's
+Sources: RFC 9112 (syntax, framing), RFC 9110 (Expect, Host); Go's net/http for statuses and messages, which Consul's
 clients see.
 Departures from Go: bare line feeds, folded header lines, C{Transfer-Encoding} together with C{Content-Length} or in
 HTTP/1.0, and C{CONNECT} are refused.
@@ -108,16 +108,16 @@ def _parse_block(block: bytes) -> _Block:
     """
     if _search_bare_line_feed(block) is not None:
         raise RequestUnreadable(400, _LONE_LINE_FEED)  # checked first, as for a head that arrives in parts
-    found = _Block()
+    parsed = _Block()
     try:
-        httptools.HttpRequestParser(found).feed_data(b"GET / HTTP/1.1\r\n" + block)
+        httptools.HttpRequestParser(parsed).feed_data(b"GET / HTTP/1.1\r\n" + block)
     except httptools.HttpParserUpgrade:
         pass  # an offer to upgrade the protocol, which the server may ignore (RFC 9110, 7.8)
     except httptools.HttpParserError as error:
         # httptools raises its own error; that of the callback is its context.
         refusal = error.__context__
         raise refusal if isinstance(refusal, RequestUnreadable) else RequestUnreadable(400, _BAD_HEADERS) from None
-    return found
+    return parsed
 
 
 class Rules:
@@ -268,7 +268,7 @@ class RequestReader:
         at = self._at
         end = data.find(b"\r\n\r\n", self._scanned or at)
         if end < 0 or data[at] == 13:
-            return self._unfinished()
+            return self._buffer_partial_head()
         end += 4
         if end - at > self._rules.head_bytes_max:
             raise RequestUnreadable(431)
@@ -301,7 +301,7 @@ class RequestReader:
         if target[0] != 47 or method == b"CONNECT":
             self._normalise(request)
         if block.length or flags & (_EXPECT_CONTINUE | _EXPECT_OTHER):
-            return self._begin_body(request, block)
+            return self._start_body(request, block)
         if at == 0 and self.empty:
             self._rules.remember(data, request)
         return request
@@ -341,7 +341,7 @@ class RequestReader:
             self._rules.unfinished -= 1
             self._counted = 0
 
-    def _unfinished(self) -> Request | None:
+    def _buffer_partial_head(self) -> Request | None:
         """Keep an incomplete head, and check once whether it can still become valid."""
         data, at = self._data, self._at
         while data[at : at + 2] == b"\r\n":
@@ -358,13 +358,13 @@ class RequestReader:
         if not isinstance(data, bytearray) or at:
             data = self._data = bytearray(data[at:])
             self._at = 0
-        begin = max(self._scanned - 1, 0)
-        if not self._line_seen and data.find(b"\n", begin) >= 0:
+        start = max(self._scanned - 1, 0)
+        if not self._line_seen and data.find(b"\n", start) >= 0:
             line = bytes(data)
             if _match_request_line(line) is None:
                 raise self._bad_line(line, 0)
             self._line_seen = True
-        if _search_bare_line_feed(data, begin) is not None:
+        if _search_bare_line_feed(data, start) is not None:
             raise RequestUnreadable(400, _LONE_LINE_FEED)
         if len(data) > self._rules.head_bytes_max:
             raise RequestUnreadable(431)
@@ -390,8 +390,8 @@ class RequestReader:
         target = request.target
         if target == b"*" and request.method == b"OPTIONS":
             return
-        scheme, found, rest = target.partition(b"://")
-        if not found or scheme.lower() not in (b"http", b"https"):
+        scheme, separator, rest = target.partition(b"://")
+        if not separator or scheme.lower() not in (b"http", b"https"):
             raise RequestUnreadable(400, _BAD_TARGET)
         authority = re.split(rb"[/?]", rest, maxsplit=1)[0]
         path = rest[len(authority) :]
@@ -399,7 +399,7 @@ class RequestReader:
             raise RequestUnreadable(400, _BAD_TARGET)
         request.target = path if path.startswith(b"/") else b"/" + path
 
-    def _begin_body(self, request: Request, block: _Block) -> Request | None:
+    def _start_body(self, request: Request, block: _Block) -> Request | None:
         if block.flags & _EXPECT_OTHER:
             raise RequestUnreadable(417)
         length = block.length
@@ -413,7 +413,7 @@ class RequestReader:
                 raise BodyTooLarge(length, limit)
             if request.sink is None:
                 self._rules.held_max = max(self._rules.held_max, limit)
-        except Exception as error:  # any error: the application answers it
+        except Exception as error:  # any error: the application responds to it
             self._request = request
             self.abandon()
             raise BodyRefused(request, error) from error
@@ -453,7 +453,7 @@ class RequestReader:
         except RequestUnreadable:
             self.abandon()
             raise
-        except Exception as error:  # any error, such as TooLarge or one of the sink: the application answers it
+        except Exception as error:  # any error, such as TooLarge or one of the sink: the application responds to it
             self.abandon()
             raise BodyRefused(request, error) from error
         self._skip(at)

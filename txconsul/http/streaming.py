@@ -69,11 +69,11 @@ class Streaming:
         if self._awaited is not None:
             return False
         connection = self._connection
-        given = 0
+        bytes_written = 0
         seconds = connection.factory.clock.seconds
         until = seconds() + TURN_STREAM_SECONDS_MAX
         while not connection.paused:
-            if given > TURN_STREAM_BYTES_MAX or seconds() > until:
+            if bytes_written > TURN_STREAM_BYTES_MAX or seconds() > until:
                 connection.wait_for_turn()
                 return False
             try:
@@ -98,7 +98,7 @@ class Streaming:
                 if self._awaited is not None or self._closed:
                     return False
             else:
-                given += max(len(piece), PIECE_BYTES_MIN)
+                bytes_written += max(len(piece), PIECE_BYTES_MIN)
                 if not self._write(piece):
                     return False
         return False

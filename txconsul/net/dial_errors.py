@@ -1,4 +1,4 @@
-"""Errors of connection attempts, with the texts of Go's programs."""
+"""Errors of connection attempts, with the messages of Go's programs."""
 
 from __future__ import annotations
 
@@ -40,12 +40,12 @@ def dial_error(reason: Failure, target: str, host: str = "") -> str | None:
         why = f"lookup {host}: no such host"
     elif reason.check(ConnectError, OSError):
         number = getattr(reason.value, "osError", None) or getattr(reason.value, "errno", None)
-        why = f"connect: {_words(number)}" if isinstance(number, int) else reason.getErrorMessage()
+        why = f"connect: {_error_message(number)}" if isinstance(number, int) else reason.getErrorMessage()
     else:
         return None
     return f"dial {target}: {why}"
 
 
-def _words(number: int) -> str:
+def _error_message(number: int) -> str:
     text = os.strerror(number)
     return text[:1].lower() + text[1:]

@@ -1,5 +1,5 @@
 """
-Outgoing connections with a target, TLS and a timeout, whose errors have the texts that Go's programs show.
+Outgoing connections with a target, TLS and a timeout, whose errors have the messages that Go's programs show.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ LOOPBACK = "127.0.0.1"
 
 
 class CannotDial(Unavailable):
-    """There is no connection; the text says to which address, and why."""
+    """There is no connection; the message says to which address, and why."""
 
 
 class OutgoingTLS:
@@ -104,15 +104,15 @@ class Target(NamedTuple):
     def description(self) -> str:
         """Twisted's endpoint string."""
         if self.path:
-            return f"unix:path={_escaped(self.path)}"
-        return f"tcp:host={_escaped(self.host)}:port={self.port}"
+            return f"unix:path={_escape(self.path)}"
+        return f"tcp:host={_escape(self.host)}:port={self.port}"
 
 
 #: Connects a protocol of a factory to a target.
 Connect = Callable[[Target, Any], Deferred[Any]]
 
 
-def _escaped(text: str) -> str:
+def _escape(text: str) -> str:
     return text.replace("\\", "\\\\").replace(":", "\\:").replace("=", "\\=")
 
 
@@ -167,12 +167,12 @@ def dial(
     @param connect: connects by other means than directly, such as a proxy.
     @return: a Deferred of the protocol. It fails with L{CannotDial}, or with L{PeerMisbehaved} if TLS fails.
     """
-    connected = Deferred.fromCoroutine(_connected(network, target, factory, connect))
+    connected = Deferred.fromCoroutine(_connect(network, target, factory, connect))
     connected.addErrback(as_cancelled).addTimeout(timeout, network.clock)
     return connected.addErrback(_as_cannot_dial, target)
 
 
-async def _connected(network: INetwork, target: Target, factory: Any, connect: Connect | None) -> Any:
+async def _connect(network: INetwork, target: Target, factory: Any, connect: Connect | None) -> Any:
     factory.noisy = False  # or it would log each connection
     tls = target.tls
     if connect is None:

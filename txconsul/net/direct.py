@@ -129,18 +129,18 @@ class DirectPort:
     def _pause(self, error: OSError) -> None:
         _log.error("accepting no connections for {seconds} s: {error}", seconds=ACCEPT_PAUSE_SECONDS, error=error)
         self._reactor.removeReader(self)
-        self._resume = self._reactor.callLater(ACCEPT_PAUSE_SECONDS, self._resumed)
+        self._resume = self._reactor.callLater(ACCEPT_PAUSE_SECONDS, self._resume_accepting)
 
-    def _resumed(self) -> None:
+    def _resume_accepting(self) -> None:
         self._resume = None
         self._reactor.addReader(self)
 
 
-def _required(name: str, positional: list[str], named: dict[str, str]) -> str:
-    found = named.get(name) or (positional[0] if positional else "")
-    if not found:
+def _required_argument(name: str, positional: list[str], named: dict[str, str]) -> str:
+    value = named.get(name) or (positional[0] if positional else "")
+    if not value:
         raise ValueError(f"an endpoint description without {name}")
-    return found
+    return value
 
 
 @implementer(INetwork)
@@ -189,7 +189,7 @@ class DirectNetwork:
         return open_datagrams(port, interface, receiver, self.clock)
 
     def _listen_tcp(self, kind: str, positional: list[str], named: dict[str, str], factory: Any) -> DirectPort:
-        port = int(_required("port", positional, named))
+        port = int(_required_argument("port", positional, named))
         interface = named.get("interface", "::" if kind == "tcp6" else "")
         try:
             listener = open_listener(interface, port, int(named.get("backlog", BACKLOG)))
@@ -198,7 +198,7 @@ class DirectNetwork:
         return self._opened(listener, factory)
 
     def _listen_unix(self, positional: list[str], named: dict[str, str], factory: Any) -> DirectPort:
-        path = _required("address", positional, named)
+        path = _required_argument("address", positional, named)
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             if os.path.exists(path) and stat.S_ISSOCK(os.stat(path).st_mode):

@@ -12,7 +12,7 @@ from txconsul.net.dual_stack import open_socket
 
 #: Connections that may wait to be accepted. The kernel's limit is net.core.somaxconn, usually 4096.
 BACKLOG = 4096
-#: Seconds of silence until the first TCP keepalive probe, and between probes; after nine without an answer the
+#: Seconds of silence until the first TCP keepalive probe, and between probes; after nine without a response the
 #: connection is lost. Go's servers use the same values.
 KEEPALIVE_SECONDS = 15
 _KEEPALIVES = {"TCP_KEEPIDLE": KEEPALIVE_SECONDS, "TCP_KEEPINTVL": KEEPALIVE_SECONDS, "TCP_KEEPCNT": 9}

@@ -124,7 +124,7 @@ class Wire:
     def cut(self, from_: Iterable[str], to: Iterable[str]) -> None:
         """Drop all packets from some hosts to others, but not in the other direction."""
         to = list(to)
-        self.cuts.update((one, other) for one in from_ for other in to if one != other)
+        self.cuts.update((source, other) for source in from_ for other in to if source != other)
 
     def block(self, from_: str, to: str, kind: str, port: int) -> None:
         """
@@ -137,16 +137,16 @@ class Wire:
     def part(self, *groups: Iterable[str]) -> None:
         """Partition the network: drop all packets between these groups."""
         lists = [list(group) for group in groups]
-        for one in lists:
+        for source in lists:
             for other in lists:
-                if one is not other:
-                    self.cut(one, other)
+                if source is not other:
+                    self.cut(source, other)
 
     def mend(self, from_: Iterable[str] = (), to: Iterable[str] = ()) -> None:
         """Heal the given directions; all of them, and remove all firewalls, if none are given."""
         from_, to = list(from_), list(to)
         if from_ or to:
-            self.cuts = {(one, other) for one, other in self.cuts if one not in from_ or other not in to}
+            self.cuts = {(source, other) for source, other in self.cuts if source not in from_ or other not in to}
         else:
             self.cuts.clear()
             self.blocked.clear()
@@ -290,8 +290,8 @@ class MemoryNetwork:
             return succeed([name])
         if name == "localhost":
             return succeed(["127.0.0.1"])
-        found = self.wire.addresses_of(name)
-        return succeed(found) if found else fail(DNSLookupError(f"no address found for {name}"))
+        addresses = self.wire.addresses_of(name)
+        return succeed(addresses) if addresses else fail(DNSLookupError(f"no address found for {name}"))
 
     def listen(self, description: str, factory: Any) -> Deferred[Any]:
         """See L{INetwork}: C{tcp:}, C{tcp6:} and C{unix:}."""
@@ -331,13 +331,13 @@ class MemoryNetwork:
             return ConnectionAttempt(self, factory, seconds, "", path).done
         if kind not in ("tcp", "tcp6"):
             raise ValueError(f"cannot connect in memory to {description}")
-        given = dict(zip(("host", "port"), positional, strict=False)) | named
-        port = int(given["port"])
+        arguments = dict(zip(("host", "port"), positional, strict=False)) | named
+        port = int(arguments["port"])
 
         def found(address: str) -> Deferred[Any]:
             return ConnectionAttempt(self, factory, seconds, address, port, named.get("bindAddress", "")).done
 
-        return self.resolve(given["host"]).addCallback(found)
+        return self.resolve(arguments["host"]).addCallback(found)
 
     # ---- termination ----
 

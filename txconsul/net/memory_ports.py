@@ -19,7 +19,7 @@ from txconsul.net.memory_stream import MemoryStream
 if TYPE_CHECKING:
     from txconsul.net.memory import MemoryNetwork
 
-#: Seconds until a connection attempt without an answer is repeated; doubled each time (RFC 6298).
+#: Seconds until a connection attempt without a response is repeated; doubled each time (RFC 6298).
 SYN_RETRY_SECONDS = 1.0
 #: The largest payload of UDP over IPv4.
 DATAGRAM_BYTES_MAX = 65507
@@ -149,12 +149,12 @@ class DatagramPort(Port):
             return
         if (self.network.name, name, "UDP", port) in wire.blocked:
             return
-        there = network.bound("UDP", host, port)
-        if isinstance(there, DatagramPort):
+        remote = network.bound("UDP", host, port)
+        if isinstance(remote, DatagramPort):
             if network.paused():
-                network.clock.callLater(0, there.take, data, sender)
+                network.clock.callLater(0, remote.take, data, sender)
             else:
-                there.take(data, sender)
+                remote.take(data, sender)
         elif self._to == (host, port) and self.open and wire.passes(name, self.network.name):
             self.network.clock.callLater(0, self._refused)
 
@@ -211,18 +211,18 @@ class ConnectionAttempt:
     def _arrive(self, name: str) -> None:
         """The attempt reaches the other host, unless the connection is cut."""
         network, wire = self._network, self._network.wire
-        there = wire.hosts.get(name)
-        if self.done.called or there is None or not wire.passes(network.name, name):
+        remote = wire.hosts.get(name)
+        if self.done.called or remote is None or not wire.passes(network.name, name):
             return
         if (network.name, name, "TCP", self._port) in wire.blocked:
             return
         if self._streams is None:
             kind = "TCP" if self._host else "UNIX"
-            listener = there.bound(kind, self._host or str(self._port), self._port)
+            listener = remote.bound(kind, self._host or str(self._port), self._port)
             if not isinstance(listener, StreamPort):
                 self._respond(name, self._fail, ConnectionRefusedError())  # type: ignore[no-untyped-call]
                 return
-            self._streams = self._pair(there)
+            self._streams = self._pair(remote)
             listener.accept(self._streams[1])
         self._respond(name, self._accepted)
 
@@ -235,10 +235,10 @@ class ConnectionAttempt:
             other = _address("TCP", self._host, self._port)
         else:
             own, other = UNIXAddress(None), UNIXAddress(self._port)
-        here = MemoryStream(network.wire, network, own, other)
+        local = MemoryStream(network.wire, network, own, other)
         far = MemoryStream(network.wire, there, other, own)
-        here.other, far.other = far, here
-        return here, far
+        local.other, far.other = far, local
+        return local, far
 
     def _respond(self, name: str, function: Any, *arguments: Any) -> None:
         """The other host responds."""

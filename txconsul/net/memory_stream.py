@@ -77,7 +77,7 @@ class MemoryStream:
         self._unread = 0
         self._transit: deque[list[bytes] | _End] = deque()
         self._segment: list[bytes] | None = None
-        self._segment_made = -1.0
+        self._segment_created_at = -1.0
         self._arrives = 0.0
         self._due = 0
         self._retry_call: Any = None
@@ -136,10 +136,10 @@ class MemoryStream:
         """Send data; writes at the same time share a segment."""
         self._unread += len(data)
         now = self._wire.clock.seconds()
-        if self._segment is not None and self._segment_made == now:
+        if self._segment is not None and self._segment_created_at == now:
             self._segment.append(data)
             return
-        self._segment, self._segment_made = [data], now
+        self._segment, self._segment_created_at = [data], now
         self._transmit(self._segment)
 
     def _transmit(self, what: list[bytes] | _End) -> None:
@@ -180,9 +180,9 @@ class MemoryStream:
         """Deliver the segments that are due, unless the connection is cut."""
         wire, other = self._wire, self.other
         while self._due and self._transit:
-            what = self._transit[0]
+            item = self._transit[0]
             if not wire.passes(self.network.name, other.network.name) or not wire.is_up(other.network.name):
-                if what is not _RST:
+                if item is not _RST:
                     self._retry()
                     return
                 # A reset is not retransmitted: it may get lost.
@@ -192,15 +192,15 @@ class MemoryStream:
             self._transit.popleft()
             self._due -= 1
             self._retrying_since = -1.0
-            if what is self._segment:
+            if item is self._segment:
                 self._segment = None
             if other._lost:
-                if what is not _RST and not self._lost:
+                if item is not _RST and not self._lost:
                     other._transmit(_RST)
-            elif isinstance(what, _End):
-                other._receive(what)
+            elif isinstance(item, _End):
+                other._receive(item)
             else:
-                other._receive(b"".join(what))
+                other._receive(b"".join(item))
         if not self._transit:
             self._due = 0
 
@@ -248,23 +248,23 @@ class MemoryStream:
     def _read(self) -> None:
         """Pass received data to the protocol, unless it is paused."""
         while self._inbox and self._reading and not (self._lost or self._closing or self.disconnecting):
-            what = self._inbox.popleft()
-            if what is _RST:
+            item = self._inbox.popleft()
+            if item is _RST:
                 self._finish(Failure(ConnectionLost()), None)  # type: ignore[no-untyped-call]
                 return
-            if isinstance(what, _End):
+            if isinstance(item, _End):
                 self._other_ended()
                 return
-            if len(what) > READ_BYTES_MAX:
-                self._inbox.appendleft(what[READ_BYTES_MAX:])
-                what = what[:READ_BYTES_MAX]
+            if len(item) > READ_BYTES_MAX:
+                self._inbox.appendleft(item[READ_BYTES_MAX:])
+                item = item[:READ_BYTES_MAX]
             try:
-                self._protocol.dataReceived(what)
+                self._protocol.dataReceived(item)
             except Exception:
                 _log.failure("protocol failed")
                 self._finish(Failure(), _RST)  # type: ignore[no-untyped-call]
                 return
-            self._acknowledge(len(what))
+            self._acknowledge(len(item))
 
     def _other_ended(self) -> None:
         if not self._half_closeable:
@@ -318,7 +318,7 @@ class MemoryStream:
         self._flush()
 
     def loseWriteConnection(self) -> None:
-        """See L{ITCPTransport}: half-close; reading goes on."""
+        """See L{ITCPTransport}: half-close; reading continues."""
         if self._lost or self.disconnecting or self._write_ended:
             return
         self._write_ended = True

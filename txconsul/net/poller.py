@@ -137,7 +137,7 @@ class EpollPoller(_WriteQueue):
                 if event == _IN:
                     why = descriptor.doRead()
                 else:
-                    why = self._other(descriptor, event)
+                    why = self._handle_event(descriptor, event)
             except Exception as error:  # an application's error ends only its own connection
                 _log.failure("unhandled error while serving a connection")
                 why = error
@@ -150,7 +150,7 @@ class EpollPoller(_WriteQueue):
         self._send_all()
 
     @staticmethod
-    def _other(descriptor: Any, event: int) -> Any:
+    def _handle_event(descriptor: Any, event: int) -> Any:
         if event & _GONE and not event & _IN:
             return ConnectionLost()
         why = descriptor.doRead() if event & _IN else None

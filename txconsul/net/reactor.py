@@ -103,9 +103,9 @@ class ReactorNetwork:
             possible = False
         if not possible:  # Twisted's resolver would never call back.
             return fail(DNSLookupError(f"{name} is not a host name"))
-        found = _Addresses(name)
-        self.clock.nameResolver.resolveHostName(found, name)
-        return found.addresses
+        receiver = _Addresses(name)
+        self.clock.nameResolver.resolveHostName(receiver, name)
+        return receiver.addresses
 
     def datagrams(self, description: str, receiver: Any) -> Deferred[Any]:
         return maybeDeferred(self._datagrams, description, receiver)

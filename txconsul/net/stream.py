@@ -260,7 +260,7 @@ class Stream:
             self._close_soon(ConnectionDone())
 
     def loseWriteConnection(self) -> None:
-        """See L{ITCPTransport}: half-close once everything written is sent; go on reading."""
+        """See L{ITCPTransport}: half-close once everything written is sent; continue reading."""
         if self._lost or self.disconnecting or self._write_ended:
             return
         self._write_ended = True

@@ -36,7 +36,7 @@ class UnixSender:
         self, paths: Sequence[str], kinds: Sequence[int], seconds: Callable[[], float] = time.monotonic
     ) -> None:
         """
-        @param paths: the first that accepts a connection is used. C{@} begins a name in the abstract namespace.
+        @param paths: the first that accepts a connection is used. C{@} starts a name in the abstract namespace.
         @param kinds: C{SOCK_DGRAM} or C{SOCK_STREAM}, the preferred one first. On a stream, a message is a line.
         @param seconds: a monotonic clock.
         """

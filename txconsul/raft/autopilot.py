@@ -252,22 +252,22 @@ def moves(configuration: Configuration, known: Iterable[Known]) -> list[Change]:
     address is free goes first. A closed ring of swaps is left alone, see L{addition}.
     """
     servers = {server.id: server for server in configuration.servers}
-    taken = {server.address for server in configuration.servers}
+    used_addresses = {server.address for server in configuration.servers}
     away = [
         member
         for member in known
         if member.status is NodeStatus.ALIVE and member.id in servers and member.address != servers[member.id].address
     ]
     changes = []
-    while free := [member for member in away if member.address not in taken]:
+    while free := [member for member in away if member.address not in used_addresses]:
         for member in free:
-            if member.address in taken:  # gossip reports two servers with the same address
+            if member.address in used_addresses:  # gossip reports two servers with the same address
                 continue
             server = servers[member.id]
             kind = ChangeKind.ADD_NONVOTER if server.suffrage == Suffrage.NONVOTER else ChangeKind.ADD_VOTER
             changes.append(Change(kind, member.id, member.address, member.name))
-            taken.remove(server.address)
-            taken.add(member.address)
+            used_addresses.remove(server.address)
+            used_addresses.add(member.address)
             away.remove(member)
     return changes
 

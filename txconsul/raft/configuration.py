@@ -37,7 +37,7 @@ def read_configuration(entry: Entry) -> Configuration | None:
 # ---- changes, as hashicorp/raft makes them ----
 
 
-def _replaced(configuration: Configuration, server: Server) -> Configuration:
+def _with_server(configuration: Configuration, server: Server) -> Configuration:
     """Replace the server with the same id, or append C{server}."""
     servers = tuple(server if each.id == server.id else each for each in configuration.servers)
     if all(each.id != server.id for each in configuration.servers):
@@ -47,7 +47,7 @@ def _replaced(configuration: Configuration, server: Server) -> Configuration:
 
 def with_voter(configuration: Configuration, id: str, address: str) -> Configuration:
     """Add C{id} as a voter, promote it, or change its address."""
-    return _replaced(configuration, Server(suffrage=Suffrage.VOTER, id=id, address=address))
+    return _with_server(configuration, Server(suffrage=Suffrage.VOTER, id=id, address=address))
 
 
 def with_nonvoter(configuration: Configuration, id: str, address: str) -> Configuration:
@@ -55,14 +55,14 @@ def with_nonvoter(configuration: Configuration, id: str, address: str) -> Config
     suffrage = next((each.suffrage for each in configuration.servers if each.id == id), Suffrage.NONVOTER)
     if suffrage != Suffrage.VOTER:
         suffrage = Suffrage.NONVOTER
-    return _replaced(configuration, Server(suffrage=suffrage, id=id, address=address))
+    return _with_server(configuration, Server(suffrage=suffrage, id=id, address=address))
 
 
 def demoted(configuration: Configuration, id: str) -> Configuration:
     """Make C{id} a non-voter."""
     for server in configuration.servers:
         if server.id == id:
-            return _replaced(configuration, Server(suffrage=Suffrage.NONVOTER, id=id, address=server.address))
+            return _with_server(configuration, Server(suffrage=Suffrage.NONVOTER, id=id, address=server.address))
     raise RequestRefused(f"server {id!r} is not in the configuration")
 
 
@@ -190,10 +190,10 @@ class Membership:
 
         @return: whether an earlier configuration is in effect again.
         """
-        kept = [each for each in self._history if each[0] <= after]
-        if len(kept) == len(self._history) or not kept:
+        remaining = [each for each in self._history if each[0] <= after]
+        if len(remaining) == len(self._history) or not remaining:
             return False
-        self._history = kept
+        self._history = remaining
         self._use()
         return True
 

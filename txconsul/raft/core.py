@@ -181,7 +181,7 @@ class RaftCore(Elections, Follower):
         return leadership is not None and self.log.commit >= leadership.term_start and leadership.lease_valid(now)
 
     def follower_contacts(self, now: float) -> list[float]:
-        """Seconds since each voting follower answered this leader, for those that have answered."""
+        """Seconds since each voting follower answered this leader, for those that have responded."""
         progress = [] if self._leadership is None else self._leadership.progress.values()
         return [
             now - follower.contact

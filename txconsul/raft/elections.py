@@ -28,24 +28,24 @@ class Elections(ServerState):
 
     # ---- candidates ----
 
-    def _may_stand(self) -> bool:
+    def _may_campaign(self) -> bool:
         """Whether this server is a voter and is not replacing its state (Raft dissertation 4.2.2)."""
         return self.members.may_stand(self.id) and not self._is_replaced
 
     def _election_timeout(self, now: float) -> None:
         """The leader was silent for too long (Raft 5.2)."""
         self._set_leader("", "")
-        if not self._may_stand():
+        if not self._may_campaign():
             self._end_role(Role.FOLLOWER)
             self._election_at = self._election_deadline(self._timing.heartbeat)
         else:
             self.heartbeat_timeouts += self.role is Role.FOLLOWER
             if self._may_elect_itself() or not self._timing.pre_votes:
-                self._stand(now, transfer=False)
+                self._start_election(now, transfer=False)
             else:
                 self._request_pre_votes(now)
 
-    def _begin_campaign(self, term: int, pre: bool, now: float) -> Campaign:
+    def _start_campaign(self, term: int, pre: bool, now: float) -> Campaign:
         """Start another attempt with this server's own vote and a new deadline."""
         self._change_role(Role.CANDIDATE)
         number = self._rounds.begin(now, self._timing.heartbeat)
@@ -65,15 +65,15 @@ class Elections(ServerState):
         Request pre-votes, so that a server that cannot win does not disturb the group with a new term (Raft
         dissertation 9.6).
         """
-        campaign = self._begin_campaign(self.term + 1, True, now)
+        campaign = self._start_campaign(self.term + 1, True, now)
         self._send_to_voters(RequestPreVote(campaign.term, self.log.last, self.log.last_term, campaign.round))
 
-    def _stand(self, now: float, *, transfer: bool) -> None:
+    def _start_election(self, now: float, *, transfer: bool) -> None:
         """Enter a new term, vote for this server, and request the other votes (Raft 5.2)."""
         self.term += 1
         self.vote = self.id
         self._persist_state()
-        campaign = self._begin_campaign(self.term, False, now)
+        campaign = self._start_campaign(self.term, False, now)
         address = self.members.address(self.id)
         self._send_to_voters(
             RequestVote(self.term, address, self.log.last, self.log.last_term, transfer, campaign.round),
@@ -88,17 +88,17 @@ class Elections(ServerState):
             return
         if message.term > max(self.term, campaign.term):
             self._become_follower(message.term, now)
-        elif self._counts(campaign, message):
+        elif self._is_current_vote(campaign, message):
             campaign.count(sender)
             if campaign.won:
                 if campaign.pre:
-                    self._stand(now, transfer=False)
+                    self._start_election(now, transfer=False)
                 else:
                     self._become_leader(now)
         elif not message.granted and campaign.pre:
             self._electing_until = now  # another server may win instead
 
-    def _counts(self, campaign: Campaign, message: VoteReply | PreVoteReply) -> bool:
+    def _is_current_vote(self, campaign: Campaign, message: VoteReply | PreVoteReply) -> bool:
         """Whether a vote counts: it must have the same kind, attempt and term."""
         if isinstance(message, PreVoteReply) is not campaign.pre or message.round != campaign.round:
             return False
@@ -111,9 +111,9 @@ class Elections(ServerState):
         """
         if message.term not in (0, self.term):
             return
-        if self.role is Role.FOLLOWER and sender == self.leader and self._may_stand():
+        if self.role is Role.FOLLOWER and sender == self.leader and self._may_campaign():
             self._set_leader("", "")
-            self._stand(now, transfer=True)
+            self._start_election(now, transfer=True)
 
     # ---- voting ----
 
@@ -144,7 +144,7 @@ class Elections(ServerState):
     def _supports_another(self, sender: str, message: RequestPreVote, now: float) -> bool:
         """
         Whether another candidate, possibly this server, is in an election now; one more candidate would only split the
-        votes. If two servers request pre-votes at once, the one with the longer log goes on, and with equal logs the
+        votes. If two servers request pre-votes at once, the one with the longer log continues, and with equal logs the
         one with the greater id.
         """
         if now >= self._electing_until:

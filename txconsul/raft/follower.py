@@ -29,26 +29,26 @@ class Follower(ServerState):
     def _on_append(self, message: AppendEntries, sender: str, now: float) -> None:
         """Handle AppendEntries as in Raft, figure 2. Heartbeats are answered at any time."""
         if message.term < self.term or (message.term == self.term and self.role is Role.LEADER):
-            self._answer_append(message, sender, success=False)
+            self._reply_to_append(message, sender, success=False)
             return
         self._follow(sender, message.term, message.leader, now)
         if message.is_heartbeat:
-            self._answer_append(message, sender, success=True)
+            self._reply_to_append(message, sender, success=True)
         elif self._is_replaced or not self._is_valid(message):
-            self._answer_append(message, sender, success=False)
+            self._reply_to_append(message, sender, success=False)
         elif self._is_unrelated(message):
-            self._answer_append(message, sender, success=False, no_retry_backoff=True, last_log=0)
+            self._reply_to_append(message, sender, success=False, no_retry_backoff=True, last_log=0)
         elif not self._log_agrees(message):
-            self._answer_append(message, sender, success=False, no_retry_backoff=True)
+            self._reply_to_append(message, sender, success=False, no_retry_backoff=True)
         elif self._take_entries(message):
-            self._answer_append(message, sender, success=True)
+            self._reply_to_append(message, sender, success=True)
             if self._catch_up_to is None:
                 self._catch_up_to = max(message.leader_commit_index, message.committed)
             self._commit_to(min(message.leader_commit_index, message.prev_log_entry + len(message.entries)), now)
         else:
-            self._answer_append(message, sender, success=False)
+            self._reply_to_append(message, sender, success=False)
 
-    def _answer_append(
+    def _reply_to_append(
         self,
         message: AppendEntries,
         sender: str,
@@ -140,28 +140,28 @@ class Follower(ServerState):
     def _on_snapshot(self, message: InstallSnapshot, sender: str, now: float) -> None:
         """Accept a snapshot that is newer than the log, one at a time (Raft 7)."""
         if message.term < self.term or (message.term == self.term and self.role is Role.LEADER):
-            self._answer_snapshot(message, sender, success=False)
+            self._reply_to_snapshot(message, sender, success=False)
             return
         self._follow(sender, message.term, message.leader, now)
         self._compare(message.last_log_index, message.last_log_term, message.term)
         if self._is_replaced:
             if self._installing != (sender, message):
-                self._answer_snapshot(message, sender, success=False)
+                self._reply_to_snapshot(message, sender, success=False)
         elif self._unrelated_to == message.term and message.last_log_term <= self.log.last_term:
             # This server may have confirmed entries that an older snapshot lacks, and its votes rely on them.
-            self._answer_snapshot(message, sender, success=False)
+            self._reply_to_snapshot(message, sender, success=False)
         elif self._unrelated_to != message.term and message.last_log_index <= self.log.commit:
-            self._answer_snapshot(message, sender, success=True)
+            self._reply_to_snapshot(message, sender, success=True)
         elif (
             not self.log.base_term <= message.last_log_term <= message.term  # terms never decrease in a log
             or message.configuration_index > message.last_log_index
         ):
-            self._answer_snapshot(message, sender, success=False)
+            self._reply_to_snapshot(message, sender, success=False)
         else:
             self._installing = (sender, message)
             self._emit(ReceiveSnapshot(sender, message))
 
-    def _answer_snapshot(self, message: InstallSnapshot, sender: str, *, success: bool) -> None:
+    def _reply_to_snapshot(self, message: InstallSnapshot, sender: str, *, success: bool) -> None:
         self._emit(
             Send(sender, InstallSnapshotReply(self.term, success, message.last_log_index, message.round)),
         )
@@ -186,7 +186,7 @@ class Follower(ServerState):
             self.members.reset(message.configuration_index, message.configuration, index)
             self._configuration_changed()
         self._commit_to(index, now)
-        self._answer_snapshot(message, sender, success=True)
+        self._reply_to_snapshot(message, sender, success=True)
 
     def _keeps_tail(self, message: InstallSnapshot) -> bool:
         """Whether to keep the entries after the snapshot: only if it describes a prefix of this log (Raft 7)."""
@@ -201,4 +201,4 @@ class Follower(ServerState):
         self._now = now
         sender, message = self._installing
         self._installing = None
-        self._answer_snapshot(message, sender, success=False)
+        self._reply_to_snapshot(message, sender, success=False)

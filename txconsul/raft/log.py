@@ -113,13 +113,13 @@ class RaftLog:
                 raise KeyError(low)
             return tuple(self._store.entries(low, min(high, self.durable + 1), bytes_max))
         start = low - self.durable - 1
-        taken = self._tail[start : start + high - low]
+        tail_entries = self._tail[start : start + high - low]
         room = bytes_max
-        for position, entry in enumerate(taken):
+        for position, entry in enumerate(tail_entries):
             room -= len(entry.data or b"")
             if room < 0 and position:
-                return tuple(taken[:position])
-        return tuple(taken)
+                return tuple(tail_entries[:position])
+        return tuple(tail_entries)
 
     # ---- appending ----
 
@@ -140,7 +140,7 @@ class RaftLog:
         """
         Everything up to this entry is durable.
 
-        @return: False if this was known, or if a conflicting entry has replaced this one since the sync began.
+        @return: False if this was known, or if a conflicting entry has replaced this one since the sync started.
         """
         if not self.durable < index <= self.last or self._tail[index - self.durable - 1].term != term:
             return False

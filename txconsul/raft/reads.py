@@ -2,8 +2,8 @@
 Linearizable reads without a log entry (Raft 8; dissertation 6.4).
 
 A B{read barrier} records the commit index and waits until a majority has answered a message that was sent later. This
-proves that the server was still the leader when the read arrived. Every message has a number, its I{round}, and an
-answer confirms every read that arrived before its round began. So one round of heartbeats serves all waiting reads.
+confirms that the server was still the leader when the read arrived. Every message has a number, its I{round}, and a
+reply confirms every read that arrived before its round started. So one round of heartbeats serves all waiting reads.
 
 A B{lease} needs no message. While a majority has answered something sent less than C{Timing.lease} ago, none of these
 servers has voted for another leader: each refuses votes for longer than that after contact with its leader. The lease
@@ -47,10 +47,10 @@ class Rounds:
 
     def sent_at(self, number: int) -> float | None:
         """About when this round was sent, never too late; None if that is too long ago, or if it was never sent."""
-        place = bisect_right(self._numbers, number) - 1
-        if place < 0 or number >= self.next:
+        position = bisect_right(self._numbers, number) - 1
+        if position < 0 or number >= self.next:
             return None
-        return self._times[place]
+        return self._times[position]
 
 
 class Reads:

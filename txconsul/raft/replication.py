@@ -243,7 +243,7 @@ class Leadership:
 
     @property
     def lost_at(self) -> float:
-        """When to step down if no answers arrive: there is no majority any more, or it has started an election."""
+        """When to step down if no responses arrive: there is no majority any more, or it has started an election."""
         return max(self._quorum_contact, self._since) + self._timing.heartbeat
 
     def confirmed_round(self) -> int:
@@ -256,13 +256,13 @@ class Leadership:
     def flush(self, now: float) -> None:
         """Send what can be sent: new entries, a round for waiting reads, the request to a successor."""
         if self.reads.wants_round():
-            self._begin_read_round(now)
+            self._start_read_round(now)
         for progress in self.progress.values():
             self._replicate(progress, now)
         if self.transfer is not None:
             self._hand_over(self.transfer)
 
-    def _begin_read_round(self, now: float) -> None:
+    def _start_read_round(self, now: float) -> None:
         self.reads.round_begins(self._rounds.next)
         for progress in self.progress.values():
             if self._members.is_voter(progress.id):
@@ -279,14 +279,14 @@ class Leadership:
     def _send(self, progress: Progress, message: AppendEntries | TimeoutNow) -> None:
         self._emit(Send(progress.id, message, progress.address))
 
-    def _begin_round(self, now: float) -> int:
+    def _start_round(self, now: float) -> int:
         number = self._rounds.begin(now, self._timing.heartbeat)
         self.reads.round_begins(number)
         return number
 
     def _heartbeat(self, progress: Progress, now: float) -> None:
         """Send a heartbeat. The next one follows after a random time, a tenth to a fifth of the heartbeat timeout."""
-        self._send(progress, AppendEntries(self.term, self.address, round=self._begin_round(now)))
+        self._send(progress, AppendEntries(self.term, self.address, round=self._start_round(now)))
         interval = self._timing.heartbeat / 10
         progress.heartbeat_at = now + self._rng.uniform(interval, 2 * interval)
 
@@ -313,9 +313,9 @@ class Leadership:
             previous_term = log.term(previous)
             entries = log.entries(progress.next, count, self._timing.entries_bytes_max) if count else ()
         except KeyError:
-            self._begin_snapshot(progress, now)
+            self._start_snapshot(progress, now)
             return
-        number = self._begin_round(now)
+        number = self._start_round(now)
         last = previous + len(entries)
         commit = self.commit_to_send(last)
         committed = log.commit if log.commit > commit else 0
@@ -328,17 +328,17 @@ class Leadership:
 
     def commit_to_send(self, last: int) -> int:
         """
-        The commit index to send: only as far as this request proves that the logs match. Followers of this
+        The commit index to send: only as far as this request confirms that the logs match. Followers of this
         implementation limit it themselves; those of hashicorp/raft would commit up to the end of their log, matching or
         not.
         """
         return min(self._log.commit, last)
 
-    def _begin_snapshot(self, progress: Progress, now: float, reaching: int = 0) -> None:
+    def _start_snapshot(self, progress: Progress, now: float, reaching: int = 0) -> None:
         progress.mode = Mode.SNAPSHOT
         progress.in_flight.clear()
         progress.pause_until = float("inf")
-        number = self._begin_round(now)
+        number = self._start_round(now)
         self._emit(SendSnapshot(progress.id, progress.address, self.term, self.address, number, reaching))
 
     def commit_changed(self, now: float) -> None:
@@ -351,12 +351,12 @@ class Leadership:
 
     def answered(self, progress: Progress, reply: AppendEntriesReply, now: float) -> None:
         """A follower accepted an append, or refused it because its log does not match."""
-        unanswered = [each for each in progress.in_flight if each[0] != reply.round]
+        unanswered = [append for append in progress.in_flight if append[0] != reply.round]
         expected = len(unanswered) < len(progress.in_flight)
         progress.in_flight = unanswered
         if reply.success:
             if expected or reply.match_index:
-                self._matched(progress, min(reply.match_index, self._log.last))
+                self._record_match(progress, min(reply.match_index, self._log.last))
         elif progress.mode is Mode.SNAPSHOT:
             pass
         elif expected and reply.prev_log_entry <= progress.match:
@@ -364,10 +364,10 @@ class Leadership:
         elif self._is_current(progress, reply, expected):
             self._back_off(progress, reply, now)
 
-    def _matched(self, progress: Progress, index: int) -> None:
+    def _record_match(self, progress: Progress, index: int) -> None:
         """The logs match, durably, up to this index. Later entries may be pipelined."""
         progress.match = max(progress.match, index)
-        progress.in_flight = [each for each in progress.in_flight if each[1] > progress.match]
+        progress.in_flight = [append for append in progress.in_flight if append[1] > progress.match]
         if progress.mode is Mode.PROBE:
             self._pipeline_from(progress, progress.match + 1)
         else:
@@ -400,7 +400,7 @@ class Leadership:
             self._probe_from(progress, progress.match + 1)
         else:
             progress.match = 0
-            self._begin_snapshot(progress, now, self.term_start)
+            self._start_snapshot(progress, now, self.term_start)
 
     def _back_off(self, progress: Progress, reply: AppendEntriesReply, now: float) -> None:
         """

@@ -187,10 +187,10 @@ class ServerState:
         """A newer term was seen, or the leader of this one (Raft 5.1)."""
         if term > self.term:
             self._enter_term(term)
-            led = self._leadership is not None
+            was_leader = self._leadership is not None
             self._end_role(Role.FOLLOWER)
             self._set_leader("", "")
-            if led:
+            if was_leader:
                 self._election_at = self._election_deadline(self._timing.heartbeat)
         else:
             self._end_role(Role.FOLLOWER)

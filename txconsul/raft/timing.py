@@ -29,7 +29,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     @ivar entries_max: entries in one AppendEntries.
     @ivar entries_bytes_max: bytes of data in one AppendEntries, unless its first entry alone has more. This limits the
         memory for a slow follower's requests, and the queue in front of a heartbeat.
-    @ivar pre_votes: ask whether an election can be won before it begins (Raft dissertation 9.6).
+    @ivar pre_votes: ask whether an election can be won before it starts (Raft dissertation 9.6).
     @ivar in_flight_max: unanswered appends to one follower. hashicorp/raft's default for its pipeline.
     """
 

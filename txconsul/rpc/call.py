@@ -140,13 +140,13 @@ class RequestReader(_Reader):
 
         @raise BadMessage: it is malformed. The rest of the stream cannot be read.
         """
-        found = self._next()
-        if found is None:
+        message = self._next()
+        if message is None:
             return None
-        header, body = found
+        header, body = message
         if len(body) > _PLAIN_BYTES_MAX:
             _check_containers(body)
-        method = _text(header, b"ServiceMethod")
+        method = _string_field(header, b"ServiceMethod")
         if len(method) > METHOD_BYTES_MAX:
             raise BadMessage(f"a method name of more than {METHOD_BYTES_MAX} bytes")
         return Request(_sequence(header), method, body)
@@ -164,11 +164,11 @@ class ReplyReader(_Reader):
 
         @raise BadMessage: it is malformed. The rest of the stream cannot be read.
         """
-        found = self._next()
-        if found is None:
+        message = self._next()
+        if message is None:
             return None
-        header, body = found
-        return Reply(_sequence(header), _text(header, b"ServiceMethod"), _text(header, b"Error"), body)
+        header, body = message
+        return Reply(_sequence(header), _string_field(header, b"ServiceMethod"), _string_field(header, b"Error"), body)
 
 
 def _check_containers(body: bytes) -> None:
@@ -194,7 +194,7 @@ def _sequence(header: dict[Any, Any]) -> int:
     return sequence
 
 
-def _text(header: dict[Any, Any], name: bytes) -> str:
+def _string_field(header: dict[Any, Any], name: bytes) -> str:
     value = header.get(name, b"")
     if type(value) is not bytes:
         raise BadMessage(f"a header whose {name.decode()} is not a string")

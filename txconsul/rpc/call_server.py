@@ -193,7 +193,6 @@ class _Serving:
     """Handles the calls of one stream, one after the other."""
 
     __slots__ = (
-        "_answer",
         "_channel",
         "_held",
         "_is_call_queued",
@@ -202,6 +201,7 @@ class _Serving:
         "_method",
         "_origin",
         "_over",
+        "_pending_response",
         "_pieces",
         "_reader",
         "_remote_ended",
@@ -216,7 +216,7 @@ class _Serving:
         self._origin = origin
         self._reader = call.RequestReader(server.request_bytes_max)
         #: The pending call, if it has no immediate response.
-        self._answer: Deferred[Body] | None = None
+        self._pending_response: Deferred[Body] | None = None
         #: The rest of a long response that is being sent.
         self._pieces: Iterator[bytes] | None = None
         #: The method of that response.
@@ -261,9 +261,9 @@ class _Serving:
     def broken(self, why: str) -> None:
         """The stream was lost: cancel the pending call."""
         self._finish()
-        answer, self._answer = self._answer, None
-        if answer is not None:
-            answer.cancel()
+        response, self._pending_response = self._pending_response, None
+        if response is not None:
+            response.cancel()
 
     # ---- handling calls ----
 
@@ -273,10 +273,10 @@ class _Serving:
             return
         channel = self._channel
         if self._untaken and not channel.held_up:
-            self._taken()
+            self._release_quota()
         self._looping = True
         try:
-            while self._answer is None and self._pieces is None and not self._over and not channel.held_up:
+            while self._pending_response is None and self._pieces is None and not self._over and not channel.held_up:
                 if self._is_call_queued:
                     return
                 request = self._reader.next()
@@ -299,7 +299,7 @@ class _Serving:
         if more < 0:
             self._server.held.give(self._origin.host, -more)
         elif not self._server.held.take(self._origin.host, more):
-            self._too_much("held", "too much data in requests that cannot be handled yet")
+            self._refuse_over_limit("held", "too much data in requests that cannot be handled yet")
 
     def _write(self, data: bytes) -> None:
         """Send a response. Unsent data is counted until the client has read it."""
@@ -308,13 +308,13 @@ class _Serving:
         if channel.held_up and not self._over:
             self._untaken += len(data)
             if not self._server.untaken.take(self._origin.host, len(data)):
-                self._too_much("untaken", "too much data in responses that are not read")
+                self._refuse_over_limit("untaken", "too much data in responses that are not read")
 
-    def _taken(self) -> None:
+    def _release_quota(self) -> None:
         untaken, self._untaken = self._untaken, 0
         self._server.untaken.give(self._origin.host, untaken)
 
-    def _too_much(self, about: str, what: str) -> None:
+    def _refuse_over_limit(self, about: str, what: str) -> None:
         self._server.complain(self._origin.peer, about, what)
         self.broken(what)
         self._channel.abandon(what)
@@ -342,20 +342,20 @@ class _Serving:
         try:
             if "." not in request.method:
                 raise IllFormed(request.method)
-            answer = server.serve(request.method, request.body, self._origin.source)
+            response = server.serve(request.method, request.body, self._origin.source)
         except Exception:
             self._failed(Failure(), request)
             return
-        if not isinstance(answer, Deferred):
-            self._reply(request, answer)
+        if not isinstance(response, Deferred):
+            self._reply(request, response)
             return
-        self._answer = answer
+        self._pending_response = response
         server.begin()
-        answer.addBoth(server.end)
-        answer.addCallbacks(self._answered, self._failed, callbackArgs=(request,), errbackArgs=(request,))
+        response.addBoth(server.end)
+        response.addCallbacks(self._on_response, self._failed, callbackArgs=(request,), errbackArgs=(request,))
 
-    def _answered(self, body: Body, request: call.Request) -> None:
-        self._answer = None
+    def _on_response(self, body: Body, request: call.Request) -> None:
+        self._pending_response = None
         if self._over:
             return
         self._reply(request, body)
@@ -394,7 +394,7 @@ class _Serving:
             except Exception as error:  # a part was sent already, so the stream can only be aborted
                 if not isinstance(error, TakesTooLong):
                     _log.failure("a response could not be completed")
-                self._too_much("slow", f"a response was aborted: {error}")
+                self._refuse_over_limit("slow", f"a response was aborted: {error}")
                 return
             if piece is None:
                 pieces = None
@@ -404,7 +404,7 @@ class _Serving:
                 self._channel.write(piece)
 
     def _failed(self, failure: Failure, request: call.Request) -> None:
-        self._answer = None
+        self._pending_response = None
         if self._over:
             return
         error = failure.value
@@ -443,7 +443,7 @@ class _Serving:
             self._server.held.give(self._origin.host, self._held)
             self._held = 0
         if self._untaken:
-            self._taken()
+            self._release_quota()
 
 
 class _Connection:
@@ -464,7 +464,7 @@ class _Connection:
         return _Serving(self._server, _StreamChannel(self.multiplex, stream), self._origin)
 
     def _count(self, streams: int) -> bool:
-        """Update the count of streams. Streams end without notice, so they are counted when a new one begins."""
+        """Update the count of streams. Streams end without notice, so they are counted when a new one starts."""
         more, self._streams = streams - self._streams, streams
         if more < 0:
             self._server.streams.give(self._origin.host, -more)

@@ -93,9 +93,9 @@ class Dialer:
             secured = _Secured(inner, protocol, self._network.clock, self._warnings, peer)
             tls = HalfClosableTLSFactory(creator, True, _factory(secured), self._network.clock)  # type: ignore[no-untyped-call]
             first = _Announcing(bytes([outer]), tls.buildProtocol(None))
-        description = f"tcp:host={_escaped(host)}:port={port}:timeout={DIAL_TIMEOUT:g}"
+        description = f"tcp:host={_escape(host)}:port={port}:timeout={DIAL_TIMEOUT:g}"
         if self._bind_address:
-            description += f":bindAddress={_escaped(self._bind_address)}"
+            description += f":bindAddress={_escape(self._bind_address)}"
         connecting: Deferred[Any] = self._network.connect(description, _factory(first))
         if secured is not None:
             ready = secured.ready
@@ -113,7 +113,7 @@ def _factory(protocol: Any) -> Factory:
     return factory  # type: ignore[no-any-return]
 
 
-def _escaped(text: str) -> str:
+def _escape(text: str) -> str:
     return text.replace("\\", "\\\\").replace(":", "\\:").replace("=", "\\=")
 
 
@@ -151,7 +151,7 @@ class _Secured(TimeoutMixin, _Announcing):
         self.callLater = clock.callLater  # type: ignore[assignment, method-assign]
 
     def connectionMade(self) -> None:
-        """See L{IProtocol}: the handshake begins."""
+        """See L{IProtocol}: the handshake starts."""
         self.setTimeout(DIAL_TIMEOUT)
 
     def handshakeCompleted(self) -> None:

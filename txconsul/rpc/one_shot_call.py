@@ -33,13 +33,13 @@ def one_shot_call(
     @return: a Deferred of the response's body. It fails with the errors of L{txconsul.rpc.pool}. Cancelling it aborts
         the call.
     """
-    made = _LoneCall(method, body)
-    made.connecting = dialer.dial(peer, FirstByte.TLS_INSECURE, made)
-    made.connecting.addErrback(made.fail)
-    return made.answer.addTimeout(timeout, clock, _too_late)
+    pending_call = _LoneCall(method, body)
+    pending_call.connecting = dialer.dial(peer, FirstByte.TLS_INSECURE, pending_call)
+    pending_call.connecting.addErrback(pending_call.fail)
+    return pending_call.answer.addTimeout(timeout, clock, _raise_timeout)
 
 
-def _too_late(result: object, seconds: float) -> Any:
+def _raise_timeout(result: object, seconds: float) -> Any:
     raise CallTimedOut()
 
 

@@ -100,12 +100,12 @@ class PieceWriter:
         if self._pumping or self._awaited is not None or self._over or self._soon is not None:
             return
         self._pumping = True
-        given = 0
+        bytes_written = 0
         until = self._clock.seconds() + TURN_SECONDS_MAX
         try:
             while not (self._paused or self._over or self._awaited is not None):
-                if given >= TURN_BYTES_MAX or (given and self._clock.seconds() > until):
-                    self._soon = self._clock.callLater(0, self._go_on)
+                if bytes_written >= TURN_BYTES_MAX or (bytes_written and self._clock.seconds() > until):
+                    self._soon = self._clock.callLater(0, self._resume)
                     return
                 try:
                     piece = next(self._pieces)
@@ -117,18 +117,18 @@ class PieceWriter:
                     return
                 if isinstance(piece, Deferred):
                     self._awaited = piece
-                    piece.addCallbacks(self._came, self._failed)
+                    piece.addCallbacks(self._on_piece, self._failed)
                 else:
-                    given += max(len(piece), PIECE_BYTES_MIN)
+                    bytes_written += max(len(piece), PIECE_BYTES_MIN)
                     self._transport.write(piece)
         finally:
             self._pumping = False
 
-    def _go_on(self) -> None:
+    def _resume(self) -> None:
         self._soon = None
         self._pump()
 
-    def _came(self, piece: bytes) -> None:
+    def _on_piece(self, piece: bytes) -> None:
         self._awaited = None
         if not self._over:
             self._transport.write(piece)
@@ -208,7 +208,7 @@ class PieceReader:
             if self._failure is not None:
                 self._failure.raiseException()
             raise StopIteration
-        self._waiting = Deferred(self._unwanted)
+        self._waiting = Deferred(self._on_cancelled)
         return self._waiting
 
     def close(self) -> None:
@@ -218,5 +218,5 @@ class PieceReader:
             self._transport.abortConnection()
         self._held.clear()
 
-    def _unwanted(self, _: Deferred[bytes]) -> None:
+    def _on_cancelled(self, _: Deferred[bytes]) -> None:
         self._waiting = None

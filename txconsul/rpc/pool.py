@@ -79,7 +79,7 @@ class ConnectionPool:
         #: Connections that accept no new calls, and close after the last pending one.
         self._retired: set[_Link] = set()
         self._stopping: Deferred[None] | None = None
-        self._grace_over = Alarm(clock, self._break_off)
+        self._grace_over = Alarm(clock, self._abort_retired)
 
     def call(self, peer: Peer, method: str, body: bytes, timeout: float = CALL_TIMEOUT) -> Deferred[bytes]:
         """
@@ -89,13 +89,13 @@ class ConnectionPool:
         @param timeout: in seconds, including the connection.
         @return: a Deferred of the response's body. For its failures, see the module. Cancelling it aborts the call.
         """
-        made = _Call(method, body)
+        pending_call = _Call(method, body)
         if self._stopping is not None:
-            made.fail(Unreachable("rpc error: shutdown"))
-            return made.answer
-        self.deadlines.add(made, timeout)
-        self.begin(peer, made)
-        return made.answer
+            pending_call.fail(Unreachable("rpc error: shutdown"))
+            return pending_call.answer
+        self.deadlines.add(pending_call, timeout)
+        self.begin(peer, pending_call)
+        return pending_call.answer
 
     @property
     def peers(self) -> list[Peer]:
@@ -132,7 +132,7 @@ class ConnectionPool:
         elif grace > 0:
             self._grace_over.start(grace)
         else:
-            self._break_off()
+            self._abort_retired()
         return stopped
 
     def begin(self, peer: Peer, made: _Call) -> None:
@@ -163,7 +163,7 @@ class ConnectionPool:
             if self._stopping is not None:
                 self._stopped()
 
-    def _break_off(self) -> None:
+    def _abort_retired(self) -> None:
         for link in list(self._retired):
             link.close()
 
@@ -237,7 +237,7 @@ class _Link:
         #: Idle streams, the most recently used at the end.
         self._idle: list[_CallStream] = []
         self.active = 0
-        self._idle_alarm = Alarm(pool.clock, self._rested)
+        self._idle_alarm = Alarm(pool.clock, self._check_idle)
         self._idle_since = 0.0
         self._connecting: Deferred[None] | None = None
         #: The reason why there is no connection.
@@ -331,8 +331,8 @@ class _Link:
             return
         self._connected = True
         waiting, self._waiting = self._waiting, {}
-        for made in waiting:
-            self.begin(made)
+        for pending_call in waiting:
+            self.begin(pending_call)
         if not self.active:
             self._idle_since = self._pool.clock.seconds()
             self._idle_alarm.set(self._idle_since + self._pool.idle_seconds)
@@ -357,10 +357,10 @@ class _Link:
         waiting, self._waiting = self._waiting, {}
         self._idle.clear()
         self._pool.gone(self)
-        for made in waiting:
-            made.fail(error)
+        for pending_call in waiting:
+            pending_call.fail(error)
 
-    def _rested(self) -> None:
+    def _check_idle(self) -> None:
         if self.active or self._over:
             return
         if self._idle_since + self._pool.idle_seconds <= self._pool.clock.seconds():
@@ -411,26 +411,26 @@ class _CallStream:
             self._reader.feed(data)
             reply = self._reader.next()
         except BadMessage as error:
-            self._misbehaves(str(error))
+            self._on_protocol_error(str(error))
             return
         self._multiplex.consumed(self._stream, len(data))
         if reply is None:
             if self._call is None:
-                self._misbehaves("a response without a request")
+                self._on_protocol_error("a response without a request")
             return
-        made, self._call = self._call, None
-        if made is None or reply.sequence != self._sequence or self._reader.within:
-            self._call = made
-            self._misbehaves("a response without a request")
+        pending_call, self._call = self._call, None
+        if pending_call is None or reply.sequence != self._sequence or self._reader.within:
+            self._call = pending_call
+            self._on_protocol_error("a response without a request")
             return
         if reply.error:
             # Some servers close the stream after an error, so it is not reused.
             self.end()
             self._link.used(self, False)
-            made.fail(RemoteError(reply.error))
+            pending_call.fail(RemoteError(reply.error))
         else:
             self._link.used(self, True)
-            made.end(reply.body)
+            pending_call.end(reply.body)
 
     def ended(self) -> None:
         self.end()
@@ -442,14 +442,14 @@ class _CallStream:
     def broken(self, why: str) -> None:
         self._lost(CallLost("EOF" if why == "connection lost" else f"{why}: EOF"))
 
-    def _misbehaves(self, text: str) -> None:
+    def _on_protocol_error(self, text: str) -> None:
         self._multiplex.reset(self._stream)
         self._lost(PeerMisbehaved(f"{self._link.peer.address} sent a malformed response: {text}"))
 
     def _lost(self, error: TxconsulError) -> None:
-        made, self._call = self._call, None
-        if made is None:
+        pending_call, self._call = self._call, None
+        if pending_call is None:
             self._link.lost(self)
             return
         self._link.used(self, False)
-        made.fail(error)
+        pending_call.fail(error)

@@ -1,4 +1,4 @@
-"""A protocol that handles the beginning of a connection, then hands it over to another one."""
+"""A protocol that handles the start of a connection, then hands it over to another one."""
 
 from __future__ import annotations
 

@@ -93,8 +93,8 @@ class Area:
     def settle(self) -> None:
         """Use the new order. Servers that were added meanwhile go to its end, and those that left are removed."""
         now = {server.name: server for server in self.servers}
-        kept = [now.pop(server.name) for server in self.trying if server.name in now]
-        self.servers = [*kept, *now.values()]
+        remaining = [now.pop(server.name) for server in self.trying if server.name in now]
+        self.servers = [*remaining, *now.values()]
 
 
 class Router:
@@ -123,7 +123,7 @@ class Router:
         if known is not None and self._by_address.get(known.address) is known:
             del self._by_address[known.address]
         if here:
-            self._begin(self._local, now)
+            self._start(self._local, now)
             self._local.add(server, self._random)
             self._by_address[server.address] = server
         else:
@@ -135,7 +135,7 @@ class Router:
         if here:
             if area is None:
                 area = self._wide[server.datacenter] = Area(server.datacenter)
-            self._begin(area, now)
+            self._start(area, now)
             area.add(server, self._random)
         elif area is not None:
             area.remove(server.name)
@@ -226,7 +226,7 @@ class Router:
     def _areas(self) -> list[Area]:
         return [self._local, *self._wide.values()]
 
-    def _begin(self, area: Area, now: float) -> None:
+    def _start(self, area: Area, now: float) -> None:
         if not area.servers:
             area.deadline = now + REBALANCE_SECONDS
 
@@ -261,10 +261,10 @@ def by_distance(servers: Iterable[Server], own_datacenter: str, seconds_to: Call
     @param servers: those of all datacenters that have not left.
     @param seconds_to: the distance to a server; infinite if not known.
     """
-    found: dict[str, list[float]] = {}
+    distances: dict[str, list[float]] = {}
     for server in servers:
-        found.setdefault(server.datacenter, []).append(
+        distances.setdefault(server.datacenter, []).append(
             0.0 if server.datacenter == own_datacenter else seconds_to(server)
         )
-    medians = {name: sorted(seconds)[len(seconds) // 2] for name, seconds in found.items()}
+    medians = {name: sorted(seconds)[len(seconds) // 2] for name, seconds in distances.items()}
     return sorted(medians, key=lambda name: (medians[name], name))

@@ -180,7 +180,7 @@ class Connection(TimeoutMixin, ProtocolSwitch):
             return
         self.setTimeout(None)
         if self._inside is FirstByte.TLS_INSECURE:  # the first byte was outside the TLS connection
-            inner, rest = self._served(self._inside), data
+            inner, rest = self._build_protocol(self._inside), data
         else:
             inner, rest = self._protocol(data[0]), data[1:]
         if inner is None:
@@ -193,7 +193,7 @@ class Connection(TimeoutMixin, ProtocolSwitch):
         self._port.closed(self)
         why = tls_error(reason, self.transport) if self._inside and self.inner is None else None
         if why is not None:
-            self._complain("TLS", "{peer} does not get through the TLS handshake: {why}", why=why)
+            self._log_problem("TLS", "{peer} does not get through the TLS handshake: {why}", why=why)
         super().connectionLost(reason)
 
     @property
@@ -215,41 +215,41 @@ class Connection(TimeoutMixin, ProtocolSwitch):
         """Return the protocol for a first byte; None if it is refused."""
         tls = self._port.tls
         if kind in (FirstByte.TLS, FirstByte.TLS_INSECURE):
-            return self._secured(FirstByte(kind))
+            return self._start_tls(FirstByte(kind))
         if not self._inside and tls.required:
-            return self._complain(kind, "{peer} does not speak TLS, which is required: closed")
+            return self._log_problem(kind, "{peer} does not speak TLS, which is required: closed")
         if self._inside and kind in _SERVERS_ONLY:
             problem = tls.server_problem(self.transport.getHandle())
             if problem:
-                return self._complain(kind, "{peer} is no server of this datacenter, {why}: closed", why=problem)
-        return self._served(kind)
+                return self._log_problem(kind, "{peer} is no server of this datacenter, {why}: closed", why=problem)
+        return self._build_protocol(kind)
 
-    def _served(self, kind: int) -> Any:
+    def _build_protocol(self, kind: int) -> Any:
         maker = self._port.protocols.get(kind)
         if maker is not None:
             return maker(self.transport.getPeer())
         try:
             name = FirstByte(kind).name
         except ValueError:
-            return self._complain(-1, "{peer} sent an unknown first byte: closed byte={byte}", byte=kind)
-        return self._complain(kind, "{peer} asks for {name}, which is not served: closed", name=name)
+            return self._log_problem(-1, "{peer} sent an unknown first byte: closed byte={byte}", byte=kind)
+        return self._log_problem(kind, "{peer} asks for {name}, which is not served: closed", name=name)
 
-    def _secured(self, kind: FirstByte) -> Any:
+    def _start_tls(self, kind: FirstByte) -> Any:
         """Start TLS, with a connection like this one inside."""
         tls, port = self._port.tls, self._port
         if self._inside:
-            return self._complain(kind, "{peer} asks for TLS inside TLS: closed")
+            return self._log_problem(kind, "{peer} asks for TLS inside TLS: closed")
         shown = tls.incoming if kind is FirstByte.TLS else tls.insecure
         if shown is None:
-            return self._complain(kind, "{peer} asks for TLS, for which there is no certificate: closed")
+            return self._log_problem(kind, "{peer} asks for TLS, for which there is no certificate: closed")
         inside = Factory.forProtocol(lambda: Connection(port, "", kind))  # type: ignore[arg-type]
         return HalfClosableTLSFactory(shown, False, inside, port.clock).buildProtocol(None)  # type: ignore[no-untyped-call]
 
-    def _complain(self, subject: object, text: str, **values: Any) -> None:
+    def _log_problem(self, subject: object, text: str, **values: Any) -> None:
         """Log a problem with the remote side, with a rate limit."""
         address: IAddress = self.transport.getPeer()
         self._port.warnings.warn((host_of(address), subject), text, peer=written(address), **values)
 
     def timeoutConnection(self) -> None:
-        self._complain("silent", "{peer} sent no first byte in time: closed")
+        self._log_problem("silent", "{peer} sent no first byte in time: closed")
         self.transport.abortConnection()

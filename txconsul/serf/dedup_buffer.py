@@ -48,16 +48,16 @@ class DedupBuffer(Generic[T]):
         self.clock.witness(l_time)
         if l_time < self.minimum or (self.clock.time > RING_SLOTS and l_time < self.clock.time - RING_SLOTS):
             return False
-        place = l_time % RING_SLOTS
-        slot = self._slots[place]
+        position = l_time % RING_SLOTS
+        slot = self._slots[position]
         if slot is None or slot[0] != l_time:
-            slot = self._slots[place] = (l_time, [])
-            self._bytes -= self._sizes[place]
-            self._sizes[place] = 0
+            slot = self._slots[position] = (l_time, [])
+            self._bytes -= self._sizes[position]
+            self._sizes[position] = 0
         if what in slot[1] or len(slot[1]) >= PER_TIME_MAX or self._bytes + size > RING_BYTES_MAX:
             return False
         slot[1].append(what)
-        self._sizes[place] += size
+        self._sizes[position] += size
         self._bytes += size
         return True
 

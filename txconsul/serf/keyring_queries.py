@@ -54,7 +54,7 @@ def list_keys(ring: Keyring | None) -> KeyResponse:
 
 
 def shortened(response: KeyResponse, keys: int) -> KeyResponse:
-    """Truncate a list of keys so that it fits into an answer."""
+    """Truncate a list of keys so that it fits into a response."""
     total = len(response.keys or ())
     return KeyResponse(
         keys=(response.keys or ())[:keys],
@@ -66,10 +66,10 @@ def shortened(response: KeyResponse, keys: int) -> KeyResponse:
 
 class KeyResults:
     """
-    The combined answers of a pool's members to a key query.
+    The combined responses of a pool's members to a key query.
 
     @ivar members: the number of members.
-    @ivar responses: how many have answered.
+    @ivar responses: how many have responded.
     @ivar errors: how many failed.
     @ivar messages: the messages of members, by name.
     @ivar keys: on how many members each key is installed, base64.
@@ -85,7 +85,7 @@ class KeyResults:
         self.primary_keys: dict[str, int] = {}
 
     def add(self, sender: str, payload: bytes) -> None:
-        """Add a member's answer."""
+        """Add a member's response."""
         self.responses += 1
         try:
             response = read(KeyResponse, payload)

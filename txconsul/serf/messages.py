@@ -51,9 +51,9 @@ class Status(IntEnum):
 
 
 class QueryFlag(IntFlag):
-    """Flags of a query or of an answer."""
+    """Flags of a query or of a response."""
 
-    #: In a query: acknowledge it. In an answer: this is only the acknowledgement.
+    #: In a query: acknowledge it. In a response: this is only the acknowledgement.
     ACK = 1
     #: Do not send the query on.
     NO_BROADCAST = 2
@@ -130,9 +130,9 @@ class Query(Record, frozen=True):
     """
     A query to all members, or to those that pass its filters.
 
-    @ivar addr: with C{port}, the address for answers.
+    @ivar addr: with C{port}, the address for responses.
     @ivar id: a random number, to distinguish queries with the same time.
-    @ivar relay_factor: the number of members that relay a copy of each answer.
+    @ivar relay_factor: the number of members that relay a copy of each response.
     @ivar timeout: nanoseconds.
     """
 
@@ -151,7 +151,7 @@ class Query(Record, frozen=True):
 
 class QueryResponse(Record, frozen=True):
     """
-    A member's answer or acknowledgement.
+    A member's response or acknowledgement.
 
     @ivar from_: its name.
     """

@@ -101,7 +101,7 @@ class SerfNode:
         self.members = MemberStates(name, settings.intent_timeout)
         self.vivaldi = Vivaldi(rng=random) if settings.coordinates else None
         self.positions: dict[str, Position] = {}
-        self._questions = Queries(
+        self._queries = Queries(
             name,
             settings,
             random,
@@ -122,7 +122,7 @@ class SerfNode:
             later=self._alarms.set,
         )
         self._user_events = UserEventQueue(settings, self._emit)
-        self.queues = (self._intents.queue, self._questions.queue, self._user_events.queue)
+        self.queues = (self._intents.queue, self._queries.queue, self._user_events.queue)
         self._random = random
         self._refuse = refuse
         self._allows = allows
@@ -166,8 +166,8 @@ class SerfNode:
 
     def take_output(self) -> list[Event | swim.Output]:
         """Return the outputs since the last call, in order."""
-        taken, self._outputs = self._outputs, []
-        return taken
+        messages, self._outputs = self._outputs, []
+        return messages
 
     def receive(self, message: Message, sender: Address, now: float) -> None:
         """Handle one message of a packet."""
@@ -179,14 +179,14 @@ class SerfNode:
         """
         Handle a request over a stream.
 
-        @return: the answer, if there is one.
+        @return: the response, if there is one.
         """
-        answer = self.swim.serve(request, now)
+        response = self.swim.serve(request, now)
         self._handle_swim_outputs(now)
-        return answer
+        return response
 
     def answered(self, number: int, answer: StreamMessage | None, now: float) -> None:
-        """Handle the answer to a request of the SWIM node."""
+        """Handle the response to a request of the SWIM node."""
         self.swim.answered(number, answer, now)
         self._handle_swim_outputs(now)
 
@@ -209,12 +209,12 @@ class SerfNode:
 
     def l_times(self) -> tuple[int, int, int]:
         """The Lamport times of the member, event and query clocks."""
-        return self._intents.clock.time, self._user_events.seen.clock.time, self._questions.seen.clock.time
+        return self._intents.clock.time, self._user_events.seen.clock.time, self._queries.seen.clock.time
 
     def remember(self, l_time: int, event_l_time: int, query_l_time: int) -> None:
         """Continue with the clocks of an earlier run, so that old events are not reported again."""
         self._intents.clock.witness(l_time)
-        for seen, time in ((self._user_events.seen, event_l_time), (self._questions.seen, query_l_time)):
+        for seen, time in ((self._user_events.seen, event_l_time), (self._queries.seen, query_l_time)):
             seen.clock.witness(time)
             seen.minimum = time + 1
 
@@ -231,7 +231,7 @@ class SerfNode:
         return number
 
     def leave(self, now: float) -> None:
-        """Leave gracefully. L{Left} follows when the node may be stopped; until then it answers requests."""
+        """Leave gracefully. L{Left} follows when the node may be stopped; until then it responds to requests."""
         if self._leaving is not None:
             return
         self._leaving = GracefulLeave(
@@ -287,19 +287,19 @@ class SerfNode:
         @return: a key, which L{QueryAck}, L{QueryAnswer} and L{QueryEnded} contain.
         @raise TooLarge: the query is too long.
         """
-        key = self._questions.ask(name, payload, now, parameters)
+        key = self._queries.ask(name, payload, now, parameters)
         self.swim.schedule_gossip(now)
         self._handle_swim_outputs(now)
         return key
 
     def answer(self, key: tuple[int, int], payload: bytes, now: float) -> None:
         """
-        Answer a received query.
+        Respond to a received query.
 
-        @raise TooLarge: the answer is too long; the caller may send another one.
+        @raise TooLarge: the response is too long; the caller may send another one.
         @raise InvalidRequest: it was answered already, or has timed out.
         """
-        self._questions.answer(key, payload, now)
+        self._queries.answer(key, payload, now)
         self._handle_swim_outputs(now)
 
     def keys_kept(self, key: tuple[int, int], problem: str, now: float) -> None:
@@ -309,7 +309,7 @@ class SerfNode:
 
         @param problem: why saving failed; empty if it succeeded or was not necessary.
         """
-        self._questions.keys_kept(key, problem, now)
+        self._queries.keys_kept(key, problem, now)
         self._handle_swim_outputs(now)
 
     # ---- for the SWIM node's delegate ----
@@ -321,7 +321,7 @@ class SerfNode:
             events=self._user_events.ring(),
             l_time=self._intents.clock.time,
             left_members=tuple(self.members.left),
-            query_l_time=self._questions.seen.clock.time,
+            query_l_time=self._queries.seen.clock.time,
             status_l_times=self.members.l_times(),
         )
 
@@ -376,7 +376,7 @@ class SerfNode:
                         self._on_sent(output.token, now)
                     case swim.Conflict():
                         if output.known.name == self.name and self.settings.resolves_conflicts:
-                            self._questions.resolve_conflict(now)
+                            self._queries.resolve_conflict(now)
                         self._emit(output)
                     case _:
                         self._emit(output)
@@ -458,10 +458,10 @@ class SerfNode:
                 if self._user_events.receive(message):
                     self._pass_on(self._user_events.queue, raw)
             case Query():
-                if self._questions.receive_query(message, now):
-                    self._pass_on(self._questions.queue, raw)
+                if self._queries.receive_query(message, now):
+                    self._pass_on(self._queries.queue, raw)
             case QueryResponse():
-                self._questions.receive_response(message, now)
+                self._queries.receive_response(message, now)
             case _:
                 self._emit(swim.Problem(f"Ignored unexpected Serf message type={type(message).__name__}", True))
 
@@ -483,7 +483,7 @@ class SerfNode:
         for clock, time in (
             (self._intents.clock, state.l_time),
             (self._user_events.seen.clock, state.event_l_time),
-            (self._questions.seen.clock, state.query_l_time),
+            (self._queries.seen.clock, state.query_l_time),
         ):
             if time > 0:
                 clock.witness(time - 1)

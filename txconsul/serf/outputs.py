@@ -87,7 +87,7 @@ class QueryAnswer(NamedTuple):
 
 
 class QueryEnded(NamedTuple):
-    """A query has timed out: no more answers will follow."""
+    """A query has timed out: no more responses will follow."""
 
     key: tuple[int, int]
 

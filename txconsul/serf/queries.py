@@ -1,5 +1,5 @@
 """
-The queries of a Serf node: its own, received ones, and the internal ones that Serf answers itself.
+The queries of a Serf node: its own, received ones, and the internal ones that Serf handles itself.
 
 Source: docs/internals/wire/gossip.md, section 5.
 """
@@ -40,11 +40,11 @@ from txconsul.swim.outputs import Problem
 _INTERNAL = "_serf_"
 _PING = "_serf_ping"
 _CONFLICT = "_serf_conflict"
-#: The most received queries that wait for an answer. Beyond that, the oldest is dropped. Each lasts seconds.
+#: The most received queries that wait for a response. Beyond that, the oldest is dropped. Each lasts seconds.
 ASKED_MAX = 1024
 #: The error message for a failed save of the keyring is cut to this length, because it may contain a long path.
 PROBLEM_CHARACTERS_MAX = 200
-#: The bytes that time and id may add to an answer.
+#: The bytes that time and id may add to a response.
 _NUMBERS = 16
 
 
@@ -86,7 +86,7 @@ class Queries:
         self._send = send
         self._emit = emit
         self._later = later
-        self._asked: dict[tuple[int, int], tuple[Query, float]] = {}
+        self._received: dict[tuple[int, int], tuple[Query, float]] = {}
         self._running: dict[tuple[int, int], SentQuery] = {}
         self._votes: dict[tuple[int, int], list[bool]] = {}
 
@@ -102,7 +102,7 @@ class Queries:
         if timeout is None:
             timeout = default_timeout(self._settings.timing.gossip_interval, len(self._members))
         addr, port = self._home()
-        question = Query(
+        message = Query(
             addr=addr,
             filters=write_filters(parameters),
             flags=QueryFlag.ACK if parameters.wants_acks else 0,
@@ -115,44 +115,44 @@ class Queries:
             source_node=self._name,
             timeout=round(timeout * 1e9),
         )
-        raw = write(question)
+        raw = write(message)
         if len(raw) > self._settings.query_bytes_max:
             raise TooLarge(f"query exceeds limit of {self._settings.query_bytes_max} bytes")
-        key = (question.l_time, question.id)
+        key = (message.l_time, message.id)
         self._running[key] = SentQuery(key, now + timeout, max(1, len(self._members)))
         self._later(now + timeout, lambda later: self._end_query(key))
-        self.receive_query(question, now)
+        self.receive_query(message, now)
         self.queue.queue("", raw)
         return key
 
     def answer(self, key: tuple[int, int], payload: bytes, now: float) -> None:
         """
-        Answer a received query.
+        Respond to a received query.
 
-        @raise TooLarge: the answer is too long; the caller may send another one.
+        @raise TooLarge: the response is too long; the caller may send another one.
         @raise InvalidRequest: it was answered already, or has timed out.
         """
-        query = self._asked.get(key)
+        query = self._received.get(key)
         if query is None or query[1] < now:
             raise InvalidRequest("response is past the deadline, or was already given")
-        question = query[0]
-        response = QueryResponse(from_=self._name, id=question.id, l_time=question.l_time, payload=payload or None)
+        message = query[0]
+        response = QueryResponse(from_=self._name, id=message.id, l_time=message.l_time, payload=payload or None)
         most = self._settings.answer_bytes_max
         if len(write(response)) > most:
             raise TooLarge(f"response exceeds limit of {most} bytes")
-        del self._asked[key]
-        self._respond(question, response, now)
+        del self._received[key]
+        self._respond(message, response, now)
 
     def keys_kept(self, key: tuple[int, int], problem: str, now: float) -> None:
         """
-        Answer a query that changed the keyring, if it has not timed out.
+        Respond to a query that changed the keyring, if it has not timed out.
 
         @param problem: why the keyring was not saved; empty if it was.
         """
-        query = self._asked.get(key)
+        query = self._received.get(key)
         if query is not None and query[1] >= now:
             self.answer(key, write(KeyResponse(message=problem[:PROBLEM_CHARACTERS_MAX], result=not problem)), now)
-        self._asked.pop(key, None)
+        self._received.pop(key, None)
 
     def receive_query(self, question: Query, now: float) -> bool:
         """
@@ -188,9 +188,9 @@ class Queries:
         key = (question.l_time, question.id)
         payload = question.payload or b""
         deadline = now + question.timeout / 1e9
-        if len(self._asked) >= ASKED_MAX:
-            del self._asked[next(iter(self._asked))]
-        self._asked[key] = (question, deadline)
+        if len(self._received) >= ASKED_MAX:
+            del self._received[next(iter(self._received))]
+        self._received[key] = (question, deadline)
         if not question.name.startswith(_INTERNAL):
             self._emit(QueryReceived(key, question.name, payload, question.source_node, deadline))
             return
@@ -199,19 +199,19 @@ class Queries:
             if response.result:
                 self._emit(RingChanged(key))
                 return
-            answer: bytes | None = write(response)
+            response_payload: bytes | None = write(response)
         else:
-            answer = self._answer_internal(question.name, payload)
-        if answer is not None:
+            response_payload = self._internal_response(question.name, payload)
+        if response_payload is not None:
             try:
-                self.answer(key, answer, now)
+                self.answer(key, response_payload, now)
                 return
             except TooLarge as error:
                 self._emit(Problem(f"Cannot answer internal query name={question.name}: {error}", False))
-        del self._asked[key]
+        del self._received[key]
 
     def _respond(self, question: Query, response: QueryResponse, now: float) -> None:
-        """Send an answer to the node that sent the query, and copies through relays if requested."""
+        """Send a response to the node that sent the query, and copies through relays if requested."""
         to = (question.addr, question.port)
         if question.source_node == self._name and to == self._home():
             self.receive_response(response, now)
@@ -241,19 +241,19 @@ class Queries:
 
     # ---- internal queries ----
 
-    def _answer_internal(self, name: str, payload: bytes) -> bytes | None:
-        """The answer to an internal query, or None."""
+    def _internal_response(self, name: str, payload: bytes) -> bytes | None:
+        """The response to an internal query, or None."""
         if name == _CONFLICT:
-            asked = payload.decode("utf-8", "surrogateescape")
-            return None if asked == self._name else _conflict_answer(self._members.get(asked))
+            member_name = payload.decode("utf-8", "surrogateescape")
+            return None if member_name == self._name else _conflict_response(self._members.get(member_name))
         if name == LIST:
-            return self._fitting(list_keys(self._keyring))
+            return self._encode_truncated(list_keys(self._keyring))
         if name != _PING:
             self._emit(Problem(f"Ignored unknown internal query name={name}", False))
         return None
 
-    def _fitting(self, response: KeyResponse) -> bytes:
-        """Encode a list of keys, truncated so that it fits into an answer."""
+    def _encode_truncated(self, response: KeyResponse) -> bytes:
+        """Encode a list of keys, truncated so that it fits into a response."""
         whole, keep = response, len(response.keys or ())
         room = self._settings.answer_bytes_max
         while keep > 0 and len(write(QueryResponse(from_=self._name, payload=write(response)))) + _NUMBERS > room:
@@ -271,7 +271,7 @@ class Queries:
         self._votes[key] = []
 
     def _count_vote(self, key: tuple[int, int], response: QueryResponse) -> None:
-        """Count the answer of a member: whether it knows this node under the name."""
+        """Count the response of a member: whether it knows this node under the name."""
         try:
             known = read(ConflictResponse, response.payload or b"")
         except BadSerfMessage:
@@ -279,7 +279,7 @@ class Queries:
         self._votes[key].append((known.addr, known.port) == self._home())
 
 
-def _conflict_answer(member: Member | None) -> bytes:
+def _conflict_response(member: Member | None) -> bytes:
     """Encode the member that this node knows under a name; nil for none."""
     if member is None:
         return bytes([Kind.CONFLICT_RESPONSE]) + gomsgpack.pack(None)

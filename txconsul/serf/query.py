@@ -26,10 +26,10 @@ class QueryParameters(msgspec.Struct, frozen=True, kw_only=True):
     """
     The parameters of a query.
 
-    @ivar nodes: only these members answer; empty for all.
-    @ivar tags: only members whose tags match these patterns answer.
+    @ivar nodes: only these members respond; empty for all.
+    @ivar tags: only members whose tags match these patterns respond.
     @ivar wants_acks: whether members acknowledge the query at once.
-    @ivar relay_factor: the number of members that relay a copy of each answer.
+    @ivar relay_factor: the number of members that relay a copy of each response.
     @ivar timeout: seconds; None for the default.
     """
 
@@ -88,13 +88,13 @@ class SentQuery:
     """
     A running query of this node.
 
-    @ivar key: Lamport time and id, which the answers repeat.
+    @ivar key: Lamport time and id, which the responses repeat.
     """
 
     __slots__ = ("_acked", "_answered", "_most", "deadline", "key")
 
     def __init__(self, key: tuple[int, int], deadline: float, members: int) -> None:
-        """@param members: the highest possible number of answers."""
+        """@param members: the highest possible number of responses."""
         self.key = key
         self.deadline = deadline
         self._most = members
@@ -102,7 +102,7 @@ class SentQuery:
         self._answered: set[str] = set()
 
     def is_new(self, sender: str, *, ack: bool) -> bool:
-        """Whether this is the member's first ack or answer. Relays deliver duplicates."""
+        """Whether this is the member's first ack or response. Relays deliver duplicates."""
         senders = self._acked if ack else self._answered
         if sender in senders or len(senders) >= self._most:
             return False

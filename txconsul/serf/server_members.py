@@ -19,7 +19,7 @@ from txconsul.serf.messages import Status
 _NUMBER = re.compile(r"[+-]?[0-9]+")
 _VERSION = re.compile(r"([0-9]+)\.([0-9]+)\.([0-9]+)")
 _RELEASE = re.compile(r":txconsul-([0-9]+)\.([0-9]+)\.([0-9]+)")
-#: Longer texts cannot be 64-bit numbers.
+#: Longer strings cannot be 64-bit numbers.
 _DIGITS_MAX = 20
 _WORD = 1 << 63
 
@@ -77,7 +77,7 @@ def server_of(member: Member) -> ServerParts | None:
     if tags.get("role") != "consul":
         return None
     try:
-        grpc_ports = [_lenient(tags.get(name)) for name in ("grpc_port", "grpc_tls_port")]
+        grpc_ports = [_int_or_zero(tags.get(name)) for name in ("grpc_port", "grpc_tls_port")]
         if ("grpc_port" in tags or "grpc_tls_port" in tags) and max(grpc_ports) < 1:
             return None
         for name, value in tags.items():
@@ -125,7 +125,7 @@ def _number(text: str) -> int:
     return number
 
 
-def _lenient(text: str | None) -> int:
+def _int_or_zero(text: str | None) -> int:
     try:
         return _number(text or "")
     except ValueError:
@@ -142,10 +142,10 @@ def build_of(text: str) -> tuple[int, int, int]:
 
     @raise ValueError: there is none.
     """
-    found = _VERSION.search(text)
-    if found is None:
+    match = _VERSION.search(text)
+    if match is None:
         raise ValueError("no version")
-    return _three_numbers(found)
+    return _three_numbers(match)
 
 
 def release_of(text: str) -> tuple[int, int, int]:
@@ -155,8 +155,8 @@ def release_of(text: str) -> tuple[int, int, int]:
     >>> release_of("1.21.4:txconsul-0.2.0")
     (0, 2, 0)
     """
-    found = _RELEASE.search(text)
-    return (0, 0, 0) if found is None else _three_numbers(found)
+    match = _RELEASE.search(text)
+    return (0, 0, 0) if match is None else _three_numbers(match)
 
 
 def _three_numbers(found: re.Match[str]) -> tuple[int, int, int]:

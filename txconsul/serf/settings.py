@@ -13,7 +13,7 @@ from txconsul.swim.timing import Timing
 
 
 class TooLarge(InvalidRequest):
-    """An event, a query or an answer is too long."""
+    """An event, a query or a response is too long."""
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):

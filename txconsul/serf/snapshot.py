@@ -103,9 +103,9 @@ class Snapshot:
             address = _read_address(place)
             if not space or address is None:
                 return "no address"
-            self._members[_text(name)] = address
+            self._members[_decode(name)] = address
         elif line.startswith(_NOT_ALIVE):
-            self._members.pop(_text(line[len(_NOT_ALIVE) :]), None)
+            self._members.pop(_decode(line[len(_NOT_ALIVE) :]), None)
         elif line.startswith(_CLOCKS):
             name, _, digits = line.partition(b" ")
             time = _read_time(digits)
@@ -131,19 +131,19 @@ class Snapshot:
         if self._left:
             return b""
         if isinstance(event, UserEventReceived):
-            return self._grown(self._passed(_EVENT_CLOCK, event.l_time))
+            return self._count_bytes(self._advance_clock(_EVENT_CLOCK, event.l_time))
         name, known = event.member.name, self._members.get(event.member.name)
-        here = event.kind is EventKind.JOIN or (event.kind is EventKind.UPDATE and known is not None)
-        if here and _can_be_written(event.member):
+        is_alive = event.kind is EventKind.JOIN or (event.kind is EventKind.UPDATE and known is not None)
+        if is_alive and _can_be_written(event.member):
             address = _address(event.member)
             if address == known:
                 return b""
             self._members[name] = address
-            return self._grown(_alive(name, address))
+            return self._count_bytes(_alive_line(name, address))
         if known is None or event.kind is EventKind.UPDATE:
             return b""
         del self._members[name]
-        return self._grown(_NOT_ALIVE + _bytes(name) + b"\n")
+        return self._count_bytes(_NOT_ALIVE + _bytes(name) + b"\n")
 
     def tick(self, l_time: int, query_l_time: int) -> bytes:
         """
@@ -153,7 +153,7 @@ class Snapshot:
         """
         if self._left:
             return b""
-        return self._grown(self._passed(_CLOCK, l_time) + self._passed(_QUERY_CLOCK, query_l_time))
+        return self._count_bytes(self._advance_clock(_CLOCK, l_time) + self._advance_clock(_QUERY_CLOCK, query_l_time))
 
     def leave(self) -> bytes:
         """Record that this node leaves. It will not rejoin after a restart, unless C{rejoin_after_leave} is set."""
@@ -162,15 +162,15 @@ class Snapshot:
         self._left = True
         if not self._rejoins:
             self._members.clear()
-        return self._grown(_LEAVE + b"\n")
+        return self._count_bytes(_LEAVE + b"\n")
 
-    def _passed(self, clock: bytes, time: int) -> bytes:
+    def _advance_clock(self, clock: bytes, time: int) -> bytes:
         if not self._times[clock] < time < LTIME_MAX:
             return b""
         self._times[clock] = time
         return b"%s%d\n" % (clock, time)
 
-    def _grown(self, lines: bytes) -> bytes:
+    def _count_bytes(self, lines: bytes) -> bytes:
         self._size += len(lines)
         return lines
 
@@ -184,7 +184,7 @@ class Snapshot:
 
     def contents(self) -> bytes:
         """The whole compacted file. The caller must replace the file with it."""
-        lines = [_alive(name, address) for name, address in self._members.items()]
+        lines = [_alive_line(name, address) for name, address in self._members.items()]
         lines += [b"%s%d\n" % (clock, time) for clock, time in self._times.items()]
         if self._left:
             lines.append(_LEAVE + b"\n")
@@ -194,7 +194,7 @@ class Snapshot:
         return whole
 
 
-def _alive(name: str, address: Address) -> bytes:
+def _alive_line(name: str, address: Address) -> bytes:
     """The line of an alive member."""
     addr, port = address
     host = ip_address(addr)
@@ -235,7 +235,7 @@ def _read_time(digits: bytes) -> int | None:
     return time if time < LTIME_MAX else None
 
 
-def _text(data: bytes) -> str:
+def _decode(data: bytes) -> str:
     return data.decode("utf-8", "surrogateescape")
 
 

@@ -19,7 +19,7 @@ USER_BYTE = bytes([Kind.USER])
 
 
 class SwimDelegate(Delegate):
-    """Answers the requests of the SWIM node."""
+    """Handles the requests of the SWIM node."""
 
     def __init__(self, node: SerfNode) -> None:
         self._node = node

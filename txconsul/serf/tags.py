@@ -52,8 +52,8 @@ def read_tags(meta: bytes) -> Mapping[str, str]:
         return {}
     if type(tags) is not dict or not all(type(text) is bytes for pair in tags.items() for text in pair):
         raise BadSerfMessage("tags are not a map of strings")
-    return {_text(name): _text(value) for name, value in tags.items()}
+    return {_decode(name): _decode(value) for name, value in tags.items()}
 
 
-def _text(data: bytes) -> str:
+def _decode(data: bytes) -> str:
     return data.decode("utf-8", "surrogateescape")

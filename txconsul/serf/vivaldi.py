@@ -107,7 +107,7 @@ class Vivaldi:
         weight = position.error / max(position.error + other.error, ZERO_THRESHOLD)
         error = ERROR_WEIGHT * weight * wrong + position.error * (1.0 - ERROR_WEIGHT * weight)
         moved = replace(position, error=min(error, ERROR_MAX))
-        self.position = self._pushed(moved, MOVE_WEIGHT * weight * (seconds - estimated), other)
+        self.position = self._apply_force(moved, MOVE_WEIGHT * weight * (seconds - estimated), other)
 
     def _update_adjustment(self, other: Position, seconds: float) -> None:
         """Set the adjustment term from recent errors of the model; each of the two nodes takes half."""
@@ -121,9 +121,9 @@ class Vivaldi:
     def _apply_gravity(self) -> None:
         """Gravity: move a little towards the origin, more from farther away."""
         far = _seconds(distance(ORIGIN, self.position)) / GRAVITY_RHO
-        self.position = self._pushed(self.position, -far * far, ORIGIN)
+        self.position = self._apply_force(self.position, -far * far, ORIGIN)
 
-    def _pushed(self, position: Position, force: float, other: Position) -> Position:
+    def _apply_force(self, position: Position, force: float, other: Position) -> Position:
         """Move a coordinate C{force} seconds away from another."""
         unit, length = self._direction(position, other)
         vec = tuple([here + along * force for here, along in zip(position.vec or (), unit, strict=True)])

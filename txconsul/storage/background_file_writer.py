@@ -139,7 +139,7 @@ class Journal:
             self._call = None
         waiting, self._waiting = self._waiting, []
         pending, self._pending = b"".join(self._pending), []
-        began, is_whole = self._clock.seconds(), self._replaces_all
+        started_at, is_whole = self._clock.seconds(), self._replaces_all
         if is_whole:
             self._replaces_all = False
             work = self._worker.run(self._replace, self._whole())
@@ -150,10 +150,10 @@ class Journal:
                 done.callback("")
             return
         self._writing = True
-        work.addCallbacks(lambda _: self._succeed(is_whole, began), self._fail).addCallback(self._written, waiting)
+        work.addCallbacks(lambda _: self._succeed(is_whole, started_at), self._fail).addCallback(self._written, waiting)
 
-    def _succeed(self, is_whole: bool, began: float) -> str:
-        self._measured(is_whole, self._clock.seconds() - began)
+    def _succeed(self, is_whole: bool, started_at: float) -> str:
+        self._measured(is_whole, self._clock.seconds() - started_at)
         return ""
 
     def _fail(self, failure: Failure) -> str:

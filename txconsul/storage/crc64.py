@@ -67,8 +67,8 @@ class XZCRC64:
         if self._empty:
             return bytes(8)
         index_bytes = 4 * (int.from_bytes(end[-8:-4], "little") + 1)  # from the footer
-        place = len(end) - self._FOOTER_BYTES - index_bytes
-        return end[place - 8 : place][::-1]
+        position = len(end) - self._FOOTER_BYTES - index_bytes
+        return end[position - 8 : position][::-1]
 
 
 def _find() -> Callable[[bytes, int, int], int] | None:

@@ -77,18 +77,18 @@ class DataDirectory:
             fresh = self._make()
             self._take_lock(time.monotonic() + patience)
         except OSError as error:
-            raise DirectoryRefused(_unusable(self.path, error)) from None
+            raise DirectoryRefused(_unusable_message(self.path, error)) from None
         try:
             self._check_format(fresh)
             for part in (self.raft, self.snapshots, self.serf):
                 part.mkdir(mode=0o700, exist_ok=True)
                 if not os.access(part, os.R_OK | os.W_OK | os.X_OK):
-                    raise DirectoryRefused(_unusable(part, PermissionError(0, "Permission denied")))
+                    raise DirectoryRefused(_unusable_message(part, PermissionError(0, "Permission denied")))
             sync_directory(self.raft)
             sync_directory(self.path)
         except OSError as error:
             self.close()
-            raise DirectoryRefused(_unusable(self.path, error)) from None
+            raise DirectoryRefused(_unusable_message(self.path, error)) from None
         except BaseException:
             self.close()
             raise
@@ -211,5 +211,5 @@ def sync_directory(path: Path) -> None:
     Files().sync_directory(str(path))
 
 
-def _unusable(path: Path, error: OSError) -> str:
+def _unusable_message(path: Path, error: OSError) -> str:
     return f"data directory {path}: {error.strerror or error}; the user that runs txconsul must own it"

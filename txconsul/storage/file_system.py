@@ -160,7 +160,7 @@ class DiskErrors:
         self._is_lost = is_lost
 
     def __enter__(self) -> None:
-        """Begin the block."""
+        """Start the block."""
 
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
         if isinstance(error, OSError):

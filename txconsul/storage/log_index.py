@@ -161,8 +161,8 @@ class Tail:
 
     def slice(self, low: int, high: int) -> list[Entry]:
         """Return cached entries from C{low} up to, but not including, C{high}."""
-        begin = self._gone - self.first
-        return self._entries[low + begin : high + begin]
+        offset = self._gone - self.first
+        return self._entries[low + offset : high + offset]
 
     def truncate(self, index: int) -> None:
         """Remove all entries after C{index}."""

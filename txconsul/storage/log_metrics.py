@@ -23,7 +23,7 @@ class LogCounts(msgspec.Struct):
 
     @ivar log_appends: written batches.
     @ivar log_entries_read: entries that were read from the disk; the newest ones are also in memory.
-    @ivar head_truncations: deleted entries at the beginning of the log, which are in a snapshot; C{tail_truncations}:
+    @ivar head_truncations: deleted entries at the start of the log, which are in a snapshot; C{tail_truncations}:
         at its end, which conflicted with the leader's.
     @ivar stable_gets: how often term and vote were read; C{stable_sets}: written.
     @ivar last_segment_age_seconds: the time in which the last full segment was filled, since the start at most.

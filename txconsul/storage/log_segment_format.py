@@ -242,22 +242,22 @@ def decode_batch(data: bytes | memoryview, at: int, salt: bytes, offset: int) ->
     @raise Damaged: the batch is invalid.
     """
     header = decode_batch_header(data, at, salt, offset)
-    begin = at + BATCH_HEADER_BYTES
+    start = at + BATCH_HEADER_BYTES
     end = at + header.end - offset
     if end > len(data):
         raise Damaged("truncated")
-    if crc32(data[begin:end]) != header.payload_crc:
+    if crc32(data[start:end]) != header.payload_crc:
         raise Damaged("wrong checksum of a batch")
     count = header.entries
-    place = offset + BATCH_HEADER_BYTES + 4 * count
+    position = offset + BATCH_HEADER_BYTES + 4 * count
     if count == 1:  # a server with one writer has millions of these to read
-        offsets, shortest = [place], _CRC.unpack_from(data, begin)[0]
-        place += shortest
+        offsets, shortest = [position], _CRC.unpack_from(data, start)[0]
+        position += shortest
     else:
-        lengths = unpack_from(f"<{count}I", data, begin)
-        offsets = list(accumulate(lengths, initial=place))
-        place, shortest = offsets.pop(), min(lengths, default=_FRAME_BYTES)
-    if place != header.end or shortest < _FRAME_BYTES:
+        lengths = unpack_from(f"<{count}I", data, start)
+        offsets = list(accumulate(lengths, initial=position))
+        position, shortest = offsets.pop(), min(lengths, default=_FRAME_BYTES)
+    if position != header.end or shortest < _FRAME_BYTES:
         raise Damaged("the frames do not fill the batch")
     terms = None
     if header.entries and not header.term:
@@ -275,27 +275,27 @@ def decode_frame(data: bytes | memoryview, at: int, index: int) -> Entry:
     """
     if len(data) - at < _FRAME_BYTES:
         raise Damaged("truncated")
-    size, found, term, kind, flags, when = _FRAME.unpack_from(data, at)
-    begin = at + _FRAME.size
-    end = begin + size
+    size, stored_index, term, kind, flags, when = _FRAME.unpack_from(data, at)
+    start = at + _FRAME.size
+    end = start + size
     if end + _CRC.size > len(data):
         raise Damaged("truncated")
     if crc32(data[at:end]) != _CRC.unpack_from(data, end)[0]:
         raise Damaged("wrong checksum of an entry")
-    if found != index:
-        raise Damaged(f"found entry {found} instead of {index}")
+    if stored_index != index:
+        raise Damaged(f"found entry {stored_index} instead of {index}")
     extensions: bytes | None = None
     if flags & _HAS_EXTRA:
         if size < _EXTRA.size:
             raise Damaged("truncated extensions")
-        given, time_bytes = _EXTRA.unpack_from(data, begin)
-        begin += _EXTRA.size
-        if begin + max(given - 1, 0) + time_bytes > end:
+        given, time_bytes = _EXTRA.unpack_from(data, start)
+        start += _EXTRA.size
+        if start + max(given - 1, 0) + time_bytes > end:
             raise Damaged("truncated extensions")
         if given:
-            extensions = bytes(data[begin : begin + given - 1])
-            begin += given - 1
-        when = bytes(data[begin : begin + time_bytes])
-        begin += time_bytes
-    body: bytes | None = None if flags & _NO_DATA else bytes(data[begin:end])
-    return Entry(index=found, term=term, type=kind, data=body, extensions=extensions, appended_at=when)
+            extensions = bytes(data[start : start + given - 1])
+            start += given - 1
+        when = bytes(data[start : start + time_bytes])
+        start += time_bytes
+    body: bytes | None = None if flags & _NO_DATA else bytes(data[start:end])
+    return Entry(index=stored_index, term=term, type=kind, data=body, extensions=extensions, appended_at=when)

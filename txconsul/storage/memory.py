@@ -90,10 +90,10 @@ class MemoryDisk:
         self.generation += 1
         changes, self.unsynced = self.unsynced, []
         if rng is not None and changes:
-            kept = rng.randrange(len(changes) + 1)
-            self._write(changes[:kept])
-            if kept < len(changes) and changes[kept][0] == "append":
-                entries = changes[kept][1]
+            surviving_count = rng.randrange(len(changes) + 1)
+            self._write(changes[:surviving_count])
+            if surviving_count < len(changes) and changes[surviving_count][0] == "append":
+                entries = changes[surviving_count][1]
                 self._write([("append", entries[: rng.randrange(len(entries) + 1)])])
 
     def _write(self, changes: Sequence[_Change]) -> None:
@@ -162,21 +162,21 @@ class MemoryLogStore:
         return done
 
     def entry(self, index: int) -> Entry:
-        place = index - self._log.base - 1
-        if place < 0 or place >= len(self._log.entries):
+        position = index - self._log.base - 1
+        if position < 0 or position >= len(self._log.entries):
             raise KeyError(index)
-        return self._log.entries[place]
+        return self._log.entries[position]
 
     def entries(self, low: int, high: int, bytes_max: int) -> list[Entry]:
-        found = [self.entry(low)]
-        room = bytes_max - len(found[0].data or b"")
+        entries = [self.entry(low)]
+        room = bytes_max - len(entries[0].data or b"")
         for index in range(low + 1, min(high, self.last + 1)):
             entry = self.entry(index)
             room -= len(entry.data or b"")
             if room < 0:
                 break
-            found.append(entry)
-        return found
+            entries.append(entry)
+        return entries
 
     def term(self, index: int) -> int:
         return self.entry(index).term

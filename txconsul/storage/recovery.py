@@ -73,11 +73,11 @@ def read_newest(files: Files, directory: str) -> Newest | None:
             text = files.read(descriptor, _NOTE_BYTES_MAX, 0)
     except FileNotFoundError:
         return None
-    found = _NOTE.fullmatch(text)
-    if found is None:
+    match = _NOTE.fullmatch(text)
+    if match is None:
         _log.warn("{path} is damaged, and is written again: {text!r}", path=path, text=text)
         return None
-    return Newest(int(found[1]), int(found[2]))
+    return Newest(int(match[1]), int(match[2]))
 
 
 def write_newest(files: Files, directory: str, newest: Newest) -> None:
@@ -144,11 +144,11 @@ class _Recovery:
         data, header = b"", None
         if sequences:
             data, header = self._load(sequences[0])
-        for place, sequence in enumerate(sequences):
+        for position, sequence in enumerate(sequences):
             assert header is not None
             following: tuple[bytes, SegmentHeader] | None = None
-            if place + 1 < len(sequences):
-                if sequences[place + 1] != sequence + 1:
+            if position + 1 < len(sequences):
+                if sequences[position + 1] != sequence + 1:
                     raise Corrupt(f"{self._path(sequence + 1)}: this segment of the log is missing")
                 following = self._load(sequence + 1)
             if noted is not None and sequence == noted.sequence and len(data) < noted.size:
@@ -167,13 +167,13 @@ class _Recovery:
         return os.path.join(self._directory, segment_name(sequence))
 
     def _sequences(self) -> list[int]:
-        found = []
+        sequences = []
         for name in self._files.list(self._directory):
             if name.endswith(NEW_SUFFIX) and _NAME.fullmatch(name.removesuffix(NEW_SUFFIX)):
                 self._files.unlink(os.path.join(self._directory, name))
             elif match := _NAME.fullmatch(name):
-                found.append(int(match[1]))
-        return sorted(found)
+                sequences.append(int(match[1]))
+        return sorted(sequences)
 
     def _load(self, sequence: int) -> tuple[bytes, SegmentHeader]:
         path = self._path(sequence)
@@ -243,14 +243,16 @@ class _Recovery:
         torn = data[at:].rstrip(b"\0")
         if not torn:
             return
-        place = data.find(BATCH_MAGIC, at + 1)
-        while place >= 0:
+        position = data.find(BATCH_MAGIC, at + 1)
+        while position >= 0:
             try:
-                later = decode_batch_header(data, place, salt, place)
+                later = decode_batch_header(data, position, salt, position)
             except Damaged:
-                place = data.find(BATCH_MAGIC, place + 1)
+                position = data.find(BATCH_MAGIC, position + 1)
                 continue
-            raise Corrupt(f"{path}: damaged at offset {at} ({reason}), before batch {later.number} at offset {place}")
+            raise Corrupt(
+                f"{path}: damaged at offset {at} ({reason}), before batch {later.number} at offset {position}"
+            )
         self._note = f"{path}: cut {len(torn)} bytes of an unfinished write at offset {at} ({reason})"
         with opened(self._files, path, os.O_RDWR) as descriptor:
             write_all(self._files, descriptor, bytes(len(torn)), at)

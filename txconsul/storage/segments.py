@@ -112,13 +112,13 @@ class SegmentLog:
         self._seconds = seconds
         self._segment_since = seconds()
         self._counts = counts or LogCounts()
-        found = recover(self._files, directory)
-        self._index: LogIndex = found.log
-        self._terms = found.terms
-        self._number = found.number
-        self.note = found.note
-        if found.note is not None:
-            self.log.warn("{note}", note=found.note)
+        recovered = recover(self._files, directory)
+        self._index: LogIndex = recovered.log
+        self._terms = recovered.terms
+        self._number = recovered.number
+        self.note = recovered.note
+        if recovered.note is not None:
+            self.log.warn("{note}", note=recovered.note)
         self._tail = Tail(tail_bytes_max)
         self.last = self._index.last
         self.first = next((segment.first for segment in self._index.segments if segment.offsets), 0)
@@ -169,32 +169,32 @@ class SegmentLog:
             self._terms.add(entry.index, entry.term)
 
     def entry(self, index: int) -> Entry:
-        self._check_kept(index)
+        self._check_in_log(index)
         if index >= self._tail.first:
             return self._tail.get(index)
-        return self._stored(index, index + 1, 0)[0]
+        return self._read_stored(index, index + 1, 0)[0]
 
     def entries(self, low: int, high: int, bytes_max: int) -> list[Entry]:
-        self._check_kept(low)
+        self._check_in_log(low)
         high = min(high, self.last + 1)
-        found: list[Entry] = []
+        entries: list[Entry] = []
         room = bytes_max
         while low < high:
             if low >= self._tail.first:
                 more = self._tail.slice(low, min(high, low + _SLICE_ENTRIES_MAX))
             else:
-                more = self._stored(low, min(high, self._tail.first), room)
+                more = self._read_stored(low, min(high, self._tail.first), room)
             for entry in more:
                 room -= len(entry.data or b"")
-                if room < 0 and found:
-                    return found
-                found.append(entry)
+                if room < 0 and entries:
+                    return entries
+                entries.append(entry)
             low += len(more)
-        return found
+        return entries
 
     def term(self, index: int) -> int:
         """See L{ILogStore.term}. This never reads from the disk."""
-        self._check_kept(index)
+        self._check_in_log(index)
         return self._terms.term(index)
 
     def truncate_after(self, index: int) -> None:
@@ -206,7 +206,7 @@ class SegmentLog:
             self._drop_pending(index - self._pending_first + 1)
         else:
             self._drop_pending(0)
-            self._cut = _both(self._cut, Cut(max(index, 0), index < self.first))
+            self._cut = _merge_cuts(self._cut, Cut(max(index, 0), index < self.first))
         self._forget_after(index)
 
     def reset(self, index: int) -> None:
@@ -228,7 +228,7 @@ class SegmentLog:
         if self._closing is not None:
             raise DiskFailed(f"the log in {self._directory} was closed")
 
-    def _check_kept(self, index: int) -> None:
+    def _check_in_log(self, index: int) -> None:
         if not self.last or not self.first <= index <= self.last:
             raise KeyError(index)
 
@@ -356,7 +356,7 @@ class SegmentLog:
         self._waiters = []
         if isinstance(failure.value, DiskFull):
             self._drop_pending(0)
-            self._cut = _both(flight.cut, self._cut)
+            self._cut = _merge_cuts(flight.cut, self._cut)
             durable = self._still_durable()
             self._forget_after(durable)
         else:
@@ -447,33 +447,33 @@ class SegmentLog:
 
     # ---- reading ----
 
-    def _stored(self, low: int, high: int, bytes_max: int) -> list[Entry]:
+    def _read_stored(self, low: int, high: int, bytes_max: int) -> list[Entry]:
         """Read entries from C{low} on from one segment: at least one, then up to about C{bytes_max}, below C{high}."""
         segment = self._index.find(low)
         if self._reading is None or self._reading[0] is not segment:
             self._stop_reading()
             self._reading = segment, self._files.open(segment.path, os.O_RDONLY)
         descriptor = self._reading[1]
-        offsets, place = segment.offsets, low - segment.first
-        begin = offsets[place]
-        limit = begin + min(bytes_max, _READ_BYTES_MAX)
-        stop = place + 1
+        offsets, position = segment.offsets, low - segment.first
+        start = offsets[position]
+        limit = start + min(bytes_max, _READ_BYTES_MAX)
+        stop = position + 1
         most = min(high - segment.first, len(offsets))
         while stop < most and offsets[stop] < limit:
             stop += 1
         end = offsets[stop] if stop < len(offsets) else segment.end
         with DiskErrors(segment.path):
-            data = self._files.read(descriptor, end - begin, begin)
-        self._counts.log_entries_read += stop - place
+            data = self._files.read(descriptor, end - start, start)
+        self._counts.log_entries_read += stop - position
         self._counts.log_entry_bytes_read += len(data)
-        found = []
+        entries = []
         for index in range(low, segment.first + stop):
-            at = offsets[index - segment.first] - begin
+            at = offsets[index - segment.first] - start
             try:
-                found.append(decode_frame(data, at, index))
+                entries.append(decode_frame(data, at, index))
             except Damaged as error:
-                raise Corrupt(f"{segment.path}: damaged at offset {at + begin}: {error}") from None
-        return found
+                raise Corrupt(f"{segment.path}: damaged at offset {at + start}: {error}") from None
+        return entries
 
     def _stop_reading(self) -> None:
         if self._reading is not None:
@@ -481,7 +481,7 @@ class SegmentLog:
             self._reading = None
 
 
-def _both(older: Cut | None, newer: Cut | None) -> Cut | None:
+def _merge_cuts(older: Cut | None, newer: Cut | None) -> Cut | None:
     """Combine two cuts without entries between them."""
     if older is None or newer is None:
         return older or newer

@@ -51,7 +51,7 @@ def write_archive(meta: SnapshotMeta, state: BinaryIO, modified: int) -> Iterato
     """
     packer = zlib.compressobj(COMPRESSION_LEVEL, zlib.DEFLATED, _GZIP)
     line = encode_meta(msgspec.structs.replace(meta, crc=None))
-    yield packer.compress(_member(META_NAME, len(line), modified) + _filled(line))
+    yield packer.compress(_member(META_NAME, len(line), modified) + _pad_to_block(line))
     digest, size = hashlib.sha256(), 0
     yield packer.compress(_member(STATE_NAME, meta.size, modified))
     while piece := state.read(_PIECE_BYTES):
@@ -62,7 +62,7 @@ def write_archive(meta: SnapshotMeta, state: BinaryIO, modified: int) -> Iterato
     if size != meta.size:
         raise Corrupt(f"{STATE_NAME} has {size} bytes, {META_NAME} says {meta.size}")
     sums = f"{hashlib.sha256(line).hexdigest()}  {META_NAME}\n{digest.hexdigest()}  {STATE_NAME}\n".encode()
-    end = bytes(-size % _BLOCK) + _member(SUMS_NAME, len(sums), modified) + _filled(sums) + bytes(2 * _BLOCK)
+    end = bytes(-size % _BLOCK) + _member(SUMS_NAME, len(sums), modified) + _pad_to_block(sums) + bytes(2 * _BLOCK)
     yield packer.compress(end) + packer.flush()
 
 
@@ -72,7 +72,7 @@ def _member(name: str, size: int, modified: int) -> bytes:
     return info.tobuf(tarfile.GNU_FORMAT)  # differs from ustar only above 8 GiB
 
 
-def _filled(data: bytes) -> bytes:
+def _pad_to_block(data: bytes) -> bytes:
     return data + bytes(-len(data) % _BLOCK)
 
 

@@ -333,11 +333,11 @@ class SnapshotStore:
 
     def _ids(self) -> Sequence[str]:
         """The ids of complete snapshots, newest first: by term, index, time."""
-        found = []
+        snapshots = []
         for name in self.files.list(self.directory):
             if (match := _ID.fullmatch(name)) and self.files.is_directory(os.path.join(self.directory, name)):
-                found.append((int(match[1]), int(match[2]), int(match[3]), name))
-        return [name for *_, name in sorted(found, reverse=True)]
+                snapshots.append((int(match[1]), int(match[2]), int(match[3]), name))
+        return [name for *_, name in sorted(snapshots, reverse=True)]
 
     def _meta(self, id: str) -> SnapshotMeta:
         path = os.path.join(self.directory, id, META_NAME)

@@ -183,24 +183,24 @@ class StableStore:
         files = self._files
         with DiskErrors(self._path), opened(files, self._path, os.O_RDWR) as descriptor:
             for offset in (0, COPY_BYTES):
-                with self._noting():
+                with self._tracking_errors():
                     write_all(files, descriptor, copy, offset)
-                with self._noting(is_lost=True):
+                with self._tracking_errors(is_lost=True):
                     files.sync_data(descriptor)
 
     def _create(self, copy: bytes) -> None:
         """Create the file with both copies. It gets its final name when it is durable."""
         files, new = self._files, self._path + ".new"
-        with self._noting(), opened(files, new, os.O_RDWR | os.O_CREAT | os.O_TRUNC) as descriptor:
+        with self._tracking_errors(), opened(files, new, os.O_RDWR | os.O_CREAT | os.O_TRUNC) as descriptor:
             write_all(files, descriptor, copy * 2, 0)
             files.sync(descriptor)
-        with self._noting(is_lost=True):
+        with self._tracking_errors(is_lost=True):
             files.rename(new, self._path)
             files.sync_directory(os.path.dirname(self._path) or ".")
         self._exists = True
 
     @contextmanager
-    def _noting(self, *, is_lost: bool = False) -> Iterator[None]:
+    def _tracking_errors(self, *, is_lost: bool = False) -> Iterator[None]:
         """Convert errors as L{DiskErrors} does. After a failure of the disk, nothing more is written."""
         try:
             with DiskErrors(self._path, is_lost=is_lost):

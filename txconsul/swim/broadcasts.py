@@ -63,19 +63,19 @@ class Broadcasts:
         @param room: how many bytes are free.
         @param limit: the transmissions per message, see L{txconsul.swim.timing.transmit_limit}.
         """
-        taken: list[bytes] = []
+        messages: list[bytes] = []
         moved: list[tuple[int, list[_Entry]]] = []
         for sent in sorted(self._tiers):
             tier, again = self._tiers[sent], []
             while tier and room > overhead:
                 if tier[-1].size <= room - overhead:
                     entry = tier.pop()
-                elif found := bisect_left(tier, (room - overhead + 1,)):
-                    entry = tier.pop(found - 1)
+                elif position := bisect_left(tier, (room - overhead + 1,)):
+                    entry = tier.pop(position - 1)
                 else:
                     break
                 room -= overhead + entry.size
-                taken.append(entry.message)
+                messages.append(entry.message)
                 again.append(entry)
             if not tier:
                 del self._tiers[sent]
@@ -90,7 +90,7 @@ class Broadcasts:
                 self._waiting -= len(again)
                 for entry in again:
                     self._finish(entry)
-        return taken
+        return messages
 
     def prune(self, most: int) -> None:
         """Drop all but C{most} messages, first those sent most often, and of these the oldest."""

@@ -122,11 +122,11 @@ class Keyring:
                 plain = cipher.decrypt(nonce, rest, associated)
             except InvalidTag:
                 continue
-            return _unpadded(plain) if version == _PADDED_VERSION else plain
+            return _remove_padding(plain) if version == _PADDED_VERSION else plain
         raise NotDecrypted("no installed keys could decrypt the message")
 
 
-def _unpadded(plain: bytes) -> bytes:
+def _remove_padding(plain: bytes) -> bytes:
     """
     Remove PKCS#7 padding (RFC 5652, 6.3).
 

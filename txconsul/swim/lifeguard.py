@@ -1,7 +1,7 @@
 """
 Lifeguard: a member's own health, and how long another one stays suspect before it is declared dead.
 
-A member that misses expected answers first suspects itself, and gives the others more time. The timeout of a suspicion
+A member that misses expected responses first suspects itself, and gives others more time. The timeout of a suspicion
 starts long, and each independent confirmation from another member shortens it. So one slow member alone cannot have
 others declared dead quickly. Source: Lifeguard, section IV; docs/internals/wire/gossip.md, section 4.
 """

@@ -88,7 +88,7 @@ class Base:
 
     def __init__(self, members: Sequence[Member] = ()) -> None:
         self.members = tuple(members)
-        self.places = {member.name: place for place, member in enumerate(self.members)}
+        self.places = {member.name: position for position, member in enumerate(self.members)}
 
 
 _EMPTY = Base()
@@ -112,8 +112,8 @@ class MemberTable:
         return self.places - self._forgotten
 
     def __iter__(self) -> Iterator[Member]:
-        for place in range(self.places):
-            member = self.at(place)
+        for position in range(self.places):
+            member = self.at(position)
             if member is not None:
                 yield member
 
@@ -121,8 +121,8 @@ class MemberTable:
         """The member with this name, or None."""
         if name in self._own:
             return self._own[name]
-        place = self._base.places.get(name)
-        return None if place is None else self._base.members[place]
+        position = self._base.places.get(name)
+        return None if position is None else self._base.members[position]
 
     def at(self, place: int) -> Member | None:
         """The member at a place, or None if it is free. Places change when members are forgotten."""

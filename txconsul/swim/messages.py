@@ -61,8 +61,8 @@ class Ping(Record, frozen=True):
     """
     Tests whether a member is alive (SWIM 4.1).
 
-    @ivar node: the member's name. A member with another name at this address does not answer.
-    @ivar source_addr: 4 or 16 bytes; with C{source_port} the address for the answer. Empty: the sender's address.
+    @ivar node: the member's name. A member with another name at this address does not respond.
+    @ivar source_addr: 4 or 16 bytes; with C{source_port} the address for the response. Empty: the sender's address.
     """
 
     node: str = ""
@@ -76,7 +76,7 @@ class IndirectPing(Record, frozen=True):
     """
     Requests another member to ping the target (SWIM 4.1, ping-req).
 
-    @ivar nack: whether to send a nack if the target does not answer in time (Lifeguard's local health awareness).
+    @ivar nack: whether to send a nack if the target does not respond in time (Lifeguard's local health awareness).
     @ivar target: the target's address, 4 or 16 bytes.
     """
 
@@ -92,7 +92,7 @@ class IndirectPing(Record, frozen=True):
 
 class Ack(Record, frozen=True):
     """
-    The answer to a ping.
+    The response to a ping.
 
     @ivar payload: from the layer above: the member's network coordinate.
     """
@@ -102,14 +102,14 @@ class Ack(Record, frozen=True):
 
 
 class Nack(Record, frozen=True):
-    """Reports that the target of an indirect ping did not answer, but the request arrived in time (Lifeguard)."""
+    """Reports that the target of an indirect ping did not respond, but the request arrived in time (Lifeguard)."""
 
     seq_no: int = 0
 
 
 class Suspect(Record, frozen=True):
     """
-    Reports that a member did not answer (SWIM 4.2).
+    Reports that a member did not respond (SWIM 4.2).
 
     @ivar from_: the reporting member.
     @ivar incarnation: the incarnation of the suspected member.
@@ -274,9 +274,9 @@ _LARGEST = {
     "user_state_len": _INT64_MAX,
     "user_msg_len": _INT64_MAX,
 }
-#: The valid lengths of an address: IPv4 or IPv6. A source may be empty: then the answer goes to the sender's address.
+#: The valid lengths of an address: IPv4 or IPv6. A source may be empty: then the response goes to the sender's address.
 _ADDRESS_BYTES = {"addr": (4, 16), "target": (4, 16), "source_addr": (0, 4, 16)}
-#: The length limits of texts and bytes that are stored and sent to others. Together they fit into a packet.
+#: The length limits of strings and bytes that are stored and sent to others. Together they fit into a packet.
 _LONGEST = {
     "node": NAME_CHARACTERS_MAX,
     "from_": NAME_CHARACTERS_MAX,

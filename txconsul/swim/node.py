@@ -111,7 +111,7 @@ class SwimNode:
         self._gossip_phase = now
         self._gossip_is_set = False
         if self.members.get(name) is None:
-            me = Member(name, address[0], address[1], _checked(meta), vsn, 0, State.ALIVE, now)
+            me = Member(name, address[0], address[1], _validate_meta(meta), vsn, 0, State.ALIVE, now)
             self.membership.introduce(me, now)
         self._start(now)
 
@@ -132,8 +132,8 @@ class SwimNode:
         if finished:
             self._outputs += [Sent(token) for token in finished]
             finished.clear()
-        taken, self._outputs = self._outputs, []
-        return taken
+        messages, self._outputs = self._outputs, []
+        return messages
 
     @property
     def has_output(self) -> bool:
@@ -186,7 +186,7 @@ class SwimNode:
 
         @raise ValueError: it is too long.
         """
-        self.membership.introduce(replace(self.me, meta=_checked(meta)), now)
+        self.membership.introduce(replace(self.me, meta=_validate_meta(meta)), now)
         self.schedule_gossip(now)
 
     def leave(self, now: float, token: object) -> None:
@@ -247,21 +247,21 @@ class SwimNode:
         """
         Handle a request over an incoming stream.
 
-        @return: the answer to send, if there is one. The stream is closed afterwards.
+        @return: the response to send, if there is one. The stream is closed afterwards.
         """
-        answer: StreamMessage | None = None
+        response: StreamMessage | None = None
         match request:
             case PushPull():
-                # The answer has the state before the merge. If the merge is refused, only this node's log shows it.
+                # The response has the state before the merge. If the merge is refused, only this node's log shows it.
                 if len(self._merges) < MERGES_MAX:
-                    answer = PushPull(request.join, self._states(), self.delegate.local_state(request.join))
+                    response = PushPull(request.join, self._states(), self.delegate.local_state(request.join))
                     self._start_merge(request, None, now)
                 else:
-                    answer = ErrorMessage(error="too many pending push/pull requests")
-                    self.emit(Problem(f"Push/pull failed: {answer.error}", True))
+                    response = ErrorMessage(error="too many pending push/pull requests")
+                    self.emit(Problem(f"Push/pull failed: {response.error}", True))
             case Ping():
                 if request.node in ("", self.name):
-                    answer = Ack(seq_no=request.seq_no)
+                    response = Ack(seq_no=request.seq_no)
                 else:
                     self.emit(Problem(f"Ignored a stream ping for another node={request.node}", False))
             case User():
@@ -269,10 +269,10 @@ class SwimNode:
             case _:
                 self.emit(Problem(f"Ignored an unexpected message over a stream: {request}", True))
         self.schedule_gossip(now)
-        return answer
+        return response
 
     def answered(self, number: int, answer: StreamMessage | None, now: float) -> None:
-        """Handle the answer to a L{Request}. It is None when a request without an answer was sent."""
+        """Handle the response to a L{Request}. It is None when a request without a response was sent."""
         if number in self._exchanges:
             to, join = self._exchanges.pop(number)
             if type(answer) is PushPull:
@@ -286,7 +286,7 @@ class SwimNode:
         self.schedule_gossip(now)
 
     def failed(self, number: int, reason: str, now: float) -> None:
-        """A L{Request} failed: no connection, no answer in time, or an invalid answer."""
+        """A L{Request} failed: no connection, no response in time, or an invalid response."""
         self._prober.answered(number, None)
         if number in self._exchanges:
             to, _ = self._exchanges.pop(number)
@@ -367,14 +367,14 @@ class SwimNode:
     def _take(self, room: int) -> list[bytes]:
         """Return broadcasts that fit into C{room} bytes: membership messages first, then those of the layer above."""
         broadcasts = self.membership.broadcasts
-        taken: list[bytes] = []
+        messages: list[bytes] = []
         if len(broadcasts):
             limit = transmit_limit(self.timing.retransmit_mult, len(self.members))
-            taken = broadcasts.take(_PART_BYTES, room, limit)
-            room -= sum([_PART_BYTES + len(message) for message in taken])
+            messages = broadcasts.take(_PART_BYTES, room, limit)
+            room -= sum([_PART_BYTES + len(message) for message in messages])
         if self.delegate.has_broadcasts():
-            taken += self.delegate.broadcasts(_PART_BYTES, room)
-        return taken
+            messages += self.delegate.broadcasts(_PART_BYTES, room)
+        return messages
 
     def request(self, to: Address, message: StreamMessage, deadline: float, *, wants_answer: bool = True) -> int:
         """
@@ -397,7 +397,7 @@ class SwimNode:
         Return up to C{count} different random members that suit. A small pool is searched completely, a large one only
         at enough random places.
         """
-        places, random, found = self.members.places, self.random, dict[str, Member]()
+        places, random, chosen = self.members.places, self.random, dict[str, Member]()
         if places < count * _TRIES:
             order = random.sample(range(places), places)
         else:
@@ -407,13 +407,13 @@ class SwimNode:
             for place in order:
                 member = self.members.at(place)
                 if member is not None and suits(member):
-                    found[member.name] = member
-                    if len(found) == count:
-                        return list(found.values())
+                    chosen[member.name] = member
+                    if len(chosen) == count:
+                        return list(chosen.values())
             tried += len(order)
-            missing = count - len(found) if places >= count * _TRIES and tried < _TRIES * places else 0
+            missing = count - len(chosen) if places >= count * _TRIES and tried < _TRIES * places else 0
             order = [int(random.random() * places) for _ in range(missing)]
-        return list(found.values())
+        return list(chosen.values())
 
     def _start(self, now: float) -> None:
         """Start the periodic timers, each after a random part of its interval, so that not all nodes act at once."""
@@ -429,7 +429,7 @@ class SwimNode:
         self.alarms.set(now + interval, self._push_pull)
 
 
-def _checked(meta: bytes) -> bytes:
+def _validate_meta(meta: bytes) -> bytes:
     if len(meta) > META_BYTES_MAX:
         raise ValueError(f"member metadata has {len(meta)} bytes, the limit is {META_BYTES_MAX}")
     return meta

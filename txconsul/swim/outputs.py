@@ -36,7 +36,7 @@ class Send(NamedTuple):
 
 class Request(NamedTuple):
     """
-    Open a stream, send the message, and pass the answer back with C{number}: L{answered} or L{failed}.
+    Open a stream, send the message, and pass the response back with C{number}: L{answered} or L{failed}.
 
     @ivar deadline: when to give up.
     @ivar wants_answer: False for a user message, which is done once it is sent.
@@ -87,7 +87,7 @@ class UserState(NamedTuple):
 
 class Ponged(NamedTuple):
     """
-    A probed member answered directly.
+    A probed member responded directly.
 
     @ivar payload: from the layer above.
     """

@@ -244,14 +244,14 @@ def _unpack(data: bytes, opened: Opened, depth: int, room: int) -> int:
 def parts(data: bytes, damage: list[str]) -> list[bytes]:
     """The complete parts of a compound. Truncated ones are reported in C{damage}."""
     count = data[1] if len(data) > 1 else 0
-    begin = 2 + 2 * count
-    if len(data) < max(begin, 2):
+    start = 2 + 2 * count
+    if len(data) < max(start, 2):
         raise BadGossip("truncated compound message")
     whole = []
     for number, size in enumerate(unpack_from(f">{count}H", data, 2)):
-        if begin + size > len(data):
+        if start + size > len(data):
             damage.append(f"truncated compound message: {count - number} parts are missing")
             break
-        whole.append(data[begin : begin + size])
-        begin += size
+        whole.append(data[start : start + size])
+        start += size
     return whole

@@ -1,5 +1,5 @@
 """
-Probes: a SWIM node pings one member after the other, answers pings, and sends indirect pings for others.
+Probes: a SWIM node pings one member after the other, responds to pings, and sends indirect pings for others.
 
 Sources: SWIM sections 4.1 and 4.3; Lifeguard, section IV-A; docs/internals/wire/gossip.md, section 4.
 """
@@ -39,9 +39,9 @@ class Probe(msgspec.Struct, eq=False):
     @ivar number: the sequence number, which the ack repeats.
     @ivar sent: when the ping was sent.
     @ivar deadline: when the whole probe ends.
-    @ivar is_direct: whether the direct ping has not timed out yet. Only a direct answer gives a round-trip time.
+    @ivar is_direct: whether the direct ping has not timed out yet. Only a direct response gives a round-trip time.
     @ivar nacks_wanted: how many helpers support nacks.
-    @ivar by_stream: whether the member answered over a stream. This does not end the probe, because packets should
+    @ivar by_stream: whether the member responded over a stream. This does not end the probe, because packets should
         work.
     """
 
@@ -76,7 +76,7 @@ class Prober:
     """
     The probes of one node.
 
-    @ivar unanswered: members by name whose last direct pings got no answer in time, with the number of these pings.
+    @ivar unanswered: members by name whose last direct pings got no response in time, with the number of these pings.
     """
 
     def __init__(self, node: SwimNode) -> None:
@@ -90,7 +90,7 @@ class Prober:
         self._stream_pings: dict[int, Probe] = {}
 
     def start(self, now: float) -> None:
-        """Begin at C{now}, which is the first tick of a regular clock."""
+        """Start at C{now}, which is the first tick of a regular clock."""
         self._phase = now
         if self._node.timing.probe_interval > 0:
             self._node.alarms.set(now, self._probe_next)
@@ -103,24 +103,24 @@ class Prober:
             return  # while this node is unhealthy, a probe may take longer than an interval
         member = self._next_target(now)
         if member is not None:
-            self._begin(member, now)
+            self._start_probe(member, now)
 
     def _next_target(self, now: float) -> Member | None:
         """The next member of the round that is not gone. After a round, a new one starts."""
         members, rounds = self._node.members, 0
         while True:
-            place = self._order.next()
-            if place is None:
+            position = self._order.next()
+            if position is None:
                 rounds += 1
                 if rounds > 1 and self._order.size == members.places:
                     return None  # a whole round without any member to probe
-                self._begin_round(now)
+                self._start_round(now)
                 continue
-            member = members.at(place)
+            member = members.at(position)
             if member is not None and member.name != self._node.name and not member.is_gone:
                 return member
 
-    def _begin_round(self, now: float) -> None:
+    def _start_round(self, now: float) -> None:
         members = self._node.members
         self._node.membership.forget_gone(now)
         for name in [*self.unanswered]:
@@ -129,7 +129,7 @@ class Prober:
                 del self.unanswered[name]
         self._order = ProbeOrder(members.places, self._node.random)
 
-    def _begin(self, member: Member, now: float) -> None:
+    def _start_probe(self, member: Member, now: float) -> None:
         node, timing, number = self._node, self._node.timing, self._next_sequence()
         deadline = now + node.membership.awareness.scaled(timing.probe_interval)
         probe = self._probe = Probe(number, member, now, deadline)
@@ -173,13 +173,13 @@ class Prober:
             self._stream_pings[number] = probe
 
     def answered(self, number: int, answer: StreamMessage | None) -> None:
-        """A request over a stream has ended, with an answer or without. It may be a ping."""
+        """A request over a stream has ended, with a response or without. It may be a ping."""
         probe = self._stream_pings.pop(number, None)
         if probe is not None and type(answer) is Ack and answer.seq_no == probe.number:
             probe.by_stream = True
 
     def on_ack(self, ack: Ack, now: float) -> None:
-        """Handle the answer to a ping, of this node or of another member."""
+        """Handle the response to a ping, of this node or of another member."""
         node, probe = self._node, self._probe
         if probe is not None and ack.seq_no == probe.number:
             self._probe = None
@@ -194,13 +194,13 @@ class Prober:
             node.send(relay.asker, write_message(Ack(seq_no=relay.number)))
 
     def on_nack(self, nack: Nack) -> None:
-        """A helper got no answer, either."""
+        """A helper got no response, either."""
         probe = self._probe
         if probe is not None and nack.seq_no == probe.number:
             probe.nacks = min(probe.nacks + 1, probe.nacks_wanted)
 
     def _end(self, probe: Probe, now: float) -> None:
-        """Neither the member nor any helper answered in time."""
+        """Neither the member nor any helper responded in time."""
         if self._probe is not probe:
             return
         self._probe = None
@@ -217,7 +217,7 @@ class Prober:
     # ---- being probed ----
 
     def on_ping(self, ping: Ping, sender: Address) -> None:
-        """Answer a ping."""
+        """Respond to a ping."""
         node = self._node
         if ping.node not in ("", node.name):
             node.emit(Problem(f"Ignored a ping for another node={ping.node}", False))
@@ -233,7 +233,7 @@ class Prober:
         node.send((request.target, request.port or node.me.port), write_message(self._ping(number, request.node)))
         if request.nack:
             node.alarms.set(now + node.timing.probe_timeout * _NACK_SHARE, lambda _: self._send_nack(number))
-        # A late answer is still useful to a member with a longer timeout.
+        # A late response is still useful to a member with a longer timeout.
         node.alarms.set(now + node.timing.probe_interval, lambda _: self._relays.pop(number, None))
 
     def _send_nack(self, number: int) -> None:
@@ -258,7 +258,7 @@ def tick_after(now: float, phase: float, interval: float) -> float:
 
 
 def _source(message: Ping | IndirectPing, sender: Address) -> Address:
-    """The address for an answer."""
+    """The address for a response."""
     if message.source_addr and message.source_port:
         return message.source_addr, message.source_port
     return sender

@@ -1,7 +1,7 @@
 """
 Streams: push/pull of full states, pings if packets are lost, and long user messages.
 
-A connection carries one request and at most one answer. Only encryption adds a frame, so a L{StreamReader} takes bytes
+A connection has one request and at most one response. Only encryption adds a frame, so a L{StreamReader} takes bytes
 as they arrive and returns the request when it is complete. The state of a large pool has megabytes, so messages are
 written and read in steps.
 
@@ -75,10 +75,10 @@ StreamMessage = PushPull | Ping | Ack | User | ErrorMessage
 
 
 def write_stream(message: StreamMessage, wrapping: Wrapping, *, compress: bool) -> Steps[bytes]:
-    """Encode a request or an answer."""
-    data = yield from _joined(_pieces(message))
+    """Encode a request or a response."""
+    data = yield from _join_pieces(_pieces(message))
     if compress and len(data) <= COMPRESSED_BYTES_MAX:
-        data = compression_layer((yield from _joined(lzw.compressing(data))))
+        data = compression_layer((yield from _join_pieces(lzw.compressing(data))))
     if wrapping.keyring is not None and wrapping.encrypts:
         head = bytes([Kind.ENCRYPT]) + wrapping.sealed_bytes(len(data)).to_bytes(4, "big")
         data = head + wrapping.encrypt(data, head + wrapping.label)
@@ -98,7 +98,7 @@ def _pieces(message: StreamMessage) -> Iterator[bytes]:
         yield write_message(message)  # type: ignore[arg-type]
 
 
-def _joined(pieces: Iterable[bytes]) -> Steps[bytes]:
+def _join_pieces(pieces: Iterable[bytes]) -> Steps[bytes]:
     """Join pieces, with a step for each."""
     ready = []
     for piece in pieces:
@@ -237,7 +237,7 @@ class _PlainReader:
             payload = self._read_rest(self._user.user_msg_len)
             return None if payload is None else User(payload=payload)
         if kind == Kind.COMPRESS and self._may_compress:
-            data = yield from _joined(decompressing(unpack(), UNPACKED_BYTES_MAX))
+            data = yield from _join_pieces(decompressing(unpack(), UNPACKED_BYTES_MAX))
             return (yield from _read_whole(data, "compressed"))
         if kind in _SMALL:
             return read_fields(kind, unpack())  # type: ignore[return-value]

@@ -25,7 +25,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     @ivar suspicion_max_timeout_mult: the longest suspicion, times the shortest.
     @ivar push_pull_interval: between push/pulls, in a pool of up to 32; 0 disables them.
     @ivar probe_interval: between probes; 0 disables them.
-    @ivar probe_timeout: for the answer to a direct ping.
+    @ivar probe_timeout: for the response to a direct ping.
     @ivar disable_tcp_pings: do not ping over a stream if packets are lost.
     @ivar awareness_max_multiplier: the maximum of Lifeguard's local health multiplier; 1 disables it.
     @ivar gossip_interval: between packets of broadcasts.

@@ -91,7 +91,7 @@ class Multiplex(TimeoutMixin, BaseProtocol):
         self._accept = accept
         self._gone_away = gone_away
         self._closed = closed
-        self._alarm = Alarm(clock, self._rung)
+        self._alarm = Alarm(clock, self._on_alarm)
         self._soon: IDelayedCall | None = None
         self._draining = False
         self._unsent: deque[bytes] = deque()
@@ -193,7 +193,7 @@ class Multiplex(TimeoutMixin, BaseProtocol):
         self._soon = None
         self._drain()
 
-    def _rung(self) -> None:
+    def _on_alarm(self) -> None:
         self.session.wake(self._clock.seconds())
         self._drain()
 

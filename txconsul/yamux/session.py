@@ -197,7 +197,7 @@ class Session:
 
     def reset(self, stream: Stream, now: float) -> None:
         """Abort a stream, or refuse one that the other side opened."""
-        if not stream.acknowledged and not self._own(stream.id):
+        if not stream.acknowledged and not self._is_own_stream(stream.id):
             self._pending -= 1
             stream.acknowledged = True
         if stream.over or self.over:
@@ -258,8 +258,8 @@ class Session:
             self._pong_due = now + KEEPALIVE_TIMEOUT
             self._frames.append(_HEADER.pack(0, _PING, _SYN, 0, self._ping_number))
         opening = self._opening
-        while opening and (opening[0][0] <= now or _settled(opening[0][1])):
-            if not _settled(opening.popleft()[1]):
+        while opening and (opening[0][0] <= now or _is_settled(opening[0][1])):
+            if not _is_settled(opening.popleft()[1]):
                 self._close("a stream was not acknowledged in time")
                 return
         closing = self._closing
@@ -273,7 +273,7 @@ class Session:
             return None
         deadline = self._ping_due if self._pong_due is None else self._pong_due
         opening, closing = self._opening, self._closing
-        while opening and _settled(opening[0][1]):
+        while opening and _is_settled(opening[0][1]):
             opening.popleft()
         if opening:
             deadline = min(deadline, opening[0][0])
@@ -330,7 +330,7 @@ class Session:
             elif kind == _PING:
                 self._ping(flags, length, now)
             elif kind == _GO_AWAY:
-                self._gone_away(length, now)
+                self._on_go_away(length, now)
                 if self.over:
                     return
             else:
@@ -374,14 +374,14 @@ class Session:
         if flags & _SYN:
             return self._opened(id)
         stream = self.streams.get(id)
-        if stream is not None and flags & _ACK and not stream.acknowledged and self._own(id):
+        if stream is not None and flags & _ACK and not stream.acknowledged and self._is_own_stream(id):
             if not stream.announced:
                 raise _Misbehaved("a stream was acknowledged before it was opened")
             self._acknowledged(stream, now)
         return stream
 
     def _opened(self, id: int) -> Stream | None:
-        if id in self.streams or not id or self._own(id):
+        if id in self.streams or not id or self._is_own_stream(id):
             raise _Misbehaved(f"an invalid stream number {id}")
         if self._leaving or self._pending >= BACKLOG or len(self.streams) >= SESSION_STREAMS_MAX:
             self._frames.append(_HEADER.pack(0, _WINDOW_UPDATE, _RST, id, 0))
@@ -413,7 +413,7 @@ class Session:
             self._pong_due = None
             self._ping_due = now + KEEPALIVE_INTERVAL
 
-    def _gone_away(self, code: int, now: float) -> None:
+    def _on_go_away(self, code: int, now: float) -> None:
         if code == _NORMAL:
             if self.takes_streams:
                 self.takes_streams = False
@@ -428,7 +428,7 @@ class Session:
 
     # ---- streams ----
 
-    def _own(self, id: int) -> bool:
+    def _is_own_stream(self, id: int) -> bool:
         return bool(id & 1) is self._client
 
     def _announce(self, stream: Stream, now: float) -> None:
@@ -481,7 +481,7 @@ class Session:
         stream.state = TRANSITIONS[stream.state, event]
         stream.unsent.clear()
         self._forget(stream)
-        if stream.announced and not stream.acknowledged and self._own(stream.id):
+        if stream.announced and not stream.acknowledged and self._is_own_stream(stream.id):
             # A later acknowledgement will be ignored.
             self._unacknowledged -= 1
             self._announce_waiting(now)
@@ -507,5 +507,5 @@ _GO_AWAY_TEXTS: Mapping[int, str] = {
 }
 
 
-def _settled(stream: Stream) -> bool:
+def _is_settled(stream: Stream) -> bool:
     return stream.acknowledged or stream.over

@@ -98,13 +98,13 @@ class HTTPClient:
         @raise CannotDial: there is no connection.
         @raise PeerMisbehaved: there is no valid response.
         """
-        url = _parsed(text)
+        url = _parse_url(text)
         response = await self._request(url, method, headers, body)
         for _ in range(REDIRECTS_MAX):
             location = response.headers.get("location")
             if response.status not in _REDIRECTS or not location:
                 break
-            target = _parsed(urljoin(url.geturl(), location))
+            target = _parse_url(urljoin(url.geturl(), location))
             if not self._may_follow(url, target):
                 break
             if target.hostname != url.hostname:
@@ -166,10 +166,10 @@ class HTTPClient:
         to_proxy = proxy is not None and url.scheme == "http"
         if to_proxy:
             path = f"http://{address}{path}"
-        given = {name.lower(): values for name, values in headers.items() if values}
-        lines = [f"{method} {path} HTTP/1.1", f"Host: {given.get('host', (address,))[0]}"]
-        lines += [f"{name}: {value}" for name, value in self._defaults.items() if name.lower() not in given]
-        if url.username is not None and "authorization" not in given:
+        custom_headers = {name.lower(): values for name, values in headers.items() if values}
+        lines = [f"{method} {path} HTTP/1.1", f"Host: {custom_headers.get('host', (address,))[0]}"]
+        lines += [f"{name}: {value}" for name, value in self._defaults.items() if name.lower() not in custom_headers]
+        if url.username is not None and "authorization" not in custom_headers:
             lines.append(f"Authorization: {authorization(url)}")
         if proxy is not None and to_proxy and proxy.username is not None:
             lines.append(f"Proxy-Authorization: {authorization(proxy)}")
@@ -184,7 +184,7 @@ class HTTPClient:
         return text.encode("utf-8", "surrogateescape") + b"\r\n\r\n" + body
 
 
-def _parsed(text: str) -> SplitResult:
+def _parse_url(text: str) -> SplitResult:
     url = urlsplit(text)
     if url.scheme not in PORTS:
         raise ValueError(f'unsupported protocol scheme "{url.scheme}"')

@@ -55,7 +55,7 @@ class HTTP2Connection(Protocol, ABC):
     def __init__(self) -> None:
         self.http = HTTP2State(H2Configuration(client_side=True, header_encoding=None))
         self.headers: dict[bytes, bytes] = {}
-        self._begin = b""
+        self._start = b""
 
     @abstractmethod
     def eventReceived(self, event: Any) -> None:
@@ -76,10 +76,10 @@ class HTTP2Connection(Protocol, ABC):
             self.transport.write(data)
 
     def dataReceived(self, data: bytes) -> None:
-        if len(self._begin) < _TYPE_AT + 1:
+        if len(self._start) < _TYPE_AT + 1:
             # h2 would wait for all of what another protocol's letters say is a large frame.
-            self._begin += data[: _TYPE_AT + 1]
-            if self._begin[_TYPE_AT : _TYPE_AT + 1] not in (b"", _SETTINGS):
+            self._start += data[: _TYPE_AT + 1]
+            if self._start[_TYPE_AT : _TYPE_AT + 1] not in (b"", _SETTINGS):
                 self.failed(PeerMisbehaved("http2: the first frame has no settings; is it another protocol?"))
                 return
         try:
@@ -148,11 +148,11 @@ class HTTP2Client(HTTP2Connection):
             case StreamEnded():
                 self._finish(Response(self.headers, self._body))
             case StreamReset(error_code=code):
-                self.failed(PeerMisbehaved(f"stream terminated by RST_STREAM with error code: {_named(code)}"))
+                self.failed(PeerMisbehaved(f"stream terminated by RST_STREAM with error code: {_error_name(code)}"))
             case GoingAway(last_stream_id=last) if last < self.http.highest_outbound_stream_id:
                 self.failed(PeerMisbehaved("connection terminated by GOAWAY with error code: NO_ERROR"))
             case ConnectionTerminated(error_code=code):
-                self.failed(PeerMisbehaved(f"connection terminated by GOAWAY with error code: {_named(code)}"))
+                self.failed(PeerMisbehaved(f"connection terminated by GOAWAY with error code: {_error_name(code)}"))
 
     def failed(self, error: Exception | Failure) -> None:
         if self.transport is not None:
@@ -171,7 +171,7 @@ class HTTP2Client(HTTP2Connection):
             waiting.callback(result)  # a Failure starts the errbacks
 
 
-def _named(code: Any) -> str:
+def _error_name(code: Any) -> str:
     try:
         return ErrorCodes(code).name
     except ValueError:

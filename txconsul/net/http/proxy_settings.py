@@ -39,21 +39,23 @@ def proxy_for(url: SplitResult, environment: Mapping[str, str]) -> SplitResult |
     'proxy:3128'
     """
     name = "HTTPS_PROXY" if url.scheme == "https" else "HTTP_PROXY"
-    given = _either(environment, name)
-    if not given or not url.hostname:
+    setting = _environment_value(environment, name)
+    if not setting or not url.hostname:
         return None
     port = str(url.port or PORTS[url.scheme])
-    if _is_here(url.hostname) or _is_excepted(url.hostname.rstrip("."), port, _either(environment, "NO_PROXY")):
+    if _is_here(url.hostname) or _is_excepted(
+        url.hostname.rstrip("."), port, _environment_value(environment, "NO_PROXY")
+    ):
         return None
     if name == "HTTP_PROXY" and environment.get("REQUEST_METHOD"):
         raise ValueError("refusing to use HTTP_PROXY value in CGI environment; see golang.org/s/cgihttpproxy")
-    found = urlsplit(given if "://" in given else f"http://{given}")
-    if found.scheme != "http" or not found.hostname:
-        raise ValueError(f"invalid proxy address {given!r}: only http proxies are supported")
-    return found
+    proxy_url = urlsplit(setting if "://" in setting else f"http://{setting}")
+    if proxy_url.scheme != "http" or not proxy_url.hostname:
+        raise ValueError(f"invalid proxy address {setting!r}: only http proxies are supported")
+    return proxy_url
 
 
-def _either(environment: Mapping[str, str], name: str) -> str:
+def _environment_value(environment: Mapping[str, str], name: str) -> str:
     return environment.get(name) or environment.get(name.lower()) or ""
 
 

@@ -22,7 +22,7 @@ _CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-
 
 
 class TLSUnusable(TxconsulError):
-    """A file or a name for TLS cannot be used; the text says which, and why."""
+    """A file or a name for TLS cannot be used; the message says which, and why."""
 
 
 class Identity(NamedTuple):
@@ -42,7 +42,7 @@ class Identity(NamedTuple):
         if not self.chain:
             return
         # Contexts take the objects of cryptography, whereas stores of authorities take only those of pyOpenSSL.
-        certificate, *intermediates = [one.to_cryptography() for one in self.chain]
+        certificate, *intermediates = [entry.to_cryptography() for entry in self.chain]
         context.use_certificate(certificate)
         context.use_privatekey(self.key)  # type: ignore[arg-type]  # there is one where there is a chain
         for intermediate in intermediates:
@@ -59,17 +59,17 @@ ANONYMOUS = Identity()
 
 def certificates(pem: bytes) -> tuple[crypto.X509, ...]:
     """
-    The certificates in a text, in their order.
+    The certificates in a string, in their order.
 
     @raise TLSUnusable: there is none, or one is damaged.
     """
-    found = _CERTIFICATE.findall(pem)
-    if not found:
+    pem_blocks = _CERTIFICATE.findall(pem)
+    if not pem_blocks:
         raise TLSUnusable("no PEM certificate in it")
     try:
-        return tuple(crypto.load_certificate(crypto.FILETYPE_PEM, pem) for pem in found)
+        return tuple(crypto.load_certificate(crypto.FILETYPE_PEM, pem) for pem in pem_blocks)
     except (crypto.Error, ValueError) as error:
-        raise TLSUnusable(f"a certificate is damaged: {_why(error)}") from error
+        raise TLSUnusable(f"a certificate is damaged: {_openssl_message(error)}") from error
 
 
 def _private_key(pem: bytes) -> PrivateKeyTypes:
@@ -77,7 +77,7 @@ def _private_key(pem: bytes) -> PrivateKeyTypes:
         # The key is our own, and validating one of RSA would block the reactor for a tenth of a second.
         return load_pem_private_key(pem, None, unsafe_skip_rsa_key_validation=True)
     except (UnsupportedAlgorithm, ValueError, TypeError) as error:
-        raise TLSUnusable(f"no usable PEM private key in it: {_why(error)}") from error
+        raise TLSUnusable(f"no usable PEM private key in it: {_openssl_message(error)}") from error
 
 
 def pair(chain: bytes, key: bytes) -> Identity:
@@ -87,20 +87,20 @@ def pair(chain: bytes, key: bytes) -> Identity:
     @param chain: the certificate, then the intermediate ones.
     @raise TLSUnusable: one of them is invalid, or they do not belong together.
     """
-    return _matching(Identity(certificates(chain), _private_key(key)))
+    return _check_key_matches(Identity(certificates(chain), _private_key(key)))
 
 
-def _matching(found: Identity) -> Identity:
+def _check_key_matches(found: Identity) -> Identity:
     try:
         found.load_into(SSL.Context(SSL.TLS_METHOD))
     except (SSL.Error, TypeError) as error:  # the latter for a type of key that cannot sign
-        raise TLSUnusable(f"certificate and key do not go together: {_why(error)}") from error
+        raise TLSUnusable(f"certificate and key do not go together: {_openssl_message(error)}") from error
     except ValueError as error:
         raise TLSUnusable(f"a certificate is damaged: {error}") from error
     return found
 
 
-def _why(error: Exception) -> str:
+def _openssl_message(error: Exception) -> str:
     """OpenSSL's message, without its codes."""
     if isinstance(error, (SSL.Error, crypto.Error)) and error.args and isinstance(error.args[0], list):
         return "; ".join(entry[-1] for entry in error.args[0] if entry) or "no reason given"
@@ -120,27 +120,27 @@ def identity(cert_file: str, key_file: str, ca_file: str, ca_path: str) -> Ident
     trusted = _authorities(ca_file, ca_path)
     if not cert_file or not key_file:
         return Identity(trusted=trusted)
-    found = Identity(_read("cert_file", cert_file, certificates), _read("key_file", key_file, _private_key), trusted)
+    identity = Identity(_read("cert_file", cert_file, certificates), _read("key_file", key_file, _private_key), trusted)
     try:
-        return _matching(found)
+        return _check_key_matches(identity)
     except TLSUnusable as error:
         raise TLSUnusable(f"cert_file {cert_file}, key_file {key_file}: {error}") from error
 
 
 def _authorities(ca_file: str, ca_path: str) -> tuple[crypto.X509, ...]:
-    found = _read("ca_file", ca_file, certificates) if ca_file else ()
+    authorities = _read("ca_file", ca_file, certificates) if ca_file else ()
     if not ca_path:
-        return found
+        return authorities
     try:
         paths = [os.path.join(ca_path, name) for name in sorted(os.listdir(ca_path))]
     except OSError as error:
         raise TLSUnusable(f"ca_path {ca_path}: {error.strerror}") from error
     for path in paths:
         if os.path.isfile(path):
-            found += _read("ca_path", path, certificates)
-    if not found:
+            authorities += _read("ca_path", path, certificates)
+    if not authorities:
         raise TLSUnusable(f"ca_path {ca_path}: no certificate in it")
-    return found
+    return authorities
 
 
 def _read(what: str, path: str, load: Callable[[bytes], Found]) -> Found:

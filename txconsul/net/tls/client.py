@@ -35,7 +35,7 @@ from txconsul.net.tls.errors import set_untrusted, untrusted_reason, verify_call
 
 
 class CertificateError(Exception):
-    """The server's certificate is not valid; the text says why."""
+    """The server's certificate is not valid; the message says why."""
 
 
 class ClientTLS:
@@ -73,7 +73,7 @@ class ClientTLS:
             store = self._context.get_cert_store()
             if now is not None and store is not None:
                 store.set_time(datetime.fromtimestamp(now, UTC))
-        self._context.set_info_callback(_informed)
+        self._context.set_info_callback(_info_callback)
 
     def creator(self, name: str | None) -> _Creator:
         """
@@ -114,7 +114,7 @@ def _is_address(name: str) -> bool:
     return isIPAddress(name) or isIPv6Address(name)
 
 
-def _informed(connection: SSL.Connection, where: int, ret: int) -> None:
+def _info_callback(connection: SSL.Connection, where: int, ret: int) -> None:
     """Verifies the name when the handshake is done. OpenSSL calls this, so it must not raise."""
     name = _names.get(connection)
     if not where & SSL.SSL_CB_HANDSHAKE_DONE or name is None or untrusted_reason(connection):

@@ -116,17 +116,17 @@ def server_options(
     context = built.getContext()
     identity.load_into(context)
     built.certificate = identity.chain[0]  # only to be read: the context exists already
-    context.set_alpn_select_callback(partial(_chosen, tuple(protocols)))
+    context.set_alpn_select_callback(partial(_select_protocol, tuple(protocols)))
     if verify_incoming:
         context.set_verify(SSL.VERIFY_PEER | SSL.VERIFY_FAIL_IF_NO_PEER_CERT, verify_callback)
         trust_partial_chains(context)
     return built
 
 
-def _chosen(ours: Sequence[bytes], connection: SSL.Connection, theirs: Sequence[bytes]) -> Any:
+def _select_protocol(ours: Sequence[bytes], connection: SSL.Connection, theirs: Sequence[bytes]) -> Any:
     """
     For L{SSL.Context.set_alpn_select_callback}: the first of our protocols that the client offers. Without a common
-    one, the client decides whether to go on.
+    one, the client decides whether to continue.
     """
     return next((protocol for protocol in ours if protocol in theirs), SSL.NO_OVERLAPPING_PROTOCOLS)
 
@@ -153,8 +153,8 @@ def protocol_arguments(min_version: str, cipher_suites: Sequence[str]) -> dict[s
     if version is None:
         raise TLSUnusable(f"tls_min_version {min_version!r} is unknown; known are {', '.join(TLS_VERSIONS)}")
     # Twisted's own minimum may rise; Consul's default is documented.
-    found = {"raiseMinimumTo" if version is TLSVersion.TLSv1_3 else "insecurelyLowerMinimumTo": version}
-    return {**found, "acceptableCiphers": _ciphers(cipher_suites)} if cipher_suites else found
+    arguments = {"raiseMinimumTo" if version is TLSVersion.TLSv1_3 else "insecurelyLowerMinimumTo": version}
+    return {**arguments, "acceptableCiphers": _ciphers(cipher_suites)} if cipher_suites else arguments
 
 
 def _ciphers(names: Sequence[str]) -> Any:

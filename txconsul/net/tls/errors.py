@@ -1,5 +1,5 @@
 """
-Errors of TLS connections, with the texts of Go's programs.
+Errors of TLS connections, with the messages of Go's programs.
 
 OpenSSL's error says only that the verification failed. The reason is passed to L{verify_callback} during the handshake,
 and kept here per connection.
@@ -13,7 +13,7 @@ from weakref import WeakKeyDictionary
 from OpenSSL import SSL, crypto
 from twisted.python.failure import Failure
 
-#: OpenSSL's verification errors (X509_verify_cert_error_string(3)) that have texts of their own.
+#: OpenSSL's verification errors (X509_verify_cert_error_string(3)) that have messages of their own.
 _NOT_YET_VALID, _EXPIRED = 9, 10
 #: OpenSSL's errors for a peer that does not speak TLS.
 _NO_TLS = frozenset({"wrong version number", "http request", "packet length too long", "record layer failure"})

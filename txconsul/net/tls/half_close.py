@@ -47,7 +47,7 @@ class HalfClosableTLS(WithoutFrames):
     _close_notify_sent = False
 
     def loseWriteConnection(self) -> None:
-        """See L{ITCPTransport}: stop sending after what was written, and go on receiving."""
+        """See L{ITCPTransport}: stop sending after what was written, and continue receiving."""
         if self._write_over or self.disconnecting or not self.connected:
             return
         self._write_over = True

@@ -69,7 +69,7 @@ class AppendPipeline:
         self._dial = dial
         self._clock = clock
         self._encode = encode
-        self._answered = answered
+        self._on_response = answered
         self._lost = lost
         self._timeout = timeout
         self._in_flight_max = in_flight_max
@@ -152,7 +152,7 @@ class AppendPipeline:
         if self._failures:
             self._failures = 0
             self.log.info("{name}: connected again address={address}", name=self._name, address=self.address)
-        self._answered(request, answer, self._clock.seconds() - sent)
+        self._on_response(request, answer, self._clock.seconds() - sent)
         if connection is self._connection:
             self._pump(True)
 
@@ -226,8 +226,8 @@ class _Connection(Protocol):
 
     def dataReceived(self, data: bytes) -> None:
         try:
-            for answer in self._responses.feed(data):
-                self._lane.received(self, answer)
+            for response in self._responses.feed(data):
+                self._lane.received(self, response)
         except BadRaft as error:
             self._lane.broken(self, str(error))
 

@@ -191,12 +191,12 @@ _flag = _reader(False, "a boolean")
 _raw = _reader(b"", "a string")
 
 
-def _text(body: dict[bytes, Any], key: bytes) -> str:
+def _string_field(body: dict[bytes, Any], key: bytes) -> str:
     return _raw(body, key).decode("utf-8", "backslashreplace")
 
 
 def _read_header(body: dict[bytes, Any]) -> Header:
-    return Header(_text(body, b"ID"), _text(body, b"Addr"), _int(body, b"ProtocolVersion"))
+    return Header(_string_field(body, b"ID"), _string_field(body, b"Addr"), _int(body, b"ProtocolVersion"))
 
 
 _read_entry: Callable[[Any], Entry] = gomsgpack.from_wire(Entry)
@@ -243,7 +243,7 @@ def _read_append(body: dict[bytes, Any]) -> AppendEntries:
 
 def _leader(body: dict[bytes, Any], older: bytes) -> str:
     """Return the leader's address: from the header, or from the field of older servers."""
-    return _text(body, b"Addr") or _text(body, older)
+    return _string_field(body, b"Addr") or _string_field(body, older)
 
 
 def _read_vote(body: dict[bytes, Any]) -> RequestVote:
@@ -297,18 +297,18 @@ class _Values:
             max_buffer_size=bytes_max,
             max_array_len=ENTRIES_MAX,
             max_map_len=KEYS_MAX,
-            object_hook=self._made,
-            list_hook=self._made,
+            object_hook=self._count_container,
+            list_hook=self._count_container,
         )
-        self._made_count = 0
+        self._container_count = 0
 
-    def _made(self, value: Any) -> Any:
+    def _count_container(self, value: Any) -> Any:
         """
         Count a complete map or list. A message has only the list of entries, which contain none. An empty one is one
         byte in the message, but sixty in memory.
         """
-        self._made_count += 1
-        if self._made_count > ENTRIES_MAX + 2:
+        self._container_count += 1
+        if self._container_count > ENTRIES_MAX + 2:
             raise ValueError("too many lists and maps")
         return value
 
@@ -327,8 +327,8 @@ class _Values:
 
     def raw(self, size: int) -> bytes:
         """Return up to C{size} of the buffered bytes."""
-        taken: bytes = self._unpacker.read_bytes(size)
-        return taken
+        chunk: bytes = self._unpacker.read_bytes(size)
+        return chunk
 
     def value(self) -> Any:
         """
@@ -339,7 +339,7 @@ class _Values:
         """
         try:
             value = self._unpacker.unpack()
-            self._made_count = 0
+            self._container_count = 0
             return value
         except msgpack.OutOfData:
             raise
@@ -386,16 +386,16 @@ class Requests:
         self._values.add(data)
         self._added += len(data)
         while True:
-            found: Request | bytes | None
+            item: Request | bytes | None
             if self.snapshot_left:
-                found = self._values.raw(self.snapshot_left)
-                self.snapshot_left -= len(found)
+                item = self._values.raw(self.snapshot_left)
+                self.snapshot_left -= len(item)
             else:
-                found = self._request()
-            if not found:
+                item = self._request()
+            if not item:
                 return
             self._given = self._values.position
-            yield found
+            yield item
 
     def _request(self) -> Request | None:
         if self._type is None:

@@ -22,7 +22,7 @@ from txconsul.rpc.raft.decoding import Header, Kind
 _BATCHES_KEPT = 4
 
 
-def _signed(number: int) -> bytes:
+def _encode_signed(number: int) -> bytes:
     """Encode a Go int. Above 127, it uses msgpack's signed types, while the shortest form would be unsigned."""
     if -33 < number < 128:
         return gomsgpack.pack(number)
@@ -42,7 +42,7 @@ def _header(header: Header) -> dict[str, bytes]:
     return {
         "Addr": gomsgpack.pack(header.address or None),
         "ID": gomsgpack.pack(header.id or None),
-        "ProtocolVersion": _signed(header.version),
+        "ProtocolVersion": _encode_signed(header.version),
     }
 
 
@@ -99,8 +99,8 @@ class RequestEncoder:
                         "LastLogTerm": pack(message.last_log_term),
                         "Leader": pack(message.leader.encode()),
                         "Peers": pack(pack(voters)),
-                        "Size": _signed(message.size),
-                        "SnapshotVersion": _signed(1),
+                        "Size": _encode_signed(message.size),
+                        "SnapshotVersion": _encode_signed(1),
                         "Term": pack(message.term),
                     },
                 )

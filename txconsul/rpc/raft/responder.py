@@ -81,14 +81,14 @@ class RaftResponder(TimeoutMixin, Protocol):
         try:
             for event in self._requests.feed(data):
                 if isinstance(event, bytes):
-                    self._snapshot_came(event)
+                    self._on_snapshot_data(event)
                 else:
-                    self._asked(event)
+                    self._on_request(event)
                 if self._broken:
                     return
             self._hold()
         except BadRaft as error:
-            self._complain(str(error))
+            self._abort_with_error(str(error))
             return
         self._consider_reading()
 
@@ -109,11 +109,11 @@ class RaftResponder(TimeoutMixin, Protocol):
     def timeoutConnection(self) -> None:
         """See L{TimeoutMixin}. While this side does not read, it does not expect data."""
         if self._reading:
-            self._complain("no data in time in the middle of a request")
+            self._abort_with_error("no data in time in the middle of a request")
         else:
             self.setTimeout(SILENCE_SECONDS)
 
-    def _complain(self, what: str) -> None:
+    def _abort_with_error(self, what: str) -> None:
         """Log a protocol error, and abort the connection."""
         peer = written(self.transport.getPeer())
         self._raft.warnings.warn(self._host, "Raft connection from {peer}: {what}", peer=peer, what=what)
@@ -162,7 +162,7 @@ class RaftResponder(TimeoutMixin, Protocol):
 
     # ---- requests ----
 
-    def _asked(self, request: Request) -> None:
+    def _on_request(self, request: Request) -> None:
         consensus = self._raft.consensus
         if consensus is None or not consensus.is_running:
             self.abort()  # the consensus module is not running; the other side retries
@@ -202,7 +202,7 @@ class RaftResponder(TimeoutMixin, Protocol):
         else:
             consensus.receive(sender, message)
 
-    def _snapshot_came(self, data: bytes) -> None:
+    def _on_snapshot_data(self, data: bytes) -> None:
         receiver = self._receiver
         if receiver is not None:
             receiver.write(data)

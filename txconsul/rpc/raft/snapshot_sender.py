@@ -59,7 +59,7 @@ class SnapshotSender(Protocol):
         self._left = message.size
         self._clock = clock
         self._timeout = timeout
-        self._answered = answered
+        self._on_response = answered
         self._ended = ended
         self._responses = Responses()
         self._alarm = Alarm(clock, self._overdue)
@@ -87,10 +87,10 @@ class SnapshotSender(Protocol):
 
     def dataReceived(self, data: bytes) -> None:
         try:
-            for answer in self._responses.feed(data):
+            for response in self._responses.feed(data):
                 if self._over:
                     return
-                self._take(answer)
+                self._take(response)
         except BadRaft as error:
             self.end(Failure(error))
 
@@ -105,7 +105,7 @@ class SnapshotSender(Protocol):
         else:
             reply = answer.reply(message)
         assert reply is not None
-        self._answered(reply)
+        self._on_response(reply)
         if self.done.called:
             self.transport.loseConnection()
         self.end(Failure(PeerMisbehaved("a response before the end of the snapshot")))
@@ -127,9 +127,9 @@ class SnapshotSender(Protocol):
         elif self._left:
             self.end(Failure(Unavailable("the snapshot is shorter than it should be")))
         else:
-            self._all_out()
+            self._on_all_sent()
 
-    def _all_out(self) -> None:
+    def _on_all_sent(self) -> None:
         self._sending = False
         self.transport.unregisterProducer()
         self._stream.close()

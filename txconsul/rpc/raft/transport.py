@@ -189,7 +189,7 @@ class RaftTransport:
 
     def send(self, to: str, address: str, message: Message) -> None:
         if not address:
-            self._answer(message)
+            self._send_response(message)
             return
         if self._closed:
             return
@@ -211,14 +211,14 @@ class RaftTransport:
             dial=self._dial,
             clock=self.clock,
             encode=self._encoder.encode,
-            answered=partial(self._answered, id),
-            lost=partial(self._lost, id) if what == "entries" else _nothing,
+            answered=partial(self._on_response, id),
+            lost=partial(self._lost, id) if what == "entries" else _ignore,
             timeout=timeout,
             in_flight_max=in_flight_max,
             waiting_max=waiting_max,
         )
 
-    def _answered(self, id: str, request: Message, answer: Answer, seconds: float) -> None:
+    def _on_response(self, id: str, request: Message, answer: Answer, seconds: float) -> None:
         peer = self._peers.get(id)
         if peer is not None and isinstance(request, AppendEntries):
             peer.answered(request, seconds)
@@ -282,7 +282,7 @@ class RaftTransport:
         for number in numbers:
             self._expected.pop(number, None)
 
-    def _answer(self, message: Message) -> None:
+    def _send_response(self, message: Message) -> None:
         number = getattr(message, "round", 0)
         expected = self._expected.pop(number, None)
         if expected is not None:
@@ -290,5 +290,5 @@ class RaftTransport:
             serving.answer(number, slot, message)
 
 
-def _nothing() -> None:
+def _ignore() -> None:
     """The default for an unused callback."""

@@ -97,7 +97,7 @@ class _Operation(TimeoutMixin, Protocol):
         self._clock = clock
         self._options = options
         self._archive = archive
-        self._beginning: Beginning | None = Beginning()
+        self._header_reader: Beginning | None = Beginning()
         self._incoming: PieceReader | None = None
         self._pump: PieceWriter | None = None
         self.callLater = clock.callLater  # type: ignore[assignment, method-assign]
@@ -110,12 +110,12 @@ class _Operation(TimeoutMixin, Protocol):
     def connectionMade(self) -> None:
         self.transport.write(gomsgpack.encode(self._options))
         if self._archive is None:
-            self._asked(None)
+            self._on_request_sent(None)
             return
-        self._pump = PieceWriter(self._clock, self.transport, _read(self._archive), self._asked)
+        self._pump = PieceWriter(self._clock, self.transport, _read(self._archive), self._on_request_sent)
         self._pump.start()
 
-    def _asked(self, failure: Failure | None) -> None:
+    def _on_request_sent(self, failure: Failure | None) -> None:
         if failure is not None:
             self._abort()
             self.fail(failure)
@@ -129,19 +129,19 @@ class _Operation(TimeoutMixin, Protocol):
         if self._incoming is not None:
             self._incoming.received(data)
             return
-        if self._beginning is None:
+        if self._header_reader is None:
             return
         try:
-            found = self._beginning.feed(data, SnapshotReply)
+            decoded = self._header_reader.feed(data, SnapshotReply)
         except gomsgpack.BadMessage as error:
             self._abort()
             self.fail(Failure(PeerMisbehaved(f"a malformed response: {error}")))
             return
-        if found is None:
+        if decoded is None:
             return
-        self._beginning = None
+        self._header_reader = None
         self.setTimeout(None)
-        reply, rest = found
+        reply, rest = decoded
         if reply.error:
             self._abort()
             self.fail(Failure(RemoteError(reply.error)))
@@ -157,16 +157,16 @@ class _Operation(TimeoutMixin, Protocol):
 
     def readConnectionLost(self) -> None:
         """See L{IHalfCloseableProtocol}: the other side has sent everything."""
-        self._over(connectionDone)
+        self._on_closed(connectionDone)
         self.transport.loseConnection()
 
     def writeConnectionLost(self) -> None:
         """See L{IHalfCloseableProtocol}."""
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        self._over(reason)
+        self._on_closed(reason)
 
-    def _over(self, reason: Failure) -> None:
+    def _on_closed(self, reason: Failure) -> None:
         if self._ended:
             return
         self._ended = True

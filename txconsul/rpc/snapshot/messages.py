@@ -59,7 +59,7 @@ class SnapshotReply(Record, frozen=True):
 
 
 class Beginning:
-    """Reads the message at the beginning of a stream."""
+    """Reads the message at the start of a stream."""
 
     def __init__(self) -> None:
         self._edges = MessageScanner(MESSAGE_BYTES_MAX)
@@ -72,7 +72,7 @@ class Beginning:
         @raise BadMessage: it is malformed.
         """
         self._edges.feed(data)
-        found = self._edges.next()
-        if found is None:
+        message = self._edges.next()
+        if message is None:
             return None
-        return gomsgpack.decode(kind, found), self._edges.rest()
+        return gomsgpack.decode(kind, message), self._edges.rest()

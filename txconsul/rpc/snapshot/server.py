@@ -74,12 +74,12 @@ class _Operation(TimeoutMixin, Protocol):
     def __init__(self, server: SnapshotServer, peer: Any) -> None:
         self._server = server
         self._peer = peer
-        self._beginning: Beginning | None = Beginning()
+        self._header_reader: Beginning | None = Beginning()
         self._options = SnapshotOptions()
         self._archive: IO[bytes] | None = None
         self._archive_bytes = 0
         self._pump: PieceWriter | None = None
-        self._answer: Deferred[Any] | None = None
+        self._pending_response: Deferred[Any] | None = None
         self.callLater = server.clock.callLater  # type: ignore[assignment, method-assign]
         self._counted = False
         self._lost = False
@@ -91,24 +91,24 @@ class _Operation(TimeoutMixin, Protocol):
 
     def dataReceived(self, data: bytes) -> None:
         self.resetTimeout()
-        if self._beginning is not None:
+        if self._header_reader is not None:
             try:
-                found = self._beginning.feed(data, SnapshotOptions)
+                decoded = self._header_reader.feed(data, SnapshotOptions)
             except gomsgpack.BadMessage as error:
-                self._misbehaves(f"a malformed request: {error}")
+                self._on_protocol_error(f"a malformed request: {error}")
                 return
-            if found is None:
+            if decoded is None:
                 return
-            self._beginning = None
-            self._options, data = found
-            self._begin()
+            self._header_reader = None
+            self._options, data = decoded
+            self._start()
         if self._archive is not None and data:
-            self._archived(data)
+            self._write_archive(data)
 
     def readConnectionLost(self) -> None:
         """See L{IHalfCloseableProtocol}: the client has sent everything."""
-        if self._beginning is not None:
-            self._misbehaves("it ended in the middle of a request")
+        if self._header_reader is not None:
+            self._on_protocol_error("it ended in the middle of a request")
         elif self._archive is not None:
             archive, self._archive = self._archive, None
             archive.seek(0)
@@ -127,14 +127,14 @@ class _Operation(TimeoutMixin, Protocol):
             self._archive = None
         if self._pump is not None:
             self._pump.stop()
-        answer, self._answer = self._answer, None
-        if answer is not None and self._options.op == Op.SAVE:
-            # A restore that has begun continues: a partial one would be worse.
-            answer.cancel()
+        response, self._pending_response = self._pending_response, None
+        if response is not None and self._options.op == Op.SAVE:
+            # A restore that has started continues: a partial one would be worse.
+            response.cancel()
 
     # ---- the operation ----
 
-    def _begin(self) -> None:
+    def _start(self) -> None:
         self._counted = True
         if not self._server.operations.take(host_of(self._peer), 1):
             self.setTimeout(None)
@@ -148,7 +148,7 @@ class _Operation(TimeoutMixin, Protocol):
             self.setTimeout(None)
             self._refused(Failure(RequestRefused(f"unrecognized snapshot op {self._options.op}")))
 
-    def _archived(self, data: bytes) -> None:
+    def _write_archive(self, data: bytes) -> None:
         archive = self._archive
         assert archive is not None
         self._archive_bytes += len(data)
@@ -175,26 +175,26 @@ class _Operation(TimeoutMixin, Protocol):
 
     def _ask(self, method: str, request: SnapshotRequest, finally_: Any = None) -> None:
         context = Context(self._options.token, written(self._peer))
-        answer: Any
+        response: Any
         try:
-            answer = self._server.door.call(method, request, context)
+            response = self._server.door.call(method, request, context)
         except Exception:
-            answer = Failure()
-        if isinstance(answer, Deferred):
-            self._answer = answer
+            response = Failure()
+        if isinstance(response, Deferred):
+            self._pending_response = response
             if finally_ is not None:
-                answer.addBoth(finally_)
-            answer.addCallbacks(self._answered, self._refused)
+                response.addBoth(finally_)
+            response.addCallbacks(self._on_response, self._refused)
             return
         if finally_ is not None:
             finally_(None)
-        if isinstance(answer, Failure):
-            self._refused(answer)
+        if isinstance(response, Failure):
+            self._refused(response)
         else:
-            self._answered(answer)
+            self._on_response(response)
 
-    def _answered(self, answer: Any) -> None:
-        self._answer = None
+    def _on_response(self, answer: Any) -> None:
+        self._pending_response = None
         if self._lost:
             if answer is not None:
                 _close(answer.pieces)
@@ -208,7 +208,7 @@ class _Operation(TimeoutMixin, Protocol):
         self._pump.start()
 
     def _refused(self, failure: Failure) -> None:
-        self._answer = None
+        self._pending_response = None
         if self._lost:
             return
         error = failure.value
@@ -223,20 +223,20 @@ class _Operation(TimeoutMixin, Protocol):
             self.transport.loseConnection()
             return
         if failure.check(PeerStalled):
-            self._misbehaves(failure.getErrorMessage())
+            self._on_protocol_error(failure.getErrorMessage())
             return
         # The response was sent already, so the connection can only be aborted.
         _log.failure("a snapshot could not be completed peer={peer}", failure, peer=written(self._peer))
         self.transport.abortConnection()
 
-    def _misbehaves(self, what: str) -> None:
+    def _on_protocol_error(self, what: str) -> None:
         peer = self._peer
         subject = (host_of(peer), "snapshot")
         self._server.warnings.warn(subject, "Snapshot RPC with {peer}: {what}", peer=written(peer), what=what)
         self.transport.abortConnection()
 
     def timeoutConnection(self) -> None:
-        self._misbehaves("no data in time")
+        self._on_protocol_error("no data in time")
 
 
 def _reply(saved: Any) -> SnapshotReply:
