@@ -32,7 +32,7 @@ class Core(Protocol):
     def next_deadline(self) -> float | None:
         """Return the time of the next call to L{wake}, in the clock's seconds."""
 
-    def take_output(self) -> Iterable[Any]:
+    def take_output(self) -> Iterable[object]:
         """Return all outputs since the last call, in the order in which they must be carried out."""
 
 
@@ -127,7 +127,7 @@ class Driver:
         self._soon: IDelayedCall | None = None
         self._draining = False
         self._stopped = False
-        self._held: deque[Any] = deque()
+        self._held: deque[object] = deque()
         self._holding = False
 
     def schedule_drain(self) -> None:

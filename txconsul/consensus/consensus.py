@@ -474,7 +474,7 @@ class Consensus(Status):
         started_at = self._seconds()
         self._measures.user_restores.add()
 
-        def over(result: Any) -> Any:
+        def over(result: object) -> object:
             self._measures.restoring_for_user.add((self._seconds() - started_at) * 1000)
             return result
 

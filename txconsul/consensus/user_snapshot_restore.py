@@ -49,7 +49,7 @@ class UserRestore:
             self._release_writes()
             await consensus.barrier()
 
-        def over(result: Any) -> Any:
+        def over(result: object) -> object:
             self._release_writes()
             return result
 

@@ -24,6 +24,7 @@ from txconsul.errors import Unavailable
 from txconsul.gossip.files import KeyringFile, SnapshotFile
 from txconsul.gossip.keys import KeyQueries
 from txconsul.gossip.protocol import GossipProtocol, addr_of, host_of, printable
+from txconsul.interfaces import INetwork
 from txconsul.serf import outputs as serf
 from txconsul.serf.coalesce import Coalescer, MemberCoalescer, UserEventCoalescer
 from txconsul.serf.keyring_queries import KeyResults
@@ -56,7 +57,7 @@ class GossipPool(Service):
 
     def __init__(
         self,
-        network: Any,
+        network: INetwork,
         name: str,
         *,
         settings: Settings,

@@ -20,6 +20,7 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 
 from txconsul.driver import TimeSlicer
+from txconsul.interfaces import INetwork
 from txconsul.net.dial_errors import dial_error
 from txconsul.swim import outputs as swim
 from txconsul.swim.messages import Alive, BadGossip, ErrorMessage
@@ -72,7 +73,7 @@ class GossipProtocol(DatagramProtocol):
     def __init__(
         self,
         pool: GossipPool,
-        network: Any,
+        network: INetwork,
         wrapping: Wrapping,
         *,
         stream_timeout: float,
@@ -141,7 +142,7 @@ class GossipProtocol(DatagramProtocol):
 
     # ---- packets ----
 
-    def datagramReceived(self, datagram: bytes, addr: Any) -> None:
+    def datagramReceived(self, datagram: bytes, addr: tuple[str, int]) -> None:
         node, (host, port) = self._pool.node, addr[:2]
         if node is None:
             return
@@ -329,7 +330,7 @@ class StreamFactory(Factory):
     def __init__(self, owner: GossipProtocol) -> None:
         self._owner = owner
 
-    def buildProtocol(self, addr: Any) -> Protocol | None:
+    def buildProtocol(self, addr: object) -> Protocol | None:
         if len(self._owner.streams) >= STREAMS_MAX:
             _log.warn("too many gossip streams: one from {peer} is refused", peer=addr)
             return None

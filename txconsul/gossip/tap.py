@@ -24,6 +24,7 @@ from txconsul.driver import Alarm
 from txconsul.gossip.addresses import BadAddress, address_of, format_address, parse
 from txconsul.gossip.pool import GossipPool, JoinFailed
 from txconsul.gossip.protocol import printable
+from txconsul.interfaces import INetwork
 from txconsul.net.direct import DirectNetwork
 from txconsul.process import monotonic, stop_failed
 from txconsul.serf.members import Member
@@ -130,7 +131,7 @@ class PoolService(Service):
 
     def __init__(
         self,
-        network: Any,
+        network: INetwork,
         joins: Sequence[tuple[str, int]],
         worker: Worker,
         failed: Callable[[], object],

@@ -9,7 +9,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from h2.events import ConnectionTerminated, DataReceived, RemoteSettingsChanged, StreamEnded, StreamReset, WindowUpdated
+from h2.events import (
+    ConnectionTerminated,
+    DataReceived,
+    Event,
+    RemoteSettingsChanged,
+    StreamEnded,
+    StreamReset,
+    WindowUpdated,
+)
 from h2.exceptions import ProtocolError
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IPushProducer
@@ -122,7 +130,7 @@ class Call(HTTP2Connection):
 
     # ---- receiving ----
 
-    def eventReceived(self, event: Any) -> None:
+    def eventReceived(self, event: Event) -> None:
         match event:
             case DataReceived():
                 self._incoming.feed(event.data, event.flow_controlled_length)

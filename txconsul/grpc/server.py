@@ -18,6 +18,7 @@ from h2.errors import ErrorCodes
 from h2.events import (
     ConnectionTerminated,
     DataReceived,
+    Event,
     RemoteSettingsChanged,
     RequestReceived,
     StreamEnded,
@@ -26,7 +27,7 @@ from h2.events import (
 )
 from h2.exceptions import ProtocolError
 from h2.settings import SettingCodes, Settings
-from twisted.internet.interfaces import IPushProducer, IReactorTime
+from twisted.internet.interfaces import IAddress, IPushProducer, IReactorTime
 from twisted.internet.protocol import Protocol as BaseProtocol
 from twisted.internet.protocol import connectionDone
 from twisted.logger import Logger
@@ -166,7 +167,7 @@ class GRPCServer:
         """Serve gRPC on the server port."""
         port.protocols[FirstByte.GRPC] = self.protocol
 
-    def protocol(self, address: Any) -> BaseProtocol:
+    def protocol(self, address: IAddress) -> BaseProtocol:
         """
         Return the protocol for a connection.
 
@@ -238,7 +239,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
 
     transport: Any
 
-    def __init__(self, server: GRPCServer, peer: Any) -> None:
+    def __init__(self, server: GRPCServer, peer: IAddress) -> None:
         self._server = server
         self._peer = peer
         self._host = host_of(peer)
@@ -332,7 +333,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
 
     # ---- receiving ----
 
-    def _dispatch(self, event: Any) -> None:
+    def _dispatch(self, event: Event) -> None:
         match event:
             case RequestReceived():
                 metadata: dict[Any, Any] = dict(event.headers)
@@ -360,7 +361,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
             case ConnectionTerminated():
                 self.close()
 
-    def _take(self, event: Any) -> None:
+    def _take(self, event: DataReceived) -> None:
         stream = self._streams.get(event.stream_id)
         if stream is not None and stream.incoming is not None and stream.ending is None:
             stream.incoming.feed(event.data, event.flow_controlled_length)

@@ -22,6 +22,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.http.deadlines import Deadlines
 from txconsul.http.parser import RequestReader
 from txconsul.http.request import BodyRefused, Request, RequestUnreadable
 from txconsul.http.response import Response
@@ -102,8 +103,8 @@ class HTTPConnection:
         self._queue: list[_Slot] = []
         self._stream: Streaming | None = None
         self._yielded = False  # it waits for its next turn
-        self._timing: Any = None
-        self._waited: Any = None
+        self._timing: Deadlines | None = None
+        self._waited: Deferred[None] | None = None
         self._lingered = 0
         self._closing = False  # no more requests are read
         self._ended = False  # nothing more is written
@@ -275,7 +276,7 @@ class HTTPConnection:
             return
         self._waited = waited
 
-        def proceed(result: Any) -> None:
+        def proceed(result: object) -> None:
             self._reader.waiting = self._waited = None
             if isinstance(result, Failure):
                 _log.failure("Failed to store a request body", result)
@@ -329,7 +330,7 @@ class HTTPConnection:
         if not self._lost:
             self._advance()
 
-    def _set_deadline(self, deadlines: Any) -> None:
+    def _set_deadline(self, deadlines: Deadlines | None) -> None:
         """Use this one of the factory's L{Deadlines}, and no other."""
         if self._timing is not None and self._timing is not deadlines:
             self._timing.stop(self)

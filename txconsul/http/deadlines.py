@@ -7,7 +7,7 @@ for each would cost more than the request that it limits.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from typing import Any
 
 
@@ -22,14 +22,14 @@ class Deadlines:
     def __init__(self, seconds: float, expired: Callable[[Any], None]) -> None:
         self._seconds = seconds
         self._expired = expired
-        self._due: dict[Any, float] = {}
+        self._due: dict[Hashable, float] = {}
 
-    def start(self, connection: Any, now: float) -> None:
+    def start(self, connection: Hashable, now: float) -> None:
         """Start or restart a connection's timeout."""
         self._due.pop(connection, None)
         self._due[connection] = now + self._seconds
 
-    def stop(self, connection: Any) -> None:
+    def stop(self, connection: Hashable) -> None:
         """Stop a connection's timeout, if there is one."""
         self._due.pop(connection, None)
 

@@ -9,7 +9,7 @@ from email.utils import formatdate
 from typing import Any
 
 from twisted.internet.defer import Deferred, succeed
-from twisted.internet.interfaces import IProtocolFactory
+from twisted.internet.interfaces import IDelayedCall, IProtocol, IProtocolFactory, IReactorTime
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -66,7 +66,7 @@ class _Refusal(Protocol):
 
     transport: Any
 
-    def __init__(self, response: bytes, clock: Any) -> None:
+    def __init__(self, response: bytes, clock: IReactorTime) -> None:
         self._response = response
         self._clock = clock
 
@@ -121,7 +121,7 @@ class HTTPFactory:
     def __init__(
         self,
         application: Application,
-        clock: Any,
+        clock: IReactorTime,
         *,
         take_body: Callable[[Request], tuple[int, BodySink | None]] = lambda request: (BODY_BYTES_MAX_DEFAULT, None),
         refused: Callable[[Request, Exception], Response] = refuse,
@@ -143,11 +143,11 @@ class HTTPFactory:
         self._now_utc = now_utc
         self._date = b""
         self._of_client: dict[str, int] = {}
-        self._tick: Any = None
+        self._tick: IDelayedCall | None = None
         self._waiting_turn: deque[HTTPConnection] = deque()
-        self._turn: Any = None
+        self._turn: IDelayedCall | None = None
         self._stopped: Deferred[None] | None = None
-        self._stop_call: Any = None
+        self._stop_call: IDelayedCall | None = None
         self.slow_heads = Deadlines(head_seconds_max, HTTPConnection.timed_out)
         self.slow_bodies = Deadlines(BODY_PAUSE_SECONDS_MAX, HTTPConnection.timed_out)
         self.unread = Deadlines(UNREAD_SECONDS_MAX, HTTPConnection.timed_out)
@@ -173,7 +173,7 @@ class HTTPFactory:
     def doStop(self) -> None:
         """See L{IProtocolFactory}."""
 
-    def buildProtocol(self, address: Any) -> Any:
+    def buildProtocol(self, address: Any) -> IProtocol | None:
         """A new connection, or one that only sends a refusal if its client has too many."""
         host = getattr(address, "host", "")
         if not host:

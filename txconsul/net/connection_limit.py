@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from twisted.internet.interfaces import IHalfCloseableProtocol, IProtocol, IProtocolFactory
+from twisted.internet.interfaces import IAddress, IHalfCloseableProtocol, IProtocol, IProtocolFactory, IReactorTime
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -43,7 +43,7 @@ class ConnectionLimit:
     """
 
     def __init__(
-        self, name: str, clock: Any, refusal: bytes = b"", has_spare: Callable[[], bool] = lambda: False
+        self, name: str, clock: IReactorTime, refusal: bytes = b"", has_spare: Callable[[], bool] = lambda: False
     ) -> None:
         self.maximum = 0
         self.count = 0
@@ -53,7 +53,7 @@ class ConnectionLimit:
         self._has_spare = has_spare
         self._warn_at = 0.0
 
-    def apply_to(self, factory: Any) -> Any:
+    def apply_to(self, factory: IProtocolFactory) -> Any:
         """Wrap a protocol factory. With TLS, wrap the TLS factory, so that unfinished handshakes count."""
         return _LimitedFactory(self, factory)
 
@@ -76,7 +76,7 @@ class ConnectionLimit:
 
 @implementer(IProtocolFactory)
 class _LimitedFactory:
-    def __init__(self, limit: ConnectionLimit, factory: Any) -> None:
+    def __init__(self, limit: ConnectionLimit, factory: IProtocolFactory) -> None:
         self._limit = limit
         self._factory = factory
 
@@ -86,7 +86,7 @@ class _LimitedFactory:
     def doStop(self) -> None:
         self._factory.doStop()
 
-    def buildProtocol(self, addr: Any) -> Any:
+    def buildProtocol(self, addr: IAddress) -> IProtocol | None:
         if self._limit.is_reached():
             return self._limit.refuse()
         protocol = self._factory.buildProtocol(addr)

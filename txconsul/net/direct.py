@@ -16,7 +16,14 @@ from typing import Any
 
 from twisted.internet.defer import Deferred, maybeDeferred, succeed
 from twisted.internet.error import CannotListenError
-from twisted.internet.interfaces import IListeningPort, IReadDescriptor
+from twisted.internet.interfaces import (
+    IAddress,
+    IDelayedCall,
+    IListeningPort,
+    IProtocol,
+    IProtocolFactory,
+    IReadDescriptor,
+)
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
@@ -46,14 +53,16 @@ class DirectPort:
     @param unlink: path of a unix socket, which is removed when listening ends.
     """
 
-    def __init__(self, listener: socket.socket, factory: Any, reactor: Any, poller: Poller, unlink: str = "") -> None:
+    def __init__(
+        self, listener: socket.socket, factory: IProtocolFactory, reactor: Any, poller: Poller, unlink: str = ""
+    ) -> None:
         self._socket = listener
         self._factory = factory
         self._reactor = reactor
         self._poller = poller
         self._unlink = unlink
         self._tcp = listener.family != socket.AF_UNIX
-        self._resume: Any = None
+        self._resume: IDelayedCall | None = None
         self._open = False
 
     def startListening(self) -> None:
@@ -83,7 +92,7 @@ class DirectPort:
                 _log.debug("socket {path} was gone already", path=self._unlink)
         self._factory.doStop()
 
-    def getHost(self) -> Any:
+    def getHost(self) -> IAddress:
         return address_of(self._socket.family, self._socket.getsockname())
 
     def fileno(self) -> int:
@@ -161,7 +170,7 @@ class DirectNetwork:
         self._poller = poller
         self._others = ReactorNetwork(reactor)
 
-    def listen(self, description: str, factory: Any) -> Deferred[Any]:
+    def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
         early = self._early.pop(description, None)
         if early is not None:
             return succeed(self._opened(early, factory))
@@ -172,7 +181,7 @@ class DirectNetwork:
             return maybeDeferred(self._listen_unix, positional, named, factory)
         return self._others.listen(description, factory)
 
-    def connect(self, description: str, factory: Any) -> Deferred[Any]:
+    def connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
         return self._others.connect(description, factory)
 
     def resolve(self, name: str) -> Deferred[str]:
@@ -188,7 +197,9 @@ class DirectNetwork:
         port, interface = parse_datagrams(description)
         return open_datagrams(port, interface, receiver, self.clock)
 
-    def _listen_tcp(self, kind: str, positional: list[str], named: dict[str, str], factory: Any) -> DirectPort:
+    def _listen_tcp(
+        self, kind: str, positional: list[str], named: dict[str, str], factory: IProtocolFactory
+    ) -> DirectPort:
         port = int(_required_argument("port", positional, named))
         interface = named.get("interface", "::" if kind == "tcp6" else "")
         try:
@@ -197,7 +208,7 @@ class DirectNetwork:
             raise CannotListenError(interface, port, error) from error  # type: ignore[no-untyped-call]
         return self._opened(listener, factory)
 
-    def _listen_unix(self, positional: list[str], named: dict[str, str], factory: Any) -> DirectPort:
+    def _listen_unix(self, positional: list[str], named: dict[str, str], factory: IProtocolFactory) -> DirectPort:
         path = _required_argument("address", positional, named)
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
@@ -212,7 +223,7 @@ class DirectNetwork:
             listener.close()
             raise CannotListenError("unix", path, error) from error  # type: ignore[no-untyped-call]
 
-    def _opened(self, listener: socket.socket, factory: Any, unlink: str = "") -> DirectPort:
+    def _opened(self, listener: socket.socket, factory: IProtocolFactory, unlink: str = "") -> DirectPort:
         listener.setblocking(False)
         port = DirectPort(listener, factory, self.clock, self._poller or poller_for(self.clock), unlink)
         port.startListening()

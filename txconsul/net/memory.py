@@ -21,6 +21,7 @@ import msgspec
 from twisted.internet.abstract import isIPAddress, isIPv6Address
 from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
 from twisted.internet.error import CannotListenError, DNSLookupError
+from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFactory, IReactorTime
 from zope.interface import implementer
 
 from txconsul.interfaces import INetwork
@@ -68,7 +69,7 @@ class Wire:
     @ivar hosts: the running hosts, by name.
     """
 
-    def __init__(self, clock: Any, random: Random, conditions: Conditions | None = None) -> None:
+    def __init__(self, clock: IReactorTime, random: Random, conditions: Conditions | None = None) -> None:
         """@param random: for delays and losses."""
         self.clock = clock
         self.conditions = conditions or Conditions()
@@ -204,7 +205,9 @@ class MemoryNetwork:
     @ivar streams: its connections.
     """
 
-    def __init__(self, wire: Wire, name: str, addresses: Iterable[str], clock: Any, paused: Callable[[], bool]) -> None:
+    def __init__(
+        self, wire: Wire, name: str, addresses: Iterable[str], clock: IReactorTime, paused: Callable[[], bool]
+    ) -> None:
         self.wire = wire
         self.name = name
         self.clock = clock
@@ -293,11 +296,11 @@ class MemoryNetwork:
         addresses = self.wire.addresses_of(name)
         return succeed(addresses) if addresses else fail(DNSLookupError(f"no address found for {name}"))
 
-    def listen(self, description: str, factory: Any) -> Deferred[Any]:
+    def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
         """See L{INetwork}: C{tcp:}, C{tcp6:} and C{unix:}."""
         return maybeDeferred(self._listen, description, factory)
 
-    def _listen(self, description: str, factory: Any) -> Port:
+    def _listen(self, description: str, factory: IProtocolFactory) -> Port:
         kind, positional, named = parse_description(description)
         if kind == "unix":
             port = StreamPort(self, "UNIX", named.get("address") or positional[0], 0, factory)
@@ -319,11 +322,11 @@ class MemoryNetwork:
         port.startListening()
         return port
 
-    def connect(self, description: str, factory: Any) -> Deferred[Any]:
+    def connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
         """See L{INetwork}: C{tcp:} and C{unix:}, with C{timeout} and C{bindAddress}."""
         return maybeDeferred(self._connect, description, factory)
 
-    def _connect(self, description: str, factory: Any) -> Deferred[Any]:
+    def _connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
         kind, positional, named = parse_description(description)
         seconds = float(named.get("timeout", CONNECT_SECONDS_MAX))
         if kind == "unix":

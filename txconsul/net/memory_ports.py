@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from twisted.internet.address import IPv4Address, IPv6Address, UNIXAddress
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.error import ConnectingCancelledError, ConnectionRefusedError, NoProtocol, TimeoutError
-from twisted.internet.interfaces import IListeningPort
+from twisted.internet.interfaces import IAddress, IListeningPort, IProtocolFactory
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
@@ -63,7 +63,7 @@ class Port:
     def stopped(self) -> None:
         """Called when listening has ended."""
 
-    def getHost(self) -> Any:
+    def getHost(self) -> IAddress:
         if self.kind == "UNIX":
             return UNIXAddress(self.interface)
         return _address(self.kind, self.interface or "0.0.0.0", self.number)
@@ -72,7 +72,9 @@ class Port:
 class StreamPort(Port):
     """Accepts connections."""
 
-    def __init__(self, network: MemoryNetwork, kind: str, interface: str, number: int, factory: Any) -> None:
+    def __init__(
+        self, network: MemoryNetwork, kind: str, interface: str, number: int, factory: IProtocolFactory
+    ) -> None:
         super().__init__(network, kind, interface, number)
         self._factory = factory
 
@@ -180,7 +182,13 @@ class ConnectionAttempt:
     """
 
     def __init__(
-        self, network: MemoryNetwork, factory: Any, seconds: float, host: str, port: int | str, bound: str = ""
+        self,
+        network: MemoryNetwork,
+        factory: IProtocolFactory,
+        seconds: float,
+        host: str,
+        port: int | str,
+        bound: str = "",
     ) -> None:
         """
         @param seconds: the timeout.
@@ -240,7 +248,7 @@ class ConnectionAttempt:
         local.other, far.other = far, local
         return local, far
 
-    def _respond(self, name: str, function: Any, *arguments: Any) -> None:
+    def _respond(self, name: str, function: Any, *arguments: object) -> None:
         """The other host responds."""
         network, wire = self._network, self._network.wire
 

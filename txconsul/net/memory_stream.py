@@ -8,11 +8,19 @@ transit or unread; further data waits here, and producers are paused.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 from twisted.internet.error import ConnectionAborted, ConnectionDone, ConnectionLost
-from twisted.internet.interfaces import IConsumer, IHalfCloseableProtocol, IPushProducer, ITCPTransport
+from twisted.internet.interfaces import (
+    IAddress,
+    IConsumer,
+    IDelayedCall,
+    IHalfCloseableProtocol,
+    IProtocol,
+    IPushProducer,
+    ITCPTransport,
+)
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
@@ -58,7 +66,7 @@ class MemoryStream:
     @ivar network: of its host.
     """
 
-    def __init__(self, wire: Wire, network: MemoryNetwork, host: Any, peer: Any) -> None:
+    def __init__(self, wire: Wire, network: MemoryNetwork, host: IAddress, peer: IAddress) -> None:
         """@param host: this side's address as a Twisted object; C{peer}: the other side's."""
         self.other: MemoryStream
         self.network = network
@@ -80,7 +88,7 @@ class MemoryStream:
         self._segment_created_at = -1.0
         self._arrives = 0.0
         self._due = 0
-        self._retry_call: Any = None
+        self._retry_call: IDelayedCall | None = None
         self._retry_seconds = 0.0
         self._retrying_since = -1.0
         self._write_ended = False
@@ -100,7 +108,7 @@ class MemoryStream:
         """Whether the connection has ended."""
         return self._lost
 
-    def start(self, protocol: Any) -> None:
+    def start(self, protocol: IProtocol) -> None:
         """Connect the protocol."""
         self._protocol = protocol
         self._half_closeable = IHalfCloseableProtocol.providedBy(protocol)
@@ -129,7 +137,7 @@ class MemoryStream:
             self._producer_paused = True
             self._producer.pauseProducing()
 
-    def writeSequence(self, data: Any) -> None:
+    def writeSequence(self, data: Iterable[bytes]) -> None:
         self.write(b"".join(data))
 
     def _emit(self, data: bytes) -> None:

@@ -11,7 +11,7 @@ from twisted.internet.abstract import isIPAddress, isIPv6Address
 from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
 from twisted.internet.endpoints import clientFromString, serverFromString
 from twisted.internet.error import DNSLookupError
-from twisted.internet.interfaces import IResolutionReceiver
+from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFactory, IResolutionReceiver
 from zope.interface import implementer
 
 from txconsul.interfaces import INetwork
@@ -85,10 +85,10 @@ class ReactorNetwork:
     def __init__(self, reactor: Any) -> None:
         self.clock = reactor
 
-    def listen(self, description: str, factory: Any) -> Deferred[Any]:
+    def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
         return maybeDeferred(lambda: serverFromString(self.clock, description).listen(factory))
 
-    def connect(self, description: str, factory: Any) -> Deferred[Any]:
+    def connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
         return maybeDeferred(lambda: clientFromString(self.clock, description).connect(factory))
 
     def resolve(self, name: str) -> Deferred[str]:

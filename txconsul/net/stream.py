@@ -8,13 +8,16 @@ not accept is sent when it becomes writable. So a request that is answered in it
 from __future__ import annotations
 
 import socket
+from collections.abc import Iterable
 from typing import Any
 
 from twisted.internet.address import IPv4Address, IPv6Address, UNIXAddress
 from twisted.internet.error import ConnectionAborted, ConnectionDone, ConnectionLost
 from twisted.internet.interfaces import (
+    IAddress,
     IConsumer,
     IHalfCloseableProtocol,
+    IProtocol,
     IPushProducer,
     IReadWriteDescriptor,
     ITCPTransport,
@@ -74,7 +77,7 @@ class Stream:
         "disconnecting",
     )
 
-    def __init__(self, connected: socket.socket, peer: Any, reactor: Any, poller: Poller) -> None:
+    def __init__(self, connected: socket.socket, peer: IAddress, reactor: Any, poller: Poller) -> None:
         self._socket = connected
         self._peer = peer
         self._family = connected.family
@@ -97,7 +100,7 @@ class Stream:
         self._half_closeable = False
         self.disconnecting = False
 
-    def start(self, protocol: Any) -> None:
+    def start(self, protocol: IProtocol) -> None:
         """Connect the protocol, and start reading."""
         self._protocol = protocol
         self._half_closeable = IHalfCloseableProtocol.providedBy(protocol)
@@ -178,7 +181,7 @@ class Stream:
         if self._size > WRITE_BYTES_HELD_MAX:
             self._limit_unsent()
 
-    def writeSequence(self, data: Any) -> None:
+    def writeSequence(self, data: Iterable[bytes]) -> None:
         self.write(b"".join(data))
 
     def _limit_unsent(self) -> None:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
@@ -22,7 +20,7 @@ class ThrottledLog:
         self._clock = clock
         self._logged: dict[object, float] = {}
 
-    def warn(self, subject: object, text: str, **values: Any) -> bool:
+    def warn(self, subject: object, text: str, **values: object) -> bool:
         """
         Log a warning.
 

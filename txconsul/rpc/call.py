@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import lru_cache
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgpack
 
@@ -89,7 +89,7 @@ class _Reader:
 
     def __init__(self, bytes_max: int, copies: bool = True) -> None:
         self._edges = MessageScanner(bytes_max, copies)
-        self._header: dict[Any, Any] | None = None
+        self._header: dict[bytes, object] | None = None
 
     @property
     def held(self) -> int:
@@ -109,7 +109,7 @@ class _Reader:
         """
         self._edges.feed(data)
 
-    def _next(self) -> tuple[dict[Any, Any], bytes] | None:
+    def _next(self) -> tuple[dict[bytes, object], bytes] | None:
         header = self._header
         if header is None:
             raw = self._edges.next()
@@ -175,7 +175,7 @@ def _check_containers(body: bytes) -> None:
     """Count the lists and maps of a body, without keeping them in memory."""
     left = CONTAINERS_MAX
 
-    def count(_: Any) -> None:
+    def count(_: object) -> None:
         nonlocal left
         left -= 1
         if left < 0:
@@ -187,14 +187,14 @@ def _check_containers(body: bytes) -> None:
         raise BadMessage(f"malformed msgpack: {error or type(error).__name__}") from None
 
 
-def _sequence(header: dict[Any, Any]) -> int:
+def _sequence(header: dict[bytes, object]) -> int:
     sequence = header.get(b"Seq", 0)
     if type(sequence) is not int or not 0 <= sequence < 1 << 64:
         raise BadMessage("a header whose Seq is not a number")
     return sequence
 
 
-def _string_field(header: dict[Any, Any], name: bytes) -> str:
+def _string_field(header: dict[bytes, object], name: bytes) -> str:
     value = header.get(name, b"")
     if type(value) is not bytes:
         raise BadMessage(f"a header whose {name.decode()} is not a string")

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Protocol
 
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IHalfCloseableProtocol, IPushProducer, IReactorTime
+from twisted.internet.interfaces import IAddress, IHalfCloseableProtocol, IPushProducer, IReactorTime
 from twisted.internet.protocol import Protocol as BaseProtocol
 from twisted.internet.protocol import connectionDone
 from twisted.internet.task import deferLater
@@ -135,11 +135,11 @@ class CallServer:
         port.protocols[FirstByte.MULTIPLEX] = self.multiplexed
         port.protocols[FirstByte.RPC] = self.single
 
-    def multiplexed(self, address: Any) -> BaseProtocol:
+    def multiplexed(self, address: IAddress) -> BaseProtocol:
         """Return the protocol for a connection with many streams."""
         return _Connection(self, address).multiplex
 
-    def single(self, address: Any) -> BaseProtocol:
+    def single(self, address: IAddress) -> BaseProtocol:
         """Return the protocol for a connection with one stream."""
         return _Single(self, address)
 
@@ -148,7 +148,7 @@ class CallServer:
         for connection in list(self.active):
             connection.go_away()
 
-    def complain(self, peer: Any, about: str, what: str) -> None:
+    def complain(self, peer: IAddress, about: str, what: str) -> None:
         """Log a protocol error of a client, with a rate limit."""
         self.warnings.warn((host_of(peer), about), "RPC with {peer}: {what}", peer=written(peer), what=what)
 
@@ -163,7 +163,7 @@ class _Origin:
 
     __slots__ = ("host", "peer", "source")
 
-    def __init__(self, peer: Any) -> None:
+    def __init__(self, peer: IAddress) -> None:
         self.peer = peer
         self.host = host_of(peer)
         self.source = written(peer)
@@ -449,7 +449,7 @@ class _Serving:
 class _Connection:
     """A connection with many streams."""
 
-    def __init__(self, server: CallServer, peer: Any) -> None:
+    def __init__(self, server: CallServer, peer: IAddress) -> None:
         self._server = server
         self._peer = peer
         self._origin = _Origin(peer)
@@ -513,7 +513,7 @@ class _Single(BaseProtocol):
 
     transport: Any
 
-    def __init__(self, server: CallServer, peer: Any) -> None:
+    def __init__(self, server: CallServer, peer: IAddress) -> None:
         self.held_up = False
         self._server = server
         self._serving = _Serving(server, self, _Origin(peer))

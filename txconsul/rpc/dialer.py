@@ -7,7 +7,7 @@ Source: docs/internals/wire/rpc.md, section 1 and 9.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, NoReturn
 
 from twisted.internet.defer import Deferred, fail
 from twisted.internet.error import TimeoutError
@@ -23,6 +23,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.errors import PeerMisbehaved, Unreachable
+from txconsul.interfaces import INetwork
 from txconsul.net.dial_errors import dial_error
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_error
@@ -58,7 +59,7 @@ def in_clear(datacenter: str) -> None:
 class Dialer:
     """Opens connections to server ports."""
 
-    def __init__(self, network: Any, secure: Secure = in_clear, *, bind_address: str = "") -> None:
+    def __init__(self, network: INetwork, secure: Secure = in_clear, *, bind_address: str = "") -> None:
         """
         @param network: an L{INetwork<txconsul.interfaces.INetwork>}.
         @param secure: called for each connection.
@@ -103,7 +104,7 @@ class Dialer:
         return connecting.addCallbacks(lambda _: None, _unreachable, errbackArgs=(f"tcp {peer.address}", host))
 
 
-def _unreachable(failure: Failure, target: str, host: str) -> Any:
+def _unreachable(failure: Failure, target: str, host: str) -> NoReturn:
     raise Unreachable(f"failed to get conn: {dial_error(failure, target, host) or failure.getErrorMessage()}")
 
 

@@ -6,7 +6,7 @@ Source: docs/internals/wire/rpc.md, section 1, byte 7.
 
 from __future__ import annotations
 
-from typing import Any
+from typing import NoReturn
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
@@ -39,7 +39,7 @@ def one_shot_call(
     return pending_call.answer.addTimeout(timeout, clock, _raise_timeout)
 
 
-def _raise_timeout(result: object, seconds: float) -> Any:
+def _raise_timeout(result: object, seconds: float) -> NoReturn:
     raise CallTimedOut()
 
 

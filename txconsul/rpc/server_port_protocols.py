@@ -245,7 +245,7 @@ class Connection(TimeoutMixin, ProtocolSwitch):
         inside = Factory.forProtocol(lambda: Connection(port, "", kind))  # type: ignore[arg-type]
         return HalfClosableTLSFactory(shown, False, inside, port.clock).buildProtocol(None)  # type: ignore[no-untyped-call]
 
-    def _log_problem(self, subject: object, text: str, **values: Any) -> None:
+    def _log_problem(self, subject: object, text: str, **values: object) -> None:
         """Log a problem with the remote side, with a rate limit."""
         address: IAddress = self.transport.getPeer()
         self._port.warnings.warn((host_of(address), subject), text, peer=written(address), **values)

@@ -16,7 +16,7 @@ T = TypeVar("T")
 class Worker(Protocol):
     """Runs one task after the other."""
 
-    def run(self, work: Callable[..., T], *arguments: Any) -> Deferred[T]:
+    def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
         """
         Run C{work(*arguments)} after all earlier tasks.
 
@@ -42,7 +42,7 @@ class DiskThread:
         self._thread: Thread | None = None
         self._closed = False
 
-    def run(self, work: Callable[..., T], *arguments: Any) -> Deferred[T]:
+    def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
         if self._closed:
             raise RuntimeError("the thread was closed")
         done: Deferred[T] = Deferred()
@@ -82,7 +82,7 @@ class DiskThread:
 class Inline:
     """Runs tasks at once, in the caller's thread."""
 
-    def run(self, work: Callable[..., T], *arguments: Any) -> Deferred[T]:
+    def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
         return maybeDeferred(work, *arguments)
 
     def close(self) -> Deferred[None]:

@@ -24,7 +24,7 @@ class LimitedWorker:
         self._worker = worker or Inline()
         self._unfinished = 0
 
-    def run(self, work: Callable[..., T], *arguments: Any) -> Deferred[T]:
+    def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
         """Like L{Worker.run}, but fail with L{Unavailable} at the limit. A cancelled task counts until it has run."""
         if self._unfinished >= TASKS_MAX:
             return fail(Unavailable("too many requests are waiting for the disk"))

@@ -16,6 +16,7 @@ from h2.errors import ErrorCodes
 from h2.events import (
     ConnectionTerminated,
     DataReceived,
+    Event,
     PingAckReceived,
     ResponseReceived,
     StreamEnded,
@@ -58,7 +59,7 @@ class HTTP2Connection(Protocol, ABC):
         self._start = b""
 
     @abstractmethod
-    def eventReceived(self, event: Any) -> None:
+    def eventReceived(self, event: Event) -> None:
         """An event of L{h2.events}."""
 
     @abstractmethod
@@ -134,7 +135,7 @@ class HTTP2Client(HTTP2Connection):
         if self.transport is not None:
             self.transport.loseConnection()
 
-    def eventReceived(self, event: Any) -> None:
+    def eventReceived(self, event: Event) -> None:
         match event:
             case PingAckReceived():
                 if event.ping_data == PING:
@@ -165,7 +166,7 @@ class HTTP2Client(HTTP2Connection):
         self._waiting = waiting
         return waiting
 
-    def _finish(self, result: Any) -> None:
+    def _finish(self, result: object) -> None:
         waiting, self._waiting = self._waiting, None
         if waiting is not None and not waiting.called:
             waiting.callback(result)  # a Failure starts the errbacks

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from OpenSSL import SSL, crypto
-from twisted.internet.interfaces import IOpenSSLServerConnectionCreator
+from twisted.internet.interfaces import IOpenSSLServerConnectionCreator, IProtocol, IProtocolFactory, IReactorTime
 from twisted.internet.ssl import (
     AcceptableCiphers,
     Certificate,
@@ -176,7 +176,7 @@ class RenewableOptions:
     def __init__(self, options: CertificateOptions) -> None:
         self.options = options
 
-    def serverConnectionForTLS(self, tlsProtocol: Any) -> SSL.Connection:
+    def serverConnectionForTLS(self, tlsProtocol: IProtocol) -> SSL.Connection:
         return SSL.Connection(self.options.getContext(), None)
 
 
@@ -184,7 +184,9 @@ class _Transport(WithoutFrames, BufferingTLSTransport):
     """Twisted's transport; see L{WithoutFrames}."""
 
 
-def wrap(options: CertificateOptions | RenewableOptions, factory: Any, clock: Any) -> TLSMemoryBIOFactory:
+def wrap(
+    options: CertificateOptions | RenewableOptions, factory: IProtocolFactory, clock: IReactorTime
+) -> TLSMemoryBIOFactory:
     """
     Wrap a factory in TLS.
 

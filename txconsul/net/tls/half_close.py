@@ -18,7 +18,7 @@ from twisted.protocols.tls import TLSMemoryBIOFactory, TLSMemoryBIOProtocol
 from twisted.python.failure import Failure
 
 
-def _ignore(data: Any) -> None:
+def _ignore(data: object) -> None:
     """Data after the close_notify is dropped."""
 
 

@@ -119,7 +119,7 @@ class Answer(NamedTuple):
     """
 
     error: str
-    body: dict[bytes, Any] | None
+    body: dict[bytes, object] | None
 
     @property
     def header(self) -> Header:
@@ -162,7 +162,7 @@ class Answer(NamedTuple):
         return None
 
 
-def _uint(body: dict[bytes, Any], key: bytes) -> int:
+def _uint(body: dict[bytes, object], key: bytes) -> int:
     value = body.get(key)
     if value is None:
         return 0
@@ -171,11 +171,11 @@ def _uint(body: dict[bytes, Any], key: bytes) -> int:
     return value
 
 
-def _reader(zero: T, what: str) -> Callable[[dict[bytes, Any], bytes], T]:
+def _reader(zero: T, what: str) -> Callable[[dict[bytes, object], bytes], T]:
     """A function that reads a field with the type of C{zero}, which stands for a missing one."""
     kind = type(zero)
 
-    def read(body: dict[bytes, Any], key: bytes) -> T:
+    def read(body: dict[bytes, object], key: bytes) -> T:
         value = body.get(key)
         if value is None:
             return zero
@@ -191,18 +191,18 @@ _flag = _reader(False, "a boolean")
 _raw = _reader(b"", "a string")
 
 
-def _string_field(body: dict[bytes, Any], key: bytes) -> str:
+def _string_field(body: dict[bytes, object], key: bytes) -> str:
     return _raw(body, key).decode("utf-8", "backslashreplace")
 
 
-def _read_header(body: dict[bytes, Any]) -> Header:
+def _read_header(body: dict[bytes, object]) -> Header:
     return Header(_string_field(body, b"ID"), _string_field(body, b"Addr"), _int(body, b"ProtocolVersion"))
 
 
 _read_entry: Callable[[Any], Entry] = gomsgpack.from_wire(Entry)
 
 
-def _entry(value: Any) -> Entry:
+def _entry(value: object) -> Entry:
     if type(value) is dict:
         stamp = value.get(b"AppendedAt")
         if type(stamp) is msgpack.Timestamp:
@@ -226,7 +226,7 @@ def _go_time(stamp: msgpack.Timestamp) -> bytes:
     return b"\x01" + seconds.to_bytes(8, "big", signed=True) + nanoseconds.to_bytes(4, "big") + b"\xff\xff"
 
 
-def _read_append(body: dict[bytes, Any]) -> AppendEntries:
+def _read_append(body: dict[bytes, object]) -> AppendEntries:
     entries = body.get(b"Entries")
     if entries is not None and type(entries) is not list:
         raise BadRaft("Entries is not a list")
@@ -241,12 +241,12 @@ def _read_append(body: dict[bytes, Any]) -> AppendEntries:
     )
 
 
-def _leader(body: dict[bytes, Any], older: bytes) -> str:
+def _leader(body: dict[bytes, object], older: bytes) -> str:
     """Return the leader's address: from the header, or from the field of older servers."""
     return _string_field(body, b"Addr") or _string_field(body, older)
 
 
-def _read_vote(body: dict[bytes, Any]) -> RequestVote:
+def _read_vote(body: dict[bytes, object]) -> RequestVote:
     return RequestVote(
         _uint(body, b"Term"),
         _leader(body, b"Candidate"),
@@ -256,11 +256,11 @@ def _read_vote(body: dict[bytes, Any]) -> RequestVote:
     )
 
 
-def _read_pre_vote(body: dict[bytes, Any]) -> RequestPreVote:
+def _read_pre_vote(body: dict[bytes, object]) -> RequestPreVote:
     return RequestPreVote(_uint(body, b"Term"), _uint(body, b"LastLogIndex"), _uint(body, b"LastLogTerm"))
 
 
-def _read_snapshot(body: dict[bytes, Any]) -> InstallSnapshot:
+def _read_snapshot(body: dict[bytes, object]) -> InstallSnapshot:
     configuration = _raw(body, b"Configuration")
     if len(configuration) > CONFIGURATION_BYTES_MAX:
         raise BadRaft(f"a configuration of more than {CONFIGURATION_BYTES_MAX} bytes")
@@ -278,7 +278,7 @@ def _read_snapshot(body: dict[bytes, Any]) -> InstallSnapshot:
     )
 
 
-_READERS: dict[int, Callable[[dict[bytes, Any]], Message]] = {
+_READERS: dict[int, Callable[[dict[bytes, object]], Message]] = {
     Kind.APPEND_ENTRIES: _read_append,
     Kind.REQUEST_VOTE: _read_vote,
     Kind.INSTALL_SNAPSHOT: _read_snapshot,

@@ -71,7 +71,7 @@ class Receiver(Protocol):
     def term(self) -> int:
         """The current term."""
 
-    def receive(self, sender: str, message: Any) -> None:
+    def receive(self, sender: str, message: Message) -> None:
         """A message was received."""
 
     def receive_snapshot(self, sender: str, message: InstallSnapshot) -> ISnapshotReceiver:

@@ -13,7 +13,7 @@ import tempfile
 from typing import IO, Any
 
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IHalfCloseableProtocol, IReactorTime
+from twisted.internet.interfaces import IAddress, IHalfCloseableProtocol, IReactorTime
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.logger import Logger
 from twisted.protocols.policies import TimeoutMixin
@@ -60,7 +60,7 @@ class SnapshotServer:
         """Serve snapshots on a port."""
         port.protocols[FirstByte.SNAPSHOT] = self.protocol
 
-    def protocol(self, address: Any) -> Protocol:
+    def protocol(self, address: IAddress) -> Protocol:
         """Return the protocol for one connection."""
         return _Operation(self, address)
 
@@ -71,7 +71,7 @@ class _Operation(TimeoutMixin, Protocol):
 
     transport: Any
 
-    def __init__(self, server: SnapshotServer, peer: Any) -> None:
+    def __init__(self, server: SnapshotServer, peer: IAddress) -> None:
         self._server = server
         self._peer = peer
         self._header_reader: Beginning | None = Beginning()
@@ -167,7 +167,7 @@ class _Operation(TimeoutMixin, Protocol):
         self.setTimeout(None)
         request = SnapshotRequest(self._options.datacenter, self._options.allow_stale, archive)
 
-        def closing(result: Any) -> Any:
+        def closing(result: object) -> object:
             archive.close()
             return result
 
