@@ -474,11 +474,11 @@ class Consensus(Status):
         started_at = self._seconds()
         self._measures.user_restores.add()
 
-        def over(result: object) -> object:
+        def on_done(result: object) -> object:
             self._measures.restoring_for_user.add((self._seconds() - started_at) * 1000)
             return result
 
-        return self._restoring.run(lambda: Deferred.fromCoroutine(take_over())).addBoth(over)
+        return self._restoring.run(lambda: Deferred.fromCoroutine(take_over())).addBoth(on_done)
 
     # ---- outputs of the core ----
 

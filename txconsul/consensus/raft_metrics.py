@@ -88,10 +88,10 @@ class RaftMetrics:
         """Measure a sync of the log, if it succeeds."""
         started_at = self._seconds()
 
-        def over(index: int) -> int:
+        def on_done(index: int) -> int:
             now = self._seconds()
             self._syncs[self._leads].add((now - started_at) * 1000)
             self.syncs.append((now, now - started_at))
             return index
 
-        return done.addCallback(over)
+        return done.addCallback(on_done)

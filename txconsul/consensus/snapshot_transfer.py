@@ -261,13 +261,13 @@ class SnapshotTransfer:
         self._replace(Deferred.fromCoroutine(work()), "installing a snapshot")
 
     def _replace(self, work: Deferred[None], doing: str) -> None:
-        def over(failure: Failure | None) -> None:
+        def on_done(failure: Failure | None) -> None:
             self._replacing = None
             if failure is not None and not self._stopped:
                 self._failed(doing, failure)
 
         self._replacing = work
-        work.addBoth(over)
+        work.addBoth(on_done)
 
     # ---- restoring a user's snapshot ----
 

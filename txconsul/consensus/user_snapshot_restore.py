@@ -49,12 +49,12 @@ class UserRestore:
             self._release_writes()
             await consensus.barrier()
 
-        def over(result: object) -> object:
+        def on_done(result: object) -> object:
             self._release_writes()
             return result
 
         self.holds_writes = True
-        return Deferred.fromCoroutine(work()).addBoth(over)
+        return Deferred.fromCoroutine(work()).addBoth(on_done)
 
     def _release_writes(self) -> None:
         self.holds_writes = False

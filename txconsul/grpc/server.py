@@ -375,7 +375,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
                 stream.end(Status.RESOURCE_EXHAUSTED, f"the request has more than {REQUEST_BYTES_MAX} bytes")
 
     def _converse(self, stream: Stream, converse: Converse) -> None:
-        def taken(size: int) -> None:
+        def acknowledge(size: int) -> None:
             if stream.number in self._streams:
                 self._http.acknowledge_received_data(size, stream.number)
                 self._flush()
@@ -385,7 +385,7 @@ class _Connection(TimeoutMixin, BaseProtocol):
         except Exception as error:
             stream.fail(error)
             return
-        stream.incoming = Incoming(conversation, taken, stream.fail, conversation.finished)
+        stream.incoming = Incoming(conversation, acknowledge, stream.fail, conversation.finished)
         self.send(stream)
 
     def _serve(self, number: int) -> None:

@@ -96,7 +96,7 @@ class Target(NamedTuple):
     path: str = ""
 
     def __str__(self) -> str:
-        """As Go's errors show it."""
+        """The network and the address, as in Go's error messages."""
         if self.path:
             return f"unix {self.path}"
         return f"tcp [{self.host}]:{self.port}" if ":" in self.host else f"tcp {self.host}:{self.port}"

@@ -337,10 +337,10 @@ class MemoryNetwork:
         arguments = dict(zip(("host", "port"), positional, strict=False)) | named
         port = int(arguments["port"])
 
-        def found(address: str) -> Deferred[Any]:
+        def connect_to(address: str) -> Deferred[Any]:
             return ConnectionAttempt(self, factory, seconds, address, port, named.get("bindAddress", "")).done
 
-        return self.resolve(arguments["host"]).addCallback(found)
+        return self.resolve(arguments["host"]).addCallback(connect_to)
 
     # ---- termination ----
 

@@ -35,7 +35,7 @@ class Server(Protocol):
 
     @property
     def datacenter(self) -> str:
-        """Its datacenter."""
+        """The datacenter of the server."""
 
     @property
     def address(self) -> str:

@@ -37,7 +37,7 @@ class CRC64:
 
 
 class XZCRC64:
-    """The same, read from an XZ stream. Its only block ends with the checksum, followed by the index and the footer."""
+    """CRC-64, read from an XZ stream. Its only block ends with the checksum, followed by the index and the footer."""
 
     #: The least compression effort that liblzma supports.
     _FILTER = {

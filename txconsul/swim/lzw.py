@@ -33,7 +33,7 @@ def compress(data: bytes) -> bytes:
 
 
 def compressing(data: bytes) -> Iterator[bytes]:
-    """As L{compress}, in pieces."""
+    """Compress C{data} like L{compress}, and yield the result in pieces."""
     table: dict[int, int] = {}
     out = bytearray()
     waiting, held = _CLEAR, _WIDTH_MIN  # bits that are not written yet, and their number
@@ -94,7 +94,7 @@ def decompress(data: bytes | memoryview, bytes_max: int) -> bytes:
 
 
 def decompressing(data: bytes | memoryview, bytes_max: int) -> Iterator[bytes]:
-    """As L{decompress}, in pieces."""
+    """Decompress C{data} like L{decompress}, and yield the result in pieces."""
     table: list[bytes] = [*_LITERALS, b"", b""]
     pieces: list[bytes] = []
     total = 0

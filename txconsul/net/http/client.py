@@ -1,6 +1,6 @@
 """
-An HTTP client. L{HTTPClient} sends requests to URLs: through the proxies that the environment names, over a connection
-that is kept, and on to where they are redirected. L{request} sends one request to an agent's HTTP API.
+An HTTP client. L{HTTPClient} sends requests to URLs through the proxies that the environment names. It reuses a
+connection and follows redirects. L{request} sends one request to an agent's HTTP API.
 
 Source: RFC 9110; the documentation of Go's C{net/http.Client}, whose behaviour Consul's users know.
 """

@@ -102,7 +102,7 @@ class _Peer:
             self._entries.count += len(request.entries)
 
     def close(self) -> None:
-        """Close them."""
+        """Close all connections to this peer."""
         for lane in (self.heartbeats, self.appends, self.calls):
             lane.close()
 

@@ -89,7 +89,7 @@ def _read(archive: BinaryIO) -> Iterator[bytes]:
 
 @implementer(IHalfCloseableProtocol)
 class _Operation(TimeoutMixin, Protocol):
-    """One connection."""
+    """The client's side of one connection that saves or restores a snapshot."""
 
     transport: Any
 

@@ -22,7 +22,7 @@ R = TypeVar("R", bound=Record)
 
 
 class Op(IntEnum):
-    """The operation."""
+    """Whether a snapshot is saved or restored."""
 
     SAVE = 0
     RESTORE = 1

@@ -67,7 +67,7 @@ class SnapshotServer:
 
 @implementer(IHalfCloseableProtocol)
 class _Operation(TimeoutMixin, Protocol):
-    """One connection."""
+    """The server's side of one connection that saves or restores a snapshot."""
 
     transport: Any
 
@@ -167,11 +167,11 @@ class _Operation(TimeoutMixin, Protocol):
         self.setTimeout(None)
         request = SnapshotRequest(self._options.datacenter, self._options.allow_stale, archive)
 
-        def closing(result: object) -> object:
+        def close_archive(result: object) -> object:
             archive.close()
             return result
 
-        self._ask("Snapshot.Restore", request, closing)
+        self._ask("Snapshot.Restore", request, close_archive)
 
     def _ask(self, method: str, request: SnapshotRequest, finally_: Any = None) -> None:
         context = Context(self._options.token, written(self._peer))
