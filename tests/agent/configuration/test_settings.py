@@ -13,7 +13,7 @@ from txconsul.agent.configuration.settings_reference import reference
 from txconsul.agent.configuration.value_types import BOOL, DURATION, INT, STRING
 from txconsul.agent.unsupported_settings import set_without_effect
 
-DOCUMENT = Path(__file__).resolve().parents[2] / "docs" / "configuration.md"
+DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "configuration.md"
 
 
 class Door(Section, frozen=True, kw_only=True):
