@@ -147,7 +147,7 @@ def _error_at(place: Any, message: str) -> HCLError:
     return error_at(place, message) if place.line else HCLError(f"At -: {message}")
 
 
-def _go_type(node: Any) -> str:
+def _go_type(node: object) -> str:
     return "*ast.ListType" if isinstance(node, Elements) else "*ast.LiteralType"
 
 

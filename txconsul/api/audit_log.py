@@ -175,14 +175,14 @@ class AuditLog:
         except TxconsulError as error:
             operation.auth = _auth_error_json(str(error))
 
-    def _on_resolved(self, result: Any, operation: _Operation) -> None:
+    def _on_resolved(self, result: object, operation: _Operation) -> None:
         operation.resolving = None
         if isinstance(result, Failure):
             operation.auth = _auth_error_json(result.getErrorMessage())
         else:
             self._identify(operation)
 
-    def _on_response(self, response: Any, operation: _Operation) -> Any:
+    def _on_response(self, response: object, operation: _Operation) -> Any:
         """Note the outcome, now or when a stream has ended."""
         if operation.auth is None and operation.resolving is None:
             self._identify(operation)

@@ -63,7 +63,7 @@ _DURATIONS = frozenset({"interval", "timeout", "deregistercriticalserviceafter",
 _IGNORED = frozenset({"serviceid", "service_id"})
 
 
-def _replace_aliases(given: Any, spellings: Mapping[str, str]) -> Any:
+def _replace_aliases(given: object, spellings: Mapping[str, str]) -> object:
     """Replace alternative names in an object."""
     if not isinstance(given, dict):
         return given
@@ -78,7 +78,7 @@ def _replace_aliases(given: Any, spellings: Mapping[str, str]) -> Any:
     return renamed
 
 
-def _replace_check_aliases(given: Any, spellings: Mapping[str, str]) -> Any:
+def _replace_check_aliases(given: object, spellings: Mapping[str, str]) -> object:
     """Replace alternative names in a check definition. H2PING checks use TLS unless it is set to false."""
     fields = _replace_aliases(given, spellings)
     if isinstance(fields, dict):
@@ -89,7 +89,7 @@ def _replace_check_aliases(given: Any, spellings: Mapping[str, str]) -> Any:
     return fields
 
 
-def _interval(given: Any) -> Any:
+def _interval(given: Any) -> object:
     """
     A number as a string with its unit. Other durations refuse a small number, but the agent raises a short interval to
     one second. Some clients rely on that.
@@ -97,19 +97,19 @@ def _interval(given: Any) -> Any:
     return f"{max(int(given), 1)}ns" if type(given) in (int, float) and 0 < given < SECOND else given
 
 
-def _check(given: Any) -> Any:
+def _check(given: object) -> object:
     fields = _replace_check_aliases(given, _CHECK_SPELLINGS)
     if isinstance(fields, dict):
         fields = {name: value for name, value in fields.items() if name.lower() not in _IGNORED}
     return fields
 
 
-def standing_check(given: Any) -> Any:
+def standing_check(given: object) -> object:
     """Replace alternative names in the definition of a check that is registered on its own."""
     return _replace_check_aliases(given, _STANDING_SPELLINGS)
 
 
-def service_definition(given: Any) -> Any:
+def service_definition(given: object) -> object:
     """Replace alternative names in a service definition."""
     return _within(
         _replace_aliases(given, _SERVICE_SPELLINGS),
@@ -117,29 +117,29 @@ def service_definition(given: Any) -> Any:
     )
 
 
-def registration(given: Any) -> Any:
+def registration(given: object) -> object:
     """Replace alternative names in a catalog registration. Only the service mesh's fields have them there."""
     return _within(
         given, {"service": _registered_service, "check": _registered_check, "checks": _each(_registered_check)}
     )
 
 
-def deregistration(given: Any) -> Any:
+def deregistration(given: object) -> object:
     """A catalog deregistration without C{Address}, which old clients still send and which has no effect."""
     if not isinstance(given, dict):
         return given
     return {name: value for name, value in given.items() if name.lower() != "address"}
 
 
-def _registered_service(given: Any) -> Any:
+def _registered_service(given: object) -> object:
     return _within(given, {"connect": _connect, "proxy": _proxy})
 
 
-def _registered_check(given: Any) -> Any:
+def _registered_check(given: object) -> object:
     return _within(given, {"definition": _registered_definition})
 
 
-def _registered_definition(given: Any) -> Any:
+def _registered_definition(given: object) -> object:
     """A check definition without unknown names and unusable durations, which Consul ignores here."""
     if not isinstance(given, dict):
         return given
@@ -150,14 +150,14 @@ def _registered_definition(given: Any) -> Any:
     return known
 
 
-def _duration(given: Any) -> Any:
+def _duration(given: object) -> object:
     """Whole nanoseconds; a string unchanged; None for other types."""
     if isinstance(given, float):
         return int(given)
     return given if isinstance(given, str | int) and not isinstance(given, bool) else None
 
 
-def _within(given: Any, parts: Mapping[str, Callable[[Any], Any]]) -> Any:
+def _within(given: object, parts: Mapping[str, Callable[[object], object]]) -> object:
     """
     Replace alternative names in parts of an object.
 
@@ -168,11 +168,11 @@ def _within(given: Any, parts: Mapping[str, Callable[[Any], Any]]) -> Any:
     return {name: parts[name.lower()](value) if name.lower() in parts else value for name, value in given.items()}
 
 
-def _each(respell: Callable[[Any], Any]) -> Callable[[Any], Any]:
+def _each(respell: Callable[[object], object]) -> Callable[[object], object]:
     return lambda given: [respell(item) for item in given] if isinstance(given, list) else given
 
 
-def _connect(given: Any) -> Any:
+def _connect(given: object) -> object:
     fields = _replace_aliases(given, {"sidecar_service": "SidecarService"})
     if isinstance(fields, dict):
         # the only place where Consul ignores unknown names
@@ -180,13 +180,13 @@ def _connect(given: Any) -> Any:
     return _within(fields, {"sidecarservice": service_definition})
 
 
-def _proxy(given: Any) -> Any:
+def _proxy(given: object) -> object:
     return _within(_replace_aliases(given, _PROXY_SPELLINGS), {"upstreams": _each(_upstream), "expose": _expose})
 
 
-def _upstream(given: Any) -> Any:
+def _upstream(given: object) -> object:
     return _replace_aliases(given, _UPSTREAM_SPELLINGS)
 
 
-def _expose(given: Any) -> Any:
+def _expose(given: object) -> object:
     return _within(given, {"paths": _each(lambda path: _replace_aliases(path, _PATH_SPELLINGS))})

@@ -65,7 +65,7 @@ def _establish(api: API, call: Call, request: Request) -> PeeringEstablishReques
     return replace(wanted, datacenter="", token="")
 
 
-def _render_established(api: API, call: Call, _: Any) -> Response:
+def _render_established(api: API, call: Call, _: object) -> Response:
     return json_value(api.settings, {}, call.pretty)
 
 

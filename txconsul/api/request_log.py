@@ -70,7 +70,7 @@ class RequestLog:
             return response.addBoth(self._log_request, request, started)
         return self._log_request(response, request, started)
 
-    def _log_request(self, response: Any, request: Request, started: float) -> Any:
+    def _log_request(self, response: object, request: Request, started: float) -> Any:
         latency = format_duration(int((self._seconds() - started) * SECOND))
         self._log.debug(
             "Request finished: method={method} url={url} from={source} latency={latency}",

@@ -94,12 +94,12 @@ def consistency(options: QueryOptions, result: Answer) -> str:
     )
 
 
-def json_value(settings: HTTPSettings, value: Any, pretty: bool, head: bytes = b"") -> Response:
+def json_value(settings: HTTPSettings, value: object, pretty: bool, head: bytes = b"") -> Response:
     """A value as JSON. Long JSON is made while the client reads it."""
     return Response(200, settings.common_head + head + JSON, json_body(settings, value, pretty))
 
 
-def json_body(settings: HTTPSettings, value: Any, pretty: bool) -> bytes | Iterator[bytes]:
+def json_body(settings: HTTPSettings, value: object, pretty: bool) -> bytes | Iterator[bytes]:
     """
     The JSON of a value, indented if the client or the configuration asks for it. Long JSON is an iterator of parts.
     """
@@ -138,7 +138,7 @@ def shown(api: API, call: Call, result: Answer, show: Callable[[Any], Any], head
     return Response(200, head, iter(data))
 
 
-def remembered(api: API, call: Call, source: Any, make: Callable[[], Any], head: bytes) -> Response:
+def remembered(api: API, call: Call, source: object, make: Callable[[], Any], head: bytes) -> Response:
     """
     A value as JSON. Short JSON is reused until the data that it is made from changes.
 

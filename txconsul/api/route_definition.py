@@ -191,7 +191,7 @@ def read_body(
         raise BadRequest(f"{problem}: {error}{hint}") from None
 
 
-def done(api: API, answer: Any, call: Call, render: Render) -> Response | Deferred[Response]:
+def done(api: API, answer: object, call: Call, render: Render) -> Response | Deferred[Response]:
     """Render a result, at once or when its Deferred fires."""
     if type(answer) is Deferred:
         return answer.addCallback(lambda result: render(api, call, result))
@@ -214,7 +214,7 @@ def prepared(api: API, call: Call, request: Request) -> Any:
     return call.prepared
 
 
-def render_value(api: API, call: Call, result: Any) -> Response:
+def render_value(api: API, call: Call, result: object) -> Response:
     """A value as JSON, with the headers of its freshness."""
     if type(result) is Answer:
         return json_value(api.settings, result.value, call.pretty, meta_head(result))
@@ -223,12 +223,12 @@ def render_value(api: API, call: Call, result: Any) -> Response:
     return json_value(api.settings, result, call.pretty)
 
 
-def render_nothing(api: API, call: Call, _: Any) -> Response:
+def render_nothing(api: API, call: Call, _: object) -> Response:
     """An empty body."""
     return value(api.settings, b"", JSON)
 
 
-def render_true(api: API, call: Call, _: Any) -> Response:
+def render_true(api: API, call: Call, _: object) -> Response:
     """C{true}, whatever the method returned."""
     return json_value(api.settings, True, call.pretty)
 

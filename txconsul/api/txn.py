@@ -6,7 +6,7 @@ Source: Consul's documentation of the transaction HTTP API.
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Sequence
 
 import msgspec
 from twisted.internet.defer import Deferred
@@ -91,7 +91,7 @@ def _txn(api: API, call: Call, request: Request) -> Response | Deferred[Response
     return done(api, api.door.call("Txn.Read", record, context), call, _render_read)
 
 
-def _with_status(response: Response, errors: Any) -> Response:
+def _with_status(response: Response, errors: Sequence[object] | None) -> Response:
     return Response(409, response.head, response.body) if errors else response
 
 

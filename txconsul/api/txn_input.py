@@ -125,7 +125,7 @@ class OpInput(Record, frozen=True):
     check: CheckInput | None = None
 
 
-def read_operation(given: Any) -> OpInput:
+def read_operation(given: object) -> OpInput:
     """
     Decode an operation from parsed JSON.
 
@@ -136,20 +136,20 @@ def read_operation(given: Any) -> OpInput:
     return json.from_json(OpInput, given, strict=True)
 
 
-def _with_catalog_names(kind: str, body: Any) -> Any:
+def _with_catalog_names(kind: str, body: object) -> Any:
     """Replace alternative names. Like a catalog registration, an operation has its value in C{Service} or C{Check}."""
     if kind == "check":
         body = _replace_field(body, "check", lambda check: _replace_field(check, "definition", _with_durations))
     return registration(body) if kind in ("service", "check") else body
 
 
-def _replace_field(given: Any, field: str, change: Callable[[Any], Any]) -> Any:
+def _replace_field(given: object, field: str, change: Callable[[Any], Any]) -> Any:
     if not isinstance(given, dict):
         return given
     return {name: change(value) if name.lower() == field else value for name, value in given.items()}
 
 
-def _with_durations(definition: Any) -> Any:
+def _with_durations(definition: object) -> Any:
     """
     A check's definition in which C{IntervalDuration} and the like replace the fields without that suffix.
 

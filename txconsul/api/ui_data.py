@@ -85,7 +85,7 @@ def _there(rows: Iterable[Any]) -> Iterable[Any]:
     return [row for row in rows if row is not None] if isinstance(rows, list) else filter(_is_there, rows)
 
 
-def _is_there(row: Any) -> bool:
+def _is_there(row: object) -> bool:
     return row is not None
 
 

@@ -41,7 +41,7 @@ def _showing_far(show: Show) -> Show:
     return lambda rows: show(each(reached, rows))
 
 
-def reached(row: Any) -> Any:
+def reached(row: object) -> Any:
     """A node or an instance with its WAN address; other values unchanged."""
     reach = _REACHED.get(type(row))
     return row if reach is None else reach(row)

@@ -14,6 +14,7 @@ keeps its value); if an index decreases, after a restore, all waiting requests a
 from __future__ import annotations
 
 from collections import Counter, OrderedDict
+from collections.abc import Hashable
 from heapq import heappop, heappush
 from random import Random
 from typing import Any
@@ -104,7 +105,7 @@ class Cache:
         self._rng = rng
         self._entries_max = entries_max
         self._bytes_max = bytes_max
-        self._entries: dict[Any, Entry] = {}
+        self._entries: dict[Hashable, Entry] = {}
         #: By retention time: the entries in the order of their last use, which is that of their expiration.
         self._ends: dict[float, OrderedDict[Entry, None]] = {}
         #: A heap of timers: time, a number for a unique order, the action, the entry, and the number of its fetch.
@@ -118,7 +119,9 @@ class Cache:
 
     # ---- requests ----
 
-    def ask(self, key: Any, kind: CachedType, request: Any, options: CacheOptions, now: float) -> CachedAnswer | Waiter:
+    def ask(
+        self, key: Hashable, kind: CachedType, request: object, options: CacheOptions, now: float
+    ) -> CachedAnswer | Waiter:
         """
         Return the cached response for a key, if it is good enough; otherwise a waiter, which a later L{Deliver} or
         L{DeliverError} contains.
@@ -148,7 +151,7 @@ class Cache:
         """All waiting requests."""
         return [waiter for entry in self._entries.values() for waiter in entry.waiters]
 
-    def watch(self, key: Any, watcher: Any) -> bool:
+    def watch(self, key: Hashable, watcher: object) -> bool:
         """
         Add C{watcher} to an entry. A L{Changed} contains it when the response has changed, or when the entry must be
         requested again because it was not used for long.
@@ -161,7 +164,7 @@ class Cache:
         entry.watchers[watcher] = None
         return True
 
-    def unwatch(self, key: Any, watcher: Any) -> None:
+    def unwatch(self, key: Hashable, watcher: object) -> None:
         """Remove a watcher."""
         entry = self._entries.get(key)
         if entry is not None:
@@ -176,7 +179,7 @@ class Cache:
 
     # ---- responses ----
 
-    def fetched(self, entry: Entry, number: int, index: int, value: Any, size: int, now: float) -> None:
+    def fetched(self, entry: Entry, number: int, index: int, value: object, size: int, now: float) -> None:
         """
         The source responded.
 
@@ -207,7 +210,7 @@ class Cache:
             self._schedule_fetch(entry, now + backoff(entry.failures, self._rng), now)
         self._fit(now)
 
-    def grown(self, entry: Entry, value: Any, more: int, now: float) -> None:
+    def grown(self, entry: Entry, value: object, more: int, now: float) -> None:
         """The value has grown by this many bytes, because a derived form was cached with it."""
         if entry.value is value and self._entries.get(entry.key) is entry:
             self._set_size(entry, entry.size + more)
@@ -275,7 +278,7 @@ class Cache:
 
     # ---- entries ----
 
-    def _entry(self, key: Any, kind: CachedType, request: Any, now: float) -> Entry:
+    def _entry(self, key: Hashable, kind: CachedType, request: object, now: float) -> Entry:
         entry = self._entries.get(key)
         if entry is not None:
             self._use(entry, now)

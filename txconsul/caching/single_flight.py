@@ -16,6 +16,7 @@ Source: Raft's read barriers are similar (dissertation 6.4).
 
 from __future__ import annotations
 
+from collections.abc import Hashable
 from typing import Any
 
 from msgspec import Struct
@@ -29,7 +30,7 @@ class SharedQuery(Struct, eq=False):
     @ivar index: the highest index of a response. C{patient} queries wait for a higher one.
     """
 
-    key: Any
+    key: Hashable
     asked: Any
     index: int = 0
     #: Queries that arrived since the last call started.
@@ -99,7 +100,7 @@ class SingleFlight:
     """All shared queries."""
 
     def __init__(self) -> None:
-        self._questions: dict[Any, SharedQuery] = {}
+        self._questions: dict[Hashable, SharedQuery] = {}
         self._touched: dict[SharedQuery, None] = {}
         self._output: list[Any] = []
 
@@ -108,7 +109,7 @@ class SingleFlight:
 
     # ---- queries ----
 
-    def ask(self, key: Any, asked: Any, min_index: int, until: float) -> Waiter:
+    def ask(self, key: Hashable, asked: object, min_index: int, until: float) -> Waiter:
         """
         Add a query for a newer response than an index.
 
@@ -145,7 +146,7 @@ class SingleFlight:
 
     # ---- responses ----
 
-    def answered(self, ask: SendQuery, index: int, answer: Any) -> None:
+    def answered(self, ask: SendQuery, index: int, answer: object) -> None:
         """
         A server responded.
 
@@ -182,7 +183,7 @@ class SingleFlight:
             question.new.update(waits.askers)
             question.asking = None
 
-    def failed(self, ask: SendQuery, failure: Any) -> None:
+    def failed(self, ask: SendQuery, failure: object) -> None:
         """The call failed."""
         if self._ends(ask) and ask.askers:
             self._output.append(DeliverError(tuple(ask.askers), failure))

@@ -41,7 +41,7 @@ def write_entry(entry: ConfigEntry) -> Any:
     return pack(value) if entry.KIND == _PACKED_TWICE else value
 
 
-def read_entry(kind: Any, value: Any) -> ConfigEntry:
+def read_entry(kind: object, value: object) -> ConfigEntry:
     """
     Decode an entry from its kind, as bytes, and the plain value.
 
@@ -69,7 +69,7 @@ def request_content(request: ConfigEntryRequest) -> bytes:
     return pack(kind) + packing(kind)(fields | {"Op": request.op, "Token": request.token})
 
 
-def read_request(content: Any) -> ConfigEntryRequest:
+def read_request(content: object) -> ConfigEntryRequest:
     """
     Decode such a byte string.
 
@@ -87,7 +87,7 @@ def read_request(content: Any) -> ConfigEntryRequest:
     return ConfigEntryRequest(entry=entry, datacenter=datacenter, op=op, token=token)
 
 
-def kind_of(content: Any) -> str:
+def kind_of(content: object) -> str:
     """
     The kind of the entry in a request, known or not.
 
@@ -96,14 +96,14 @@ def kind_of(content: Any) -> str:
     return _parts(content)[0].decode("utf-8", "surrogateescape")
 
 
-def _parts(content: Any) -> tuple[bytes, bytes]:
+def _parts(content: object) -> tuple[bytes, bytes]:
     kind, rest = unpack_first(content) if type(content) is bytes else (None, b"")
     if type(kind) is not bytes:
         raise BadMessage("expected the packed change of a configuration entry")
     return kind, rest
 
 
-def entry_from(raw: Any) -> ConfigEntry:
+def entry_from(raw: object) -> ConfigEntry:
     """
     Convert an entry from users' JSON or HCL, after parsing. Field names may have either spelling, in any letter case.
 
@@ -112,12 +112,12 @@ def entry_from(raw: Any) -> ConfigEntry:
     return _reject_unknown(*from_mapping(*_kind_and_fields(raw)))
 
 
-def entry_steps(raw: Any) -> Generator[None, None, ConfigEntry]:
+def entry_steps(raw: object) -> Generator[None, None, ConfigEntry]:
     """Convert an entry like L{entry_from}, but in small steps, for entries that may be large."""
     return _reject_unknown(*(yield from mapping_steps(*_kind_and_fields(raw))))
 
 
-def _kind_and_fields(raw: Any) -> tuple[type[ConfigEntry], dict[str, Any]]:
+def _kind_and_fields(raw: object) -> tuple[type[ConfigEntry], dict[str, Any]]:
     if raw is None:
         raw = {}
     if not isinstance(raw, dict):

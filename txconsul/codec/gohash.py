@@ -97,7 +97,7 @@ def _is_long(field: Field, value: Any) -> bool:
     return field.shape.kind is Kind.LIST and value is not None and len(value) > STEP_ELEMENTS
 
 
-def value_hash(value: Any) -> int:
+def value_hash(value: object) -> int:
     """The hash of a value without a record class: strings, numbers, lists, maps and L{GoStruct}s."""
     return _plain(value)
 

@@ -242,7 +242,7 @@ def _compile(source: str, names: dict[str, Any]) -> Callable[..., Any]:
     return names["f"]  # type: ignore[no-any-return]
 
 
-def _bind(names: dict[str, Any], value: Any) -> str:
+def _bind(names: dict[str, Any], value: object) -> str:
     name = f"_v{len(names)}"
     names[name] = value
     return name
@@ -322,12 +322,12 @@ class Later:
 
     __slots__ = ("compile", "function", "record")
 
-    def __init__(self, compile: Callable[[Any], Callable[[Any], Any]], record: Any) -> None:
+    def __init__(self, compile: Callable[[Any], Callable[[Any], Any]], record: object) -> None:
         self.compile = compile
         self.record = record
         self.function: Callable[[Any], Any] | None = None
 
-    def __call__(self, value: Any) -> Any:
+    def __call__(self, value: object) -> Any:
         if self.function is None:
             self.function = self.compile(self.record)
         return self.function(value)
@@ -344,11 +344,11 @@ def _text(value: Any) -> str:
     return text
 
 
-def _bytes(value: Any) -> bytes:
+def _bytes(value: object) -> bytes:
     return value if type(value) is bytes else _bad("string of bytes", value)
 
 
-def _number(value: Any) -> int:
+def _number(value: object) -> int:
     return value if type(value) is int else _bad("number", value)
 
 
@@ -356,19 +356,19 @@ def _float(value: Any) -> float:
     return float(value) if type(value) in (float, int) else _bad("float", value)
 
 
-def _flag(value: Any) -> bool:
+def _flag(value: object) -> bool:
     return value if type(value) is bool else _bad("boolean", value)
 
 
-def _list(value: Any) -> list[Any]:
+def _list(value: object) -> list[Any]:
     return value if type(value) is list else _bad("list", value)
 
 
-def _map(value: Any) -> dict[Any, Any]:
+def _map(value: object) -> dict[Any, Any]:
     return value if type(value) is dict else _bad("map", value)
 
 
-def _any_in(value: Any, room: int = DEPTH_MAX) -> Any:
+def _any_in(value: object, room: int = DEPTH_MAX) -> Any:
     """
     A value without a declared type. Bytes become text if they are valid UTF-8, because the wire does not distinguish
     the two.
@@ -389,7 +389,7 @@ def _any_in(value: Any, room: int = DEPTH_MAX) -> Any:
     return value
 
 
-def _any_out(value: Any) -> Any:
+def _any_out(value: object) -> Any:
     if isinstance(value, Record):
         return to_wire(type(value))(value)
     if isinstance(value, list | tuple):

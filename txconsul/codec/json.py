@@ -144,7 +144,7 @@ class _Writers(dict[type, Callable[[Any], Any]]):
         return write
 
 
-def _as_it_is(value: Any) -> Any:
+def _as_it_is(value: object) -> Any:
     return value
 
 
@@ -162,7 +162,7 @@ def _show_map(values: dict[Any, Any]) -> dict[Any, Any]:
 _writers = _Writers()
 
 
-def _any_out(value: Any) -> Any:
+def _any_out(value: object) -> Any:
     return _writers[type(value)](value)
 
 
@@ -192,7 +192,7 @@ def _show_text(value: bytes | None) -> str | None:
     return None if value is None else value.decode("utf-8", "replace")
 
 
-def _clean(value: Any) -> Any:
+def _clean(value: object) -> Any:
     if isinstance(value, str):
         return value.encode("utf-8", "surrogateescape").decode("utf-8", "replace")
     if isinstance(value, list | tuple):
@@ -324,7 +324,7 @@ class _Reading(NamedTuple):
 _STRICT, _LENIENT = _Reading(strict=True, stored=False), _Reading(strict=False, stored=False)
 
 
-def from_json(record: type[R], value: Any, where: str = "", strict: bool = False) -> R:
+def from_json(record: type[R], value: object, where: str = "", strict: bool = False) -> R:
     """
     Convert parsed JSON to a record; C{null} gives a record with defaults.
 
@@ -334,7 +334,7 @@ def from_json(record: type[R], value: Any, where: str = "", strict: bool = False
     return _record(record, value, where, _STRICT if strict else _LENIENT)
 
 
-def _record(record: type[R], value: Any, where: str, how: _Reading) -> R:
+def _record(record: type[R], value: object, where: str, how: _Reading) -> R:
     if value is None:
         return record()
     if not isinstance(value, dict):
@@ -373,7 +373,7 @@ def _readers(record: type[Record]) -> dict[str, tuple[Field, type | None]]:
 _ANY, _SCALAR, _BYTES, _RECORD, _LIST = Kind.ANY, Kind.SCALAR, Kind.BYTES, Kind.RECORD, Kind.LIST
 
 
-def _in(field: Field, shape: Shape, value: Any, where: str, how: _Reading) -> Any:
+def _in(field: Field, shape: Shape, value: object, where: str, how: _Reading) -> Any:
     kind = shape.kind
     if kind is _ANY:
         return _any_in(value, where)
@@ -394,7 +394,7 @@ def _in(field: Field, shape: Shape, value: Any, where: str, how: _Reading) -> An
     return {name: _in(field, shape.of, item, f"{where}.{name}", how) for name, item in value.items()}
 
 
-def _any_in(value: Any, where: str) -> Any:
+def _any_in(value: object, where: str) -> Any:
     """
     A value without a declared type. Numbers that do not fit into an integer on the wire become floats, like all numbers
     in Go.
@@ -435,7 +435,7 @@ def _scalar(field: Field, wanted: type, value: Any, where: str, how: _Reading) -
     return value
 
 
-def _bytes(field: Field, value: Any, where: str) -> bytes:
+def _bytes(field: Field, value: object, where: str) -> bytes:
     if not isinstance(value, str):
         raise _mismatch(value, where, "string")
     if field.text:
@@ -451,5 +451,5 @@ def _bytes(field: Field, value: Any, where: str) -> bytes:
         raise BadJSON(f"illegal base64 data in field {where}") from None
 
 
-def _mismatch(value: Any, where: str, wanted: str) -> BadJSON:
+def _mismatch(value: object, where: str, wanted: str) -> BadJSON:
     return BadJSON(f"json: cannot unmarshal {json_kind(value)} into field {where} of type {wanted}")

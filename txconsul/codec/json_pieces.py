@@ -60,7 +60,7 @@ class Members:
         return iter(self._items)
 
 
-def pieces(value: Any, pretty: bool = False, end: bytes = b"") -> Iterator[bytes]:
+def pieces(value: object, pretty: bool = False, end: bytes = b"") -> Iterator[bytes]:
     """
     Encode a value in pieces of about L{PIECE_BYTES}; only longer strings are not split.
 
@@ -80,7 +80,7 @@ def pieces(value: Any, pretty: bool = False, end: bytes = b"") -> Iterator[bytes
         yield b"".join(ready) + end
 
 
-def _parts(value: Any, weight: int, pretty: bool, depth: int) -> Iterator[bytes]:
+def _parts(value: object, weight: int, pretty: bool, depth: int) -> Iterator[bytes]:
     """@param depth: the nesting level of the value."""
     if weight <= PIECE_BYTES or type(value) is str or not isinstance(value, (Iterable, Record)):
         data = encode(value)
@@ -140,7 +140,7 @@ def groups(value: Any) -> Iterator[tuple[Any, bool]]:
         yield whole(group), False
 
 
-def weigh(value: Any) -> int:
+def weigh(value: object) -> int:
     """Estimate the size of a value as JSON. Of a lazy or long one, it only says that it is more than a piece."""
     return _weighers[type(value)](value)
 
@@ -160,11 +160,11 @@ class _Weighers(dict[type, Callable[[Any], int]]):
         return weigher
 
 
-def _short(value: Any) -> int:
+def _short(value: object) -> int:
     return _FIELD_BYTES
 
 
-def _weigh_rows(value: Any) -> int:
+def _weigh_rows(value: object) -> int:
     return PIECE_BYTES + 1
 
 

@@ -43,7 +43,7 @@ def encode_record(record: Record) -> bytes | Iterator[bytes]:
     return encode(record) if weigh(record) <= PIECE_BYTES else pieces(Shape(Kind.RECORD, type(record), False), record)
 
 
-def pieces(shape: Shape, value: Any) -> Iterator[bytes]:
+def pieces(shape: Shape, value: object) -> Iterator[bytes]:
     """
     Encode a value in pieces. Only strings and values without a declared type are not split.
 

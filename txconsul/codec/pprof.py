@@ -55,7 +55,7 @@ class _Numbers(dict[Any, int]):
     def __init__(self, first: int) -> None:
         self._first = first
 
-    def __missing__(self, key: Any) -> int:
+    def __missing__(self, key: object) -> int:
         number = self[key] = self._first + len(self)
         return number
 

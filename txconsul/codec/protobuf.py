@@ -229,7 +229,7 @@ def _writer(message: Any, record: type[Record]) -> Writer:
 
 
 def _write_fields(
-    own: list[tuple[str, str, Writer | None]], added: list[tuple[str, Writer]], record: Any
+    own: list[tuple[str, str, Writer | None]], added: list[tuple[str, Writer]], record: object
 ) -> dict[str, Any]:
     fields = {name: make(record) for name, make in added}
     for name, attribute, make in own:
@@ -290,7 +290,7 @@ def _reader(message: Any, record: type[Record]) -> Callable[[Any], Record]:
         if field.name in ours
     ]
 
-    def read(value: Any) -> Record:
+    def read(value: object) -> Record:
         fields = {}
         for name, attribute, make in known:
             converted = make(value, name)

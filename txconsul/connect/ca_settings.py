@@ -57,7 +57,7 @@ class AuthoritySettings(msgspec.Struct, frozen=True, kw_only=True):
     root_cert: str = ""
 
     @classmethod
-    def read(cls, given: Mapping[str, Any] | None) -> AuthoritySettings:
+    def read(cls, given: Mapping[str, object] | None) -> AuthoritySettings:
         """
         Read the settings that all providers have in common.
 
@@ -105,7 +105,7 @@ class AuthoritySettings(msgspec.Struct, frozen=True, kw_only=True):
             raise BadSettings("RSA key length must be 2048 or 4096 bits")
 
 
-def settings_for(provider: str, given: Mapping[str, Any] | None, primary: bool = True) -> AuthoritySettings:
+def settings_for(provider: str, given: Mapping[str, object] | None, primary: bool = True) -> AuthoritySettings:
     """
     Read and validate the settings of a provider.
 
@@ -124,7 +124,7 @@ def settings_for(provider: str, given: Mapping[str, Any] | None, primary: bool =
     return settings
 
 
-def _check_vault(given: Mapping[str, Any], primary: bool) -> None:
+def _check_vault(given: Mapping[str, object], primary: bool) -> None:
     names = {name.lower().replace("_", "") for name, value in given.items() if value}
     has_method = any(name.lower().replace("_", "") == "authmethod" for name in given)
     if "token" not in names and not has_method:
@@ -148,13 +148,13 @@ def _check_aws(settings: AuthoritySettings) -> None:
         )
 
 
-def _duration(value: Any) -> int:
+def _duration(value: object) -> int:
     if isinstance(value, str):
         return parse_duration(value)
     return _whole(value)
 
 
-def _whole(value: Any) -> int:
+def _whole(value: object) -> int:
     return int(_number(value))
 
 
@@ -171,7 +171,7 @@ def _number(value: Any) -> float:
     raise ValueError("not a number")
 
 
-def _text(value: Any) -> str:
+def _text(value: object) -> str:
     if isinstance(value, str):
         return value
     raise ValueError("not a string")

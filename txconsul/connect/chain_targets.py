@@ -247,7 +247,7 @@ class ChainTargets:
             request_timeout=resolver.request_timeout,
         )
 
-    def _choose(self, what: str, configured: Any) -> Any:
+    def _choose(self, what: str, configured: object) -> Any:
         """The value from the config entries, unless the setting overrides it."""
         other = getattr(self._setting, what)
         if not other or other == configured:

@@ -160,6 +160,6 @@ def _reached_by(upstream: UpstreamConfig, gateway: MeshGatewayConfig) -> dict[st
     return {name: _to_config_map(value) for name, value in values.items() if value and value != _NO_GATEWAY}
 
 
-def _to_config_map(value: Any) -> Any:
+def _to_config_map(value: object) -> Any:
     """Convert a record to the form of the proxy's configuration map."""
     return to_json(type(value))(value) if isinstance(value, Record) else value

@@ -126,7 +126,7 @@ class BuiltinCA:
     async def vouch(self, public: PublicKeyTypes, names: x509.SubjectAlternativeName) -> str:
         return await self._leaf(public, names, int.from_bytes(self._entropy(_SERIAL_BYTES), "big"))
 
-    async def _leaf(self, public: Any, names: x509.SubjectAlternativeName, serial: int) -> str:
+    async def _leaf(self, public: PublicKeyTypes, names: x509.SubjectAlternativeName, serial: int) -> str:
         key, issuer = self._signer()
         lifetime = self._settings.leaf_cert_ttl / SECOND
         pem = await self._worker.run(signing.leaf, names, public, issuer, key, serial, self._now(), lifetime)

@@ -34,7 +34,7 @@ def _leeway(given: int, usual: int) -> float:
     return given / SECOND if given > 0 else 0 if given < 0 else usual
 
 
-def _time(claims: Mapping[str, Any], name: str) -> float:
+def _time(claims: Mapping[str, object], name: str) -> float:
     value = claims.get(name)
     if value is None:
         return 0
@@ -43,7 +43,7 @@ def _time(claims: Mapping[str, Any], name: str) -> float:
     return value
 
 
-def check_times(claims: Mapping[str, Any], now: float, *, expiration: int, not_before: int, skew: int) -> None:
+def check_times(claims: Mapping[str, object], now: float, *, expiration: int, not_before: int, skew: int) -> None:
     """
     Validate the time claims.
 
@@ -68,7 +68,7 @@ def check_times(claims: Mapping[str, Any], now: float, *, expiration: int, not_b
         raise InvalidRequest(f"{failed} issued in the future (iat)")
 
 
-def check_oidc_times(claims: Mapping[str, Any], now: float) -> None:
+def check_oidc_times(claims: Mapping[str, object], now: float) -> None:
     """
     Validate the times of an OpenID token: C{exp} is required and has no leeway; C{nbf} has some minutes of it.
 
@@ -83,7 +83,7 @@ def check_oidc_times(claims: Mapping[str, Any], now: float) -> None:
         )
 
 
-def check_audience(claims: Mapping[str, Any], bound: tuple[str, ...], *, strict: bool) -> None:
+def check_audience(claims: Mapping[str, object], bound: tuple[str, ...], *, strict: bool) -> None:
     """
     Validate the audience.
 
@@ -103,7 +103,7 @@ def check_audience(claims: Mapping[str, Any], bound: tuple[str, ...], *, strict:
 # ---- mapping ----
 
 
-def _claim(claims: Mapping[str, Any], name: str) -> Any:
+def _claim(claims: Mapping[str, object], name: str) -> Any:
     """A claim by its name or, if that starts with a slash, by a JSON pointer; None if it is missing."""
     if not name.startswith("/"):
         return claims.get(name)
@@ -119,7 +119,7 @@ def _claim(claims: Mapping[str, Any], name: str) -> Any:
     return value
 
 
-def _text(value: Any) -> str | None:
+def _text(value: object) -> str | None:
     """A scalar as text; numbers without their fraction."""
     if isinstance(value, bool):
         return "true" if value else "false"
@@ -128,7 +128,7 @@ def _text(value: Any) -> str | None:
     return value if isinstance(value, str) else None
 
 
-def map_claims(claims: Mapping[str, Any], mappings: Mapping[str, str]) -> dict[str, str]:
+def map_claims(claims: Mapping[str, object], mappings: Mapping[str, str]) -> dict[str, str]:
     """
     The claims with a single value, by the names to which they are mapped.
 
@@ -145,7 +145,7 @@ def map_claims(claims: Mapping[str, Any], mappings: Mapping[str, str]) -> dict[s
     return mapped
 
 
-def map_list_claims(claims: Mapping[str, Any], mappings: Mapping[str, str]) -> dict[str, tuple[str, ...]]:
+def map_list_claims(claims: Mapping[str, object], mappings: Mapping[str, str]) -> dict[str, tuple[str, ...]]:
     """
     The claims with lists, by the names to which they are mapped. A single value counts as a list.
 

@@ -83,7 +83,7 @@ def _public_key(text: str) -> Any:
     raise InvalidRequest("data does not contain any valid RSA, ECDSA, or ED25519 public keys")
 
 
-def _algorithms_of(key: Any) -> list[str]:
+def _algorithms_of(key: object) -> list[str]:
     return next((names for kind, names in _KEY_ALGORITHMS if isinstance(key, kind)), [])
 
 

@@ -149,7 +149,7 @@ def _explanation(response: Response) -> str:
     return str(document.get("message", "")) if isinstance(document, dict) else ""
 
 
-def _part(of: Any, name: str) -> dict[str, Any]:
+def _part(of: object, name: str) -> dict[str, Any]:
     """An object within a document; empty if it is missing."""
     value = of.get(name) if isinstance(of, dict) else None
     return value if isinstance(value, dict) else {}

@@ -113,7 +113,7 @@ def fields_of(record: type[Record]) -> tuple[Field, ...]:
     return tuple(fields)
 
 
-def _shape(hint: Any, where: str) -> Shape:
+def _shape(hint: object, where: str) -> Shape:
     optional = False
     if isinstance(hint, typing.TypeAliasType if hasattr(typing, "TypeAliasType") else ()):
         hint = hint.__value__

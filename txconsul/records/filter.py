@@ -261,7 +261,7 @@ def _test(operator: Operator, last: Selectable, value: Any, patterns: _Patterns)
     return lambda found: search(found or "")
 
 
-def _negate(test: Test, operator: Operator, value: Any) -> Test:
+def _negate(test: Test, operator: Operator, value: object) -> Test:
     if operator is Operator.EQUAL:
         return lambda found: bool(found != value)
     if operator is Operator.IS_EMPTY:
@@ -283,7 +283,7 @@ def _reaching(path: list[Selectable], test: Test, missing: bool) -> Test:
         return fast
     slow, read = fast, attrgetter(".".join(step.attribute for step in path))
 
-    def ask(record: Any) -> bool:
+    def ask(record: object) -> bool:
         try:
             value = read(record)
         except AttributeError:  # a record on the path is None

@@ -80,7 +80,7 @@ class _Reader:
         self.errors: list[str] = []
         self.unknown: list[str] = []
 
-    def record(self, record: type[R], raw: Any, where: str) -> R:
+    def record(self, record: type[R], raw: object, where: str) -> R:
         raw = _single(raw)
         if raw is None:
             return record()
@@ -105,7 +105,7 @@ class _Reader:
             chosen = self._present_fields(names, raw, where)
         return [(field, value) for field, value in chosen if field is not None and value is not None]
 
-    def field(self, field: Field, raw: Any, where: str) -> Any:
+    def field(self, field: Field, raw: object, where: str) -> Any:
         """Convert the value of a field."""
         if type(raw) is str and field.shape.of is str and not field.time:  # the most frequent case
             return raw
@@ -124,7 +124,7 @@ class _Reader:
                 chosen[field.attribute] = (field, raw[name])
         return list(chosen.values())
 
-    def value(self, field: Field, shape: Shape, raw: Any, where: str) -> Any:
+    def value(self, field: Field, shape: Shape, raw: object, where: str) -> Any:
         """Convert a value that is not nil, for a field or an element of its lists and maps."""
         if shape.kind is Kind.ANY:
             return opaque(raw)
@@ -142,14 +142,14 @@ class _Reader:
         """@param start: the position of the first element in its list."""
         return [self.element(field, shape.of, element, f"{where}[{at}]") for at, element in enumerate(raw, start)]
 
-    def element(self, field: Field, shape: Shape, raw: Any, where: str) -> Any:
+    def element(self, field: Field, shape: Shape, raw: object, where: str) -> Any:
         if raw is not None:
             return self.value(field, shape, raw, where)
         if shape.optional or shape.kind in (Kind.LIST, Kind.MAP):
             return None
         return shape.of()
 
-    def map(self, field: Field, shape: Shape, raw: Any, where: str) -> Any:
+    def map(self, field: Field, shape: Shape, raw: object, where: str) -> Any:
         parts = raw if isinstance(raw, list) else [raw]  # repeated blocks are one map
         decoded = {}
         for part in parts:
@@ -191,7 +191,7 @@ class _Reader:
             self.errors.append(f"cannot parse '{where}' as {kind}: {NumError(parser, brief(raw), is_range)}")
             return wanted()
 
-    def time(self, raw: Any, where: str) -> bytes | None:
+    def time(self, raw: object, where: str) -> bytes | None:
         try:
             parsed = datetime.fromisoformat(raw) if isinstance(raw, str) else None
             if parsed is not None and parsed.tzinfo is not None:
@@ -223,7 +223,7 @@ _GO_TYPES: dict[type, str] = {str: "string", bytes: "string", int: "int", float:
 _GO_TYPES |= {dict: "map[string]interface {}", list: "[]interface {}"}
 
 
-def _is_of(wanted: type, raw: Any) -> bool:
+def _is_of(wanted: type, raw: object) -> bool:
     """Whether a value has the wanted type; whole numbers and floats count as the same type."""
     if wanted in (int, float):
         return type(raw) in (int, float)
@@ -235,23 +235,23 @@ def _plain_number(value: float) -> str:
     return str(int(value)) if math.isfinite(value) and value == int(value) else format(value, "f").rstrip("0")
 
 
-def _single(raw: Any) -> Any:
+def _single(raw: object) -> Any:
     """Unwrap a list with one element: a block."""
     return raw[0] if isinstance(raw, list) and len(raw) == 1 else raw
 
 
-def go_kind(value: Any) -> str:
+def go_kind(value: object) -> str:
     """Go's name for a value's type."""
     names = {bool: "bool", str: "string", int: "int", float: "float64", list: "slice", dict: "map"}
     return names.get(type(value), "invalid")
 
 
-def opaque(raw: Any) -> Any:
+def opaque(raw: object) -> Any:
     """A value without a declared type: nested blocks, which are lists with one element, are unwrapped."""
     return _plain(raw[0]) if isinstance(raw, list) and len(raw) == 1 else raw
 
 
-def _plain(raw: Any) -> Any:
+def _plain(raw: object) -> Any:
     if isinstance(raw, dict):
         return {key: _plain(_single(value)) for key, value in raw.items()}
     if isinstance(raw, list):
@@ -263,13 +263,13 @@ def _plain(raw: Any) -> Any:
 _BRIEF = 200
 
 
-def brief(value: Any) -> str:
+def brief(value: object) -> str:
     """As L{go_value}, shortened if it is long."""
     formatted = go_value(value)
     return formatted if len(formatted) <= _BRIEF else f"{formatted[:_BRIEF]}... ({len(formatted)} characters)"
 
 
-def go_value(value: Any) -> str:
+def go_value(value: object) -> str:
     """
     Format a value like Go's C{%v}.
 

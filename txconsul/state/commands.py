@@ -321,7 +321,7 @@ def decode_command(data: bytes) -> tuple[int, Record | None]:
     raise UnknownCommand(f"cannot apply a command of type {_name(type_)}: this program does not know it")
 
 
-def apply(store: Store, index: int, type_: int, record: Any) -> object:
+def apply(store: Store, index: int, type_: int, record: object) -> object:
     """
     Apply one command completely or not at all.
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, BinaryIO, Protocol
+from typing import BinaryIO, Protocol
 
 from zope.interface import implementer
 
@@ -53,7 +53,7 @@ class StateMachine:
         self.wrote: Callable[[int], object] = lambda rows: None
         self.observer: Observer | None = None
 
-    def apply(self, index: int, data: bytes, record: Any) -> object:
+    def apply(self, index: int, data: bytes, record: object) -> object:
         """
         Apply one committed command.
 
@@ -87,7 +87,7 @@ class StateMachine:
         self.store.tables.chunks.drop(extensions)
         return result
 
-    def carry_out(self, index: int, type_: int, record: Any) -> object:
+    def carry_out(self, index: int, type_: int, record: object) -> object:
         """Apply one decoded command of a known type."""
         if self.observer is None:
             return apply(self.store, index, type_, record)

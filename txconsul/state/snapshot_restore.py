@@ -98,7 +98,7 @@ def _readers(store: Store, last: int) -> dict[int, Callable[[Any], object]]:
     registration, coordinate = from_wire(RegisterRequest), from_wire(Coordinate)
     federation = from_wire(FederationStateRequest)
 
-    def read_entry(value: Any) -> None:
+    def read_entry(value: object) -> None:
         record = entry(value)
         if kv.get(record.key) is not None:
             raise Corrupt(f"the key {record.key!r:.80} stands twice in the snapshot")
@@ -108,16 +108,16 @@ def _readers(store: Store, last: int) -> dict[int, Callable[[Any], object]]:
         if record.expires_at:
             expiring.move(record.key, None, record)
 
-    def read_tombstone(value: Any) -> None:
+    def read_tombstone(value: object) -> None:
         record = entry(value)
         stones.fill(record.key, record.modify_index)
 
-    def read_coordinates(value: Any) -> None:
+    def read_coordinates(value: object) -> None:
         if type(value) is not list:
             raise BadMessage("expected a list of coordinates")
         store.coordinates.update(last, [coordinate(item) for item in value], restoring=True)
 
-    def read_config_entry(value: Any) -> None:
+    def read_config_entry(value: object) -> None:
         kind = kind_of(value)
         if kind not in KINDS:
             tables.kept.setdefault(int(Command.CONFIG_ENTRY), []).append(value)
@@ -126,14 +126,14 @@ def _readers(store: Store, last: int) -> dict[int, Callable[[Any], object]]:
         tables.config_entries.put((kind, entry.entry_name.lower()), entry)
         tables.raise_index(entry.modify_index, INDEX)
 
-    def read_federation_state(value: Any) -> None:
+    def read_federation_state(value: object) -> None:
         record = federation(value).state
         if record is None or not record.datacenter:
             raise Corrupt("a federation state of no datacenter")
         tables.federation_states.put(record.datacenter.lower(), record)
         tables.raise_index(record.modify_index, "federation-states")
 
-    def read_index(value: Any) -> None:
+    def read_index(value: object) -> None:
         if type(value) is not dict or type(value.get(b"Key")) is not bytes or type(value.get(b"Value")) is not int:
             raise BadMessage("expected an entry of the index table")
         name = value[b"Key"].decode("utf-8", "surrogateescape").lower()
@@ -193,7 +193,7 @@ def _into(tables: Tables, table: Table[Any, Any], stored: Stored) -> Callable[[A
     """Return the function that stores the values of an ordinary table."""
     read = partial(_message, stored.record) if stored.is_message else from_wire(stored.record)
 
-    def take(value: Any) -> None:
+    def take(value: object) -> None:
         row: Any = read(value)
         try:
             table.put(stored.key(row), row)
@@ -205,7 +205,7 @@ def _into(tables: Tables, table: Table[Any, Any], stored: Stored) -> Callable[[A
     return take
 
 
-def _message(record: type[Record], value: Any) -> Record:
+def _message(record: type[Record], value: object) -> Record:
     """Decode a protobuf message in the stream."""
     if type(value) is not bytes:
         raise BadMessage("expected a protobuf message")

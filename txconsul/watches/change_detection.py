@@ -140,14 +140,14 @@ class Progress:
         except (TypeError, AttributeError, LookupError, RecursionError) as error:
             raise BadAnswer(f"unexpected format of the agent's answer: {error}") from None
 
-    def _change(self, index: int, data: Any) -> Change | None:
+    def _change(self, index: int, data: object) -> Change | None:
         cursor = Cursor(hashlib.sha256(render(data)).hexdigest())
         if cursor == self._cursor:
             return None
         self._cursor = cursor
         return Change(index, data, cursor)
 
-    def _events(self, index: int, data: Any) -> Change | None:
+    def _events(self, index: int, data: object) -> Change | None:
         """The events after the last reported one; all, if the agent no longer has that one."""
         events = data if isinstance(data, list) else []
         ids = [str(event.get("ID", "")) if isinstance(event, dict) else "" for event in events]

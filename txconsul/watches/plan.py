@@ -99,7 +99,7 @@ class _Parameters:
     def anything(self, name: str) -> Any:
         return self._left.pop(name, None)
 
-    def _take(self, name: str, zero: Any, is_valid: Callable[[Any], bool], what: str) -> Any:
+    def _take(self, name: str, zero: object, is_valid: Callable[[Any], bool], what: str) -> Any:
         if name not in self._left:
             return zero
         value = self._left.pop(name)
@@ -231,7 +231,7 @@ _TYPES: dict[str, Callable[[_Parameters], dict[str, Any]]] = {
 # ---- HTTP handlers ----
 
 
-def _http_handler(value: Any) -> HTTPHandler:
+def _http_handler(value: object) -> HTTPHandler:
     if value is None:
         raise BadWatch("Handler type 'http' requires 'http_handler_config' to be set")
     try:
@@ -240,12 +240,12 @@ def _http_handler(value: Any) -> HTTPHandler:
         raise BadWatch(f"Failed to parse 'http_handler_config': {error}") from None
 
 
-def _unwrap_block(value: Any) -> Any:
+def _unwrap_block(value: object) -> Any:
     """HCL reads a block as a list with one object."""
     return value[0] if isinstance(value, list | tuple) and len(value) == 1 else value
 
 
-def _handler_of(value: Any) -> HTTPHandler:
+def _handler_of(value: object) -> HTTPHandler:
     if not isinstance(value, Mapping):
         raise BadWatch("expected a map")
     # unknown keys are ignored, as in Consul

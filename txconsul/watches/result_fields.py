@@ -17,7 +17,7 @@ from txconsul.language.duration import format_duration, parse_duration
 Shape = Callable[[Any], Any]
 
 
-def as_is(value: Any) -> Any:
+def as_is(value: object) -> Any:
     """The form of maps in the library: names are sorted, at every level."""
     if isinstance(value, dict):
         return {name: as_is(item) for name, item in sorted(value.items())}
@@ -39,7 +39,7 @@ class Field(NamedTuple):
 def record(*fields: Field) -> Shape:
     """An object with these fields."""
 
-    def shape(value: Any) -> Any:
+    def shape(value: object) -> object:
         if not isinstance(value, Mapping):
             return value
         converted = {}
@@ -56,7 +56,7 @@ def record(*fields: Field) -> Shape:
 def listing(of: Shape) -> Shape:
     """The shape of a list of objects; null stays null."""
 
-    def shape(value: Any) -> Any:
+    def shape(value: object) -> object:
         return [of(item) for item in value] if isinstance(value, list) else value
 
     return shape
@@ -128,7 +128,7 @@ _DEFINITION = record(
 )
 
 
-def _definition(value: Any) -> Any:
+def _definition(value: object) -> object:
     """A check's definition. The agent may use the longer names for durations."""
     if not isinstance(value, Mapping):
         return value

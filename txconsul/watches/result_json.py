@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import json
-from typing import Any
 
 #: Go escapes characters with a meaning in HTML or JavaScript.
 _ESCAPED = {ord("<"): "\\u003c", ord(">"): "\\u003e", ord("&"): "\\u0026", 0x2028: "\\u2028", 0x2029: "\\u2029"}
 
 
-def render(data: Any, *, indent: int | None = None) -> bytes:
+def render(data: object, *, indent: int | None = None) -> bytes:
     """
     Encode a value as JSON, without a newline at the end.
 

@@ -38,7 +38,7 @@ def _where(kind: ACLObject, api: API, target: Target) -> str:
     return api.settings.datacenter if kind.is_global else datacenter(api, target)
 
 
-def _sets(kind: ACLObject, request_type: type[Record], creates: bool = False) -> Callable[[API, Call, Request], Any]:
+def _sets(kind: ACLObject, request_type: type[Record], creates: bool = False) -> Callable[[API, Call, Request], Record]:
     """
     Makes the request that writes an object.
 
@@ -47,7 +47,7 @@ def _sets(kind: ACLObject, request_type: type[Record], creates: bool = False) ->
     attribute = "id" if kind.key.endswith("_id") else "name"
     what = f"{kind.name} {'ID' if attribute == 'id' else 'Name'}"
 
-    def build(api: API, call: Call, request: Request) -> Any:
+    def build(api: API, call: Call, request: Request) -> Record:
         record: Any = body_of(kind.record, f"{kind.name} decoding failed", request.body, HASH if kind.is_global else ())
         given, wanted = getattr(record, attribute), text(call.path_suffix)
         if given not in ("", wanted) and (wanted or attribute == "id"):
@@ -74,11 +74,11 @@ def _routes(kind: ACLObject, path: bytes, plural: bytes, sets: type[Record], **f
     method, render = f"ACL.{kind.name}", found_or(kind.words)
     missing = f"{kind.words} {'ID' if kind.key.endswith('_id') else 'name'}"
 
-    def read_one(api: API, target: Target, rest: bytes) -> Any:
+    def read_one(api: API, target: Target, rest: bytes) -> Record:
         key, options = named(rest, missing), options_of(api, target)
         return get_request(datacenter=datacenter(api, target), options=options, **{kind.key: key})
 
-    def by_name(api: API, target: Target, rest: bytes) -> Any:
+    def by_name(api: API, target: Target, rest: bytes) -> Record:
         name, options = named(rest, f"{kind.words} Name"), options_of(api, target)
         if kind is POLICY:  # Consul decodes these names twice
             name = unquote_plus(name)
@@ -86,11 +86,11 @@ def _routes(kind: ACLObject, path: bytes, plural: bytes, sets: type[Record], **f
             datacenter=datacenter(api, target), options=options, **{kind.key.replace("_id", "_name"): name}
         )
 
-    def read_all(api: API, target: Target, rest: bytes) -> Any:
+    def read_all(api: API, target: Target, rest: bytes) -> Record:
         selected = {field: target.get(parameter) for field, parameter in filters.items()}
         return list_request(datacenter=datacenter(api, target), options=options_of(api, target), **selected)
 
-    def delete(api: API, call: Call) -> Any:
+    def delete(api: API, call: Call) -> Record:
         return delete_request(datacenter=_where(kind, api, call.target), **{kind.key: named(call.path_suffix, missing)})
 
     def reading(prepare: Prepare) -> dict[str, Any]:

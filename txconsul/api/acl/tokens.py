@@ -68,7 +68,7 @@ def body_of(record: type[R], what: str, body: bytes, ignored: tuple[str, ...] = 
     @raise BadRequest: the body is not valid.
     """
 
-    def change(given: Any) -> Any:
+    def change(given: object) -> Any:
         if not isinstance(given, dict):
             return given
         return {name: value for name, value in given.items() if name.lower() not in ignored}
@@ -96,7 +96,7 @@ def found_or(missing: str) -> Callable[[API, Call, Answer], Response]:
     return render
 
 
-def deletes(method: str, what: str, build: Callable[[API, Call], Any]) -> Action:
+def deletes(method: str, what: str, build: Callable[[API, Call], Record]) -> Action:
     """
     A DELETE.
 

@@ -7,11 +7,11 @@ Source: Consul's documentation of the agent HTTP API.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 from txconsul.api.request_dispatch import API
 from txconsul.api.route_definition import IGNORED, PARTITION, Action, Call, Route, Tenancy, asks, render_nothing, text
 from txconsul.http.request import Request
+from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.member import ForceLeaveRequest, JoinRequest
 
@@ -24,7 +24,9 @@ def _force_leave(api: API, call: Call, request: Request) -> ForceLeaveRequest:
     return ForceLeaveRequest(node=text(call.path_suffix), wan=call.target.has("wan"), prune=call.target.has("prune"))
 
 
-def _puts(method: str, build: Callable[[API, Call, Request], Any], tenancy: Tenancy = PARTITION) -> dict[str, Action]:
+def _puts(
+    method: str, build: Callable[[API, Call, Request], Record], tenancy: Tenancy = PARTITION
+) -> dict[str, Action]:
     return {"PUT": asks(method, build, render_nothing, tenancy=tenancy)}
 
 

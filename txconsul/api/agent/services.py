@@ -19,6 +19,8 @@ from txconsul.api.route_definition import (
     IGNORED,
     Action,
     Call,
+    Prepare,
+    Render,
     Route,
     asks,
     done,
@@ -46,6 +48,7 @@ from txconsul.records.agent import (
     TokenRequest,
     UpdateCheckRequest,
 )
+from txconsul.records.base import Record
 from txconsul.records.catalog.services import ServiceDefinition
 from txconsul.records.health import CRITICAL, PASSING, WARNING, HealthCheck
 from txconsul.records.query import QueryOptions
@@ -241,11 +244,11 @@ def _health(method: str, missing: str, single: bool) -> dict[str, Action]:
     return {"GET": Action(serve)}
 
 
-def _puts(method: str, build: Callable[[API, Call, Request], Any]) -> dict[str, Action]:
+def _puts(method: str, build: Callable[[API, Call, Request], Record]) -> dict[str, Action]:
     return {"PUT": asks(method, build, render_nothing)}
 
 
-def _gets(method: str, prepare: Any, render: Any) -> dict[str, Action]:
+def _gets(method: str, prepare: Prepare, render: Render) -> dict[str, Action]:
     return {"GET": asks(method, lambda api, call, request: call.prepared, render, prepare)}
 
 

@@ -22,6 +22,7 @@ from txconsul.api.route_definition import (
     PARTITION,
     Action,
     Call,
+    Prepare,
     Render,
     Route,
     Tenancy,
@@ -79,11 +80,11 @@ def _show_rows(api: API, call: Call, result: Answer, show: Callable[[Any], Any])
     return shown(api, call, result, show, _consistency_head(call, result))
 
 
-def _as_it_is(value: Any) -> Any:
+def _as_it_is(value: object) -> Any:
     return value
 
 
-def _render_datacenters(api: API, call: Call, result: Any) -> Response:
+def _render_datacenters(api: API, call: Call, result: object) -> Response:
     """Names, without an index."""
     if type(result) is Answer and result.cached is not None:
         return json_value(api.settings, result.value, call.pretty, cache_head(result.cached))
@@ -319,7 +320,7 @@ def _of_state(api: API, target: Target, rest: bytes) -> ChecksInStateRequest:
 
 def _reads(
     method: str,
-    prepare: Any,
+    prepare: Prepare,
     render: Render = _render,
     tenancy: Tenancy = BOTH,
     meta_on_error: bool = True,
@@ -335,7 +336,7 @@ class NothingStreamed(Unavailable):
     text = "resolver error: resolver produced no addresses"
 
 
-def _reads_health(prepare: Any) -> dict[str, Action]:
+def _reads_health(prepare: Prepare) -> dict[str, Action]:
     action = _reads("Health.ServiceNodes", prepare, _render_health, meta_on_error=False, cached=True)["GET"]
 
     def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:

@@ -60,7 +60,7 @@ def _put(api: API, call: Call, request: Request) -> Response | Deferred[Response
     return done(api, call_extension(api, "KVS.ApplyExpiring", record, call.context, condition), call, render_applied)
 
 
-def call_extension(api: API, method: str, record: Any, context: Context, otherwise: str) -> Any:
+def call_extension(api: API, method: str, record: object, context: Context, otherwise: str) -> Any:
     """
     Call a method that Consul's servers do not have.
 

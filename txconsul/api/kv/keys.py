@@ -7,7 +7,7 @@ Source: Consul's documentation of the KV HTTP API.
 from __future__ import annotations
 
 from operator import methodcaller
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from urllib.parse import urlencode
 
 from twisted.internet.defer import Deferred
@@ -159,7 +159,7 @@ def with_value(change: KVSRequest, value: bytes) -> KVSRequest:
     return KVSRequest(datacenter=change.datacenter, op=change.op, dir_ent=entry)
 
 
-def render_applied(api: API, call: Call, applied: Any) -> Response:
+def render_applied(api: API, call: Call, applied: object) -> Response:
     """The result of a change."""
     if applied is False or call.pretty:  # None, of changes without a condition, is true as well
         return json_value(api.settings, applied is not False, call.pretty)

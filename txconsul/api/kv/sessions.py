@@ -60,7 +60,7 @@ def _create(api: API, call: Call, request: Request) -> SessionRequest:
     return SessionRequest(datacenter=where, op="create", session=_checks(session))
 
 
-def _read_session(defaults: Session, body: Any) -> Session:
+def _read_session(defaults: Session, body: object) -> Session:
     """A session from JSON. Fields that are missing or null stay as in C{defaults}; lists that are null become empty."""
     if body is None:
         return defaults
@@ -80,7 +80,7 @@ def _read_session(defaults: Session, body: Any) -> Session:
     return defaults if not changed else msgspec.structs.replace(defaults, **changed)
 
 
-def _lock_delay(given: Any) -> int:
+def _lock_delay(given: object) -> int:
     """
     A lock delay in nanoseconds. It is given as a Go duration, a small number of seconds, or nanoseconds; anything else
     counts as none, as in Consul.

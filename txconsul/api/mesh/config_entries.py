@@ -84,7 +84,7 @@ def _write(api: API, call: Call, entry: ConfigEntry) -> Response | Deferred[Resp
     return done(api, api.door.call("ConfigEntry.Apply", change, call.context), call, render_value)
 
 
-def _all_as_floats(given: Any) -> Steps[Any]:
+def _all_as_floats(given: object) -> Steps[Any]:
     if type(given) is not dict:
         return _as_floats(given)
     converted = {}
@@ -93,7 +93,7 @@ def _all_as_floats(given: Any) -> Steps[Any]:
     return converted
 
 
-def _as_floats(value: Any) -> Any:
+def _as_floats(value: object) -> Any:
     """Consul reads numbers in JSON as floats, and stores them so where no type is declared."""
     if type(value) is int:
         return float(value)

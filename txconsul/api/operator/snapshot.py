@@ -53,7 +53,7 @@ def _closing(result: Any, archive: Any) -> Any:
     return result
 
 
-def _render_restored(api: API, call: Call, _: Any) -> Response:
+def _render_restored(api: API, call: Call, _: object) -> Response:
     return Response(200, api.settings.common_head + b"Content-Type: application/octet-stream\r\n", b"")
 
 

@@ -18,7 +18,7 @@ _TYPES = {bool: "bool", int: "int", float: "float64", str: "string", type(None):
 _BASES = {"d": "d", "b": "b", "o": "o", "x": "x", "X": "X"}
 
 
-def plain(value: Any) -> str:
+def plain(value: object) -> str:
     """
     Format a value as C{%v} does.
 
@@ -76,11 +76,11 @@ def sprintf(form: str, values: Sequence[Any]) -> str:
     return text
 
 
-def _format_with_type(value: Any) -> str:
+def _format_with_type(value: object) -> str:
     return f"{_TYPES.get(type(value), 'value')}={plain(value)}"
 
 
-def _format_value(verb: str, flags: str, precision: str | None, value: Any) -> str | None:
+def _format_value(verb: str, flags: str, precision: str | None, value: object) -> str | None:
     """Return the value without padding, or None if the verb does not support its type."""
     if verb == "v":
         return plain(value)

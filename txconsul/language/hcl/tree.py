@@ -305,7 +305,7 @@ def _token(kind: str, text: str) -> Token:
     return Token(kind, text, 0, 0)
 
 
-def _node(value: Any) -> Any:
+def _node(value: object) -> Any:
     if isinstance(value, list):
         return Elements([_node(element) for element in value])
     if isinstance(value, bool):
@@ -333,7 +333,7 @@ def _unfold(item: Item) -> Iterator[Item]:
         yield item
 
 
-def _within(value: Any, depth: int) -> Any:
+def _within(value: object, depth: int) -> Any:
     if depth > DEPTH_MAX and isinstance(value, Body | Elements):
         raise HCLError(TOO_DEEP)
     if isinstance(value, Body):

@@ -180,7 +180,7 @@ def _json_dict(value: dict[str, Any]) -> dict[str, Any]:
     return {key: [element] if isinstance(element, dict) else element for key, element in elements.items()}
 
 
-def _json_element(value: Any) -> Any:
+def _json_element(value: object) -> Any:
     if isinstance(value, dict):
         return _json_dict(value)
     if isinstance(value, list):

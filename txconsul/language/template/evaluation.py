@@ -39,7 +39,7 @@ class _Scope:
 
     __slots__ = ("caller", "dot", "out", "variables")
 
-    def __init__(self, caller: Caller, dot: Any) -> None:
+    def __init__(self, caller: Caller, dot: object) -> None:
         self.caller = caller
         self.dot = dot
         self.out: list[str] = []
@@ -70,7 +70,7 @@ class _Continue(Exception):
     """Continue with the next element of C{range}."""
 
 
-def render(text: str, caller: Caller, dot: Any) -> str:
+def render(text: str, caller: Caller, dot: object) -> str:
     """
     Fill in a template.
 
@@ -360,7 +360,7 @@ def _leave(how: type[Exception]) -> _Run:
     return run
 
 
-def _constant(value: Any) -> _Value:
+def _constant(value: object) -> _Value:
     return lambda scope: value
 
 

@@ -16,7 +16,7 @@ class BadTemplate(ValueError):
     """The template is invalid, or a function has invalid arguments."""
 
 
-def is_true(value: Any) -> bool:
+def is_true(value: object) -> bool:
     """Return whether a value is not empty. C{false}, 0, nil, and empty strings and lists are empty."""
     return bool(value) if value is None or isinstance(value, bool | int | float | str | list) else True
 
@@ -36,7 +36,7 @@ def arguments(name: str, number: int, more: bool = False) -> Callable[[Callable[
     return checked
 
 
-def _equal(first: Any, *others: Any) -> bool:
+def _equal(first: object, *others: Any) -> bool:
     if not others:
         raise BadTemplate("missing argument for comparison")
     for other in others:
@@ -44,7 +44,7 @@ def _equal(first: Any, *others: Any) -> bool:
     return first in others
 
 
-def _comparable(first: Any, second: Any) -> bool:
+def _comparable(first: object, second: object) -> bool:
     """@raise BadTemplate: the values have different types, or their type has no order."""
     kinds = [bool if isinstance(value, bool) else type(value) for value in (first, second)]
     if kinds[0] is not kinds[1] or kinds[0] not in (bool, int, float, str):
@@ -58,7 +58,7 @@ def _less(first: Any, second: Any) -> bool:
     return _comparable(first, second) and bool(first < second)
 
 
-def _length(value: Any) -> int:
+def _length(value: object) -> int:
     if isinstance(value, str):
         return len(value.encode("utf-8", "surrogateescape"))
     if isinstance(value, list):
@@ -66,7 +66,7 @@ def _length(value: Any) -> int:
     raise BadTemplate(f"len of {plain(value)}")
 
 
-def _index(value: Any, *places: Any) -> Any:
+def _index(value: object, *places: Any) -> Any:
     for place in places:
         if not isinstance(value, list):
             raise BadTemplate("can't index item that is no list")
@@ -76,7 +76,7 @@ def _index(value: Any, *places: Any) -> Any:
     return value
 
 
-def _slice(value: Any, *places: Any) -> Any:
+def _slice(value: object, *places: Any) -> Any:
     if not isinstance(value, str | list) or len(places) > 2:
         raise BadTemplate("can't slice this")
     start = places[0] if places else 0
@@ -86,7 +86,7 @@ def _slice(value: Any, *places: Any) -> Any:
     return value[start:end]
 
 
-def _printf(form: Any, *values: Any) -> str:
+def _printf(form: object, *values: Any) -> str:
     if not isinstance(form, str):
         raise BadTemplate("printf needs a format")
     return sprintf(form, values)

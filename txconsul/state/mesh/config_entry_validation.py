@@ -16,6 +16,7 @@ from txconsul.connect.discovery_chain import HTTP_LIKE, Chain
 from txconsul.errors import InvalidRequest, several
 from txconsul.language.go.quote import quote
 from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
 from txconsul.records.config_entry.intentions import IntentionJWTRequirement, ServiceIntentionsConfigEntry
 from txconsul.records.mesh.discovery_chain import DiscoveryTarget
 from txconsul.state.schema.chain_summaries import (
@@ -226,7 +227,7 @@ def _checked_chain(change: Change, service: str, is_touched: bool) -> ChainSumma
     return summary
 
 
-def _check_gateway(gateway: Any, chains: dict[str, ChainSummary], strict: bool) -> None:
+def _check_gateway(gateway: IngressGatewayConfigEntry, chains: dict[str, ChainSummary], strict: bool) -> None:
     """@param strict: whether the gateway itself is written."""
     for listener in gateway.listeners or ():
         for service in listener.services or ():

@@ -121,7 +121,7 @@ class Chunks:
             }
         }
 
-    def restore(self, value: Any) -> None:
+    def restore(self, value: object) -> None:
         """
         Restore the pieces from a snapshot's record.
 

@@ -79,7 +79,7 @@ class Gateways:
         """The services of the terminating gateways with a name, by their names in lower case."""
         return self.stood_for(self._tables.config_entries.rows.get((TERMINATING, gateway.lower())))
 
-    def stood_for(self, entry: Any) -> Iterable[str]:
+    def stood_for(self, entry: ConfigEntry | None) -> Iterable[str]:
         """
         The services, in lower case, that terminating gateways represent because of an entry: those of the gateway
         itself or, if a gateway has a wildcard, a service that is not in the catalog.
@@ -95,7 +95,7 @@ class Gateways:
         """Whether any running gateway has a service, by its name in lower case."""
         return any(self.instances(kind, service) for kind in (INGRESS, TERMINATING))
 
-    def shown_with(self, entry: Any) -> Iterator[str]:
+    def shown_with(self, entry: ConfigEntry | None) -> Iterator[str]:
         """The gateways and services, in lower case, whose lists change with an entry."""
         if isinstance(entry, (IngressGatewayConfigEntry, TerminatingGatewayConfigEntry)):
             yield entry.name.lower()
@@ -130,7 +130,7 @@ class Gateways:
         names = [name for kind, name in self._tables.config_entries.rows if kind in (INGRESS, TERMINATING)]
         return [row for name in sorted(names) for row in self.rows(name)]
 
-    def _rows(self, entry: Any, kind: str) -> Iterator[GatewayService]:
+    def _rows(self, entry: ConfigEntry | None, kind: str) -> Iterator[GatewayService]:
         """For a service that is listed by name, its own settings count, not those of the wildcard."""
         given = list(_ways(entry))
         named = {(row.service.name.lower(), row.port) for row in given}

@@ -145,7 +145,7 @@ def _format_field_names(holder: Message, debug: bool) -> str:
     return f"available {holder.name} fields:\n" + "".join(f"{name}\n" for name in listed_names) + end
 
 
-def _check_value(type_: str, value: Any, field: str, debug: bool) -> None:
+def _check_value(type_: str, value: object, field: str, debug: bool) -> None:
     """@raise _Wrong: the value does not fit the field's type."""
     if value is None:
         raise _Wrong(
@@ -165,7 +165,7 @@ def _check_value(type_: str, value: Any, field: str, debug: bool) -> None:
     _check_plain(type_, value)
 
 
-def _check_plain(type_: str, value: Any) -> None:
+def _check_plain(type_: str, value: object) -> None:
     """Check a value that is not a map against a field's type; an empty type accepts any."""
     if not type_:
         return
