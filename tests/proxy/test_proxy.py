@@ -13,8 +13,9 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.local.config_entry_merging import ServiceEntries
+from txconsul.net.http.agent_settings import Settings as AgentSettings
 from txconsul.net.tls.client import ClientTLS
-from txconsul.proxy.agent_client import AgentAddress, AgentClient
+from txconsul.proxy.agent_client import AgentClient
 from txconsul.proxy.proxy import RETRY_SECONDS, Proxy
 from txconsul.proxy.registration import Registration
 from txconsul.proxy.settings import Public, Settings, Upstream
@@ -70,7 +71,7 @@ class ProxyTests(SynchronousTestCase):
 
     def run_proxy(self, network: Any, settings: Settings | None = None, id: str = "", files: int = 1024) -> Proxy:
         """Start a proxy, and wait until it has its configuration."""
-        agent = AgentClient(network, AgentAddress(f"tcp:{self.agent.address}:8500"))
+        agent = AgentClient(network, AgentSettings(f"{self.agent.address}:8500"))
         proxy = Proxy(agent, Random(1), network.clock.seconds, settings=settings, id=id, files=files)
         if settings is not None and settings.public is not None:
             Registration(agent, settings.service, settings.public).setServiceParent(proxy)

@@ -1,7 +1,7 @@
 """
 A client of Consul's HTTP API, for Twisted and asyncio (layer 6).
 
-No other package imports this one, so programs that do not use it pay nothing. See docs/client.md.
+Only the built-in proxy imports this one, so programs that do not use it pay nothing. See docs/client.md.
 """
 
 from __future__ import annotations

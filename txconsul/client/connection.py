@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from urllib.parse import urlencode
 
 from twisted.internet.defer import Deferred, DeferredSemaphore
@@ -114,7 +114,7 @@ class Connection:
         params: Params = _NONE,
         body: bytes = b"",
         *,
-        allowed: tuple[int, ...] = (),
+        allowed: Container[int] = (),
         timeout: float | None = None,
     ) -> Response:
         """

@@ -1,70 +1,63 @@
-"""The proxy's client for the HTTP API of the local agent."""
+"""The proxy's requests and watches, sent to the local agent through L{txconsul.client}."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple
-from urllib.parse import quote, urlencode
+from dataclasses import replace
+from typing import Any
+from urllib.parse import quote
 
-from OpenSSL import SSL
-from twisted.internet.defer import TimeoutError as DeferredTimeout
-from twisted.internet.error import ConnectError, ConnectionClosed, DNSLookupError
-from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from txconsul.errors import PeerMisbehaved, Unavailable
+from txconsul.client.connection import Connection, Params, index_of
+from txconsul.client.errors import Unreachable
+from txconsul.errors import Unavailable
 from txconsul.interfaces import INetwork
-from txconsul.net.http.client import request
+from txconsul.net.http.agent_settings import Settings
+from txconsul.net.http.http1 import Response
 from txconsul.watches.change_detection import BadAnswer, Progress
 from txconsul.watches.plan import Plan, parse
 
 #: The timeout for requests that are not blocking queries, in seconds.
-ANSWER_SECONDS = 10.0
-
-
-class AgentAddress(NamedTuple):
-    """
-    How to connect to an agent.
-
-    @ivar description: its address, as for L{INetwork.connect}.
-    @ivar headers: for every request, such as the token.
-    @ivar params: for every request, such as the datacenter.
-    @ivar prefix: of every path.
-    @ivar secure: see L{txconsul.net.http.client.request}.
-    """
-
-    description: str
-    headers: Mapping[str, str] = {}
-    params: Mapping[str, str] = {}
-    prefix: str = ""
-    secure: Any = None
+REQUEST_SECONDS = 10.0
+#: The timeout for blocking queries, in seconds. The agent ends them long before.
+WATCH_SECONDS = 3600.0
+_ANY_STATUS = range(1000)
 
 
 class AgentClient:
-    """@ivar network: the network of the agent and of all other connections."""
+    """
+    Each request has its own connection, waits for no other, and ignores C{HTTP_PROXY}.
+
+    @ivar network: the network of the agent and of all other connections.
+    """
 
     _log = Logger("txconsul.proxy")
 
-    def __init__(self, network: INetwork, place: AgentAddress) -> None:
+    def __init__(self, network: INetwork, settings: Settings) -> None:
         self.network = network
-        self._place = place
+        settings = replace(settings, prefix=quote(settings.prefix, errors="surrogateescape"))
+        if settings.scheme != "https":  # the files need not exist then
+            settings = replace(settings, ca_file="", ca_path="", client_cert="", client_key="")
+        self._connection = Connection(settings, {}, REQUEST_SECONDS, 0, network)
 
-    async def ask(self, method: str, path: str, params: Mapping[str, Any] | None = None, body: Any = b"") -> Any:
+    async def ask(self, method: str, path: str, params: Params | None = None, body: object = None) -> Any:
         """
         Send a request.
 
-        @param body: bytes, or a value to encode as JSON.
-        @return: the decoded JSON of the answer; None if it is empty.
-        @raise Unavailable: there was no answer, or an error.
+        @param body: a value to encode as JSON; None for no body.
+        @return: the decoded JSON of the response; None if it is empty.
+        @raise Unavailable: there was no response, or an error.
         """
-        answer = await self._answer(method, path, params or {}, body, ANSWER_SECONDS)
-        if answer.status != 200:
-            raise Unavailable(f"{path}: {answer.status} {answer.body.decode('utf-8', 'replace').strip()}")
+        data = b"" if body is None else json.dumps(body).encode()
+        response = await self._send(method, path, params or {}, data, REQUEST_SECONDS)
+        if response.status != 200:
+            raise Unavailable(f"{path}: {response.status} {response.body.decode('utf-8', 'replace').strip()}")
         try:
-            return json.loads(answer.body) if answer.body else None
+            return json.loads(response.body) if response.body else None
         except ValueError as error:
-            raise Unavailable(f"{path}: the agent's answer is not JSON: {error}") from None
+            raise Unavailable(f"{path}: the agent's response is not JSON: {error}") from None
 
     async def follow(self, watched: Mapping[str, Any] | Plan, changed: Callable[[Any], object]) -> None:
         """
@@ -76,30 +69,21 @@ class AgentClient:
         progress = Progress(plan)
         while True:
             try:
-                answer = await self._answer("GET", plan.path, progress.question())
-                index = int(answer.headers.get("x-consul-index", 0))
-                change = progress.answered(answer.status, index, answer.body)
+                response = await self._send("GET", plan.path, progress.question(), b"", WATCH_SECONDS)
+                change = progress.answered(response.status, index_of(response), response.body)
             except (Unavailable, BadAnswer) as error:
                 seconds = progress.failed()
                 self._log.error(
                     "{type}: {error}; retrying in {seconds} s", type=plan.type, error=error, seconds=seconds
                 )
-                await deferLater(self.network.clock, seconds)
+                await self._connection.sleep(seconds)
             else:
                 if change is not None:
                     changed(change.data)
 
-    async def _answer(
-        self, method: str, path: str, params: Mapping[str, Any], body: Any = b"", seconds: float | None = None
-    ) -> Any:
-        """@raise Unavailable: there was no answer."""
-        place = self._place
-        query = urlencode({**place.params, **params}, doseq=True)
-        target = quote(place.prefix, errors="surrogateescape") + path + (f"?{query}" if query else "")
-        asked = request(self.network, place.description, method, target, body, place.headers, place.secure)
-        if seconds is not None:
-            asked.addTimeout(seconds, self.network.clock)
+    async def _send(self, method: str, path: str, params: Params, body: bytes, seconds: float) -> Response:
+        """@raise Unavailable: there was no response."""
         try:
-            return await asked
-        except (ConnectError, ConnectionClosed, DNSLookupError, DeferredTimeout, PeerMisbehaved, SSL.Error) as error:
-            raise Unavailable(f"the agent does not answer: {error or type(error).__name__}") from None
+            return await self._connection.request(method, path, params, body, allowed=_ANY_STATUS, timeout=seconds)
+        except Unreachable as error:
+            raise Unavailable(f"the agent does not answer: {error}") from None

@@ -12,8 +12,6 @@ from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
 from txconsul.language.host_port import split_address
 
 if TYPE_CHECKING:
-    from txconsul.net.http.agent_settings import Settings as ClientSettings
-    from txconsul.proxy.agent_client import AgentAddress
     from txconsul.proxy.settings import Public, Settings
 
 
@@ -68,31 +66,6 @@ def run(call: Call) -> int:
     return 0
 
 
-def _place(settings: ClientSettings) -> AgentAddress:
-    """The agent's address and credentials for the proxy."""
-    from twisted.internet.endpoints import quoteStringArgument
-
-    from txconsul.net.tls.certificates import identity
-    from txconsul.net.tls.client import ClientTLS
-    from txconsul.proxy.agent_client import AgentAddress
-
-    secure = None
-    host, port = (
-        ("localhost", 0)
-        if settings.unix
-        else split_address(settings.address, 443 if settings.scheme == "https" else 80)
-    )
-    if settings.scheme == "https":
-        own = identity(settings.client_cert, settings.client_key, settings.ca_file, settings.ca_path)
-        secure = ClientTLS(own, verify=settings.verify).creator(settings.server_name or host)
-    place = (
-        f"unix:path={quoteStringArgument(settings.address)}"
-        if settings.unix
-        else f"tcp:host={quoteStringArgument(host)}:port={port}"
-    )
-    return AgentAddress(place, settings.credentials, dict(settings.params), settings.prefix, secure)
-
-
 def _settings_of_flags(call: Call) -> Settings:
     """The proxy's settings from the flags. @raise InvalidRequest: they are incomplete."""
     from txconsul.proxy.settings import Settings, read_upstream
@@ -134,7 +107,7 @@ def _serve(call: Call, id: str, settings: Settings | None) -> None:
     running: Any = reactor
     monotonic(running)
     begin(call.flags["log-level"], call.flags["log-json"], None)
-    agent = AgentClient(DirectNetwork(running), _place(call.settings()))
+    agent = AgentClient(DirectNetwork(running), call.settings())
     proxy = Proxy(agent, Random(), time.time, settings=settings, id=id, files=raise_file_limit())
     if call.flags["register"] and settings is not None and settings.public is not None:
         Registration(agent, settings.service, settings.public, call.flags["register-id"]).setServiceParent(proxy)
