@@ -11,7 +11,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import invoke
-from txconsul.cli.api_client import Answer, Client, Request
+from txconsul.cli.api_client import Client, Request, Response
 from txconsul.net.http.agent_settings import Settings
 from txconsul.testing import MemoryCluster
 
@@ -29,10 +29,12 @@ class Shell:
         """See L{tests.cli.invoking.Agent}."""
         return Client(settings, self._exchange)
 
-    def _exchange(self, request: Request) -> Answer:
+    def _exchange(self, request: Request) -> Response:
         assert request.body is None or isinstance(request.body, bytes)
         found = self._cluster["server1"].ask(request.method, request.target, request.body or b"")
-        return Answer(found.status, {name.lower(): value for name, value in found.headers.items()}, BytesIO(found.body))
+        return Response(
+            found.status, {name.lower(): value for name, value in found.headers.items()}, BytesIO(found.body)
+        )
 
     def run(self, line: str) -> str:
         """The output of a command."""

@@ -7,15 +7,15 @@ from dataclasses import dataclass, field
 from io import BytesIO
 from typing import Protocol
 
-from txconsul.cli.api_client import Answer, Client, Request, TransportFailed
+from txconsul.cli.api_client import Client, Request, Response, TransportFailed
 from txconsul.cli.dispatch import dispatch
 from txconsul.net.http.agent_settings import Settings
 
 
-def answer(body: bytes | str = b"", status: int = 200, **headers: str) -> Answer:
+def answer(body: bytes | str = b"", status: int = 200, **headers: str) -> Response:
     """An agent's answer. Header names have underscores for dashes."""
     data = body.encode() if isinstance(body, str) else body
-    return Answer(status, {name.lower().replace("_", "-"): value for name, value in headers.items()}, BytesIO(data))
+    return Response(status, {name.lower().replace("_", "-"): value for name, value in headers.items()}, BytesIO(data))
 
 
 class Agent(Protocol):
@@ -42,7 +42,7 @@ class FakeAgent:
     @ivar settings: those that the last command spoke with.
     """
 
-    answers: dict[str, Answer | Exception | Callable[[Request], Answer]] = field(default_factory=dict)
+    answers: dict[str, Response | Exception | Callable[[Request], Response]] = field(default_factory=dict)
     requests: list[Request] = field(default_factory=list)
     bodies: list[bytes] = field(default_factory=list)
     settings: Settings | None = None
@@ -51,7 +51,7 @@ class FakeAgent:
         self.settings = settings
         return Client(settings, self._exchange)
 
-    def _exchange(self, request: Request) -> Answer:
+    def _exchange(self, request: Request) -> Response:
         self.requests.append(request)
         body = request.body or b""
         self.bodies.append(body if isinstance(body, bytes) else b"".join(body))
@@ -60,7 +60,7 @@ class FakeAgent:
             raise TransportFailed(f"no answer prepared for {request.method} {request.target}")
         if isinstance(found, Exception):
             raise found
-        return found if isinstance(found, Answer) else found(request)
+        return found if isinstance(found, Response) else found(request)
 
 
 def invoke(

@@ -9,7 +9,7 @@ from tests.api.test_request_dispatch import Asking, settings
 from tests.cli.invoking import Outcome, invoke
 from txconsul.api.request_dispatch import API
 from txconsul.api.route_table import ROUTES
-from txconsul.cli.api_client import Answer, Client, Request
+from txconsul.cli.api_client import Client, Request, Response
 from txconsul.net.http.agent_settings import Settings
 
 
@@ -38,11 +38,11 @@ class ServedAgent:
         """A client of this agent."""
         return Client(settings, self._exchange)
 
-    def _exchange(self, request: Request) -> Answer:
+    def _exchange(self, request: Request) -> Response:
         body = request.body or b""
         data = body if isinstance(body, bytes) else b"".join(body)
         found = self.asking.ask(request.method, request.target, data)
         lines = (line.partition(b":") for line in found.head.split(b"\r\n") if line)
         headers = {name.decode("latin-1").lower(): value.strip().decode("latin-1") for name, _, value in lines}
         whole = found.body if isinstance(found.body, bytes) else b"".join(found.body)
-        return Answer(found.status, headers, BytesIO(whole))
+        return Response(found.status, headers, BytesIO(whole))

@@ -166,13 +166,13 @@ class LocalState:
 
     def service(self, id: str) -> NodeService | None:
         """Return a service of this agent, or None."""
-        found = self.services.get(id)
-        return None if found is None or found.deleted else found.service
+        entry = self.services.get(id)
+        return None if entry is None or entry.deleted else entry.service
 
     def check(self, id: str) -> HealthCheck | None:
         """Return a check of this agent, or None."""
-        found = self.checks.get(id)
-        return None if found is None or found.deleted else found.check
+        entry = self.checks.get(id)
+        return None if entry is None or entry.deleted else entry.check
 
     def living_services(self) -> dict[str, NodeService]:
         """Return all services of this agent, by id."""
@@ -201,9 +201,9 @@ class LocalState:
 
     def remove_service(self, id: str) -> None:
         """Remove a service, but not its checks."""
-        found = self.services.get(id)
-        if found is not None and not found.deleted:
-            found.deleted, found.in_sync = True, False
+        entry = self.services.get(id)
+        if entry is not None and not entry.deleted:
+            entry.deleted, entry.in_sync = True, False
             self._notify(id)
 
     def add_check(self, check: HealthCheck, now: float, token: str = "", configured: bool = False) -> None:
@@ -225,27 +225,27 @@ class LocalState:
 
     def remove_check(self, id: str) -> None:
         """Remove a check."""
-        found = self.checks.get(id)
-        if found is not None and not found.deleted:
-            found.deleted, found.in_sync, found.deferred_until = True, False, None
-            self._notify(found.check.service_id)
+        entry = self.checks.get(id)
+        if entry is not None and not entry.deleted:
+            entry.deleted, entry.in_sync, entry.deferred_until = True, False, None
+            self._notify(entry.check.service_id)
 
     def update_check(self, id: str, status: str, output: str, now: float) -> None:
         """
         Set the state of a check. If only the output has changed, it is sent to the catalog later, which saves writes.
         """
-        found = self.checks.get(id)
-        if found is None or found.deleted:
+        entry = self.checks.get(id)
+        if entry is None or entry.deleted:
             return
         if self.discard_output:
             output = ""
         if status != CRITICAL:
-            found.critical_since = None
-        elif found.critical_since is None:
-            found.critical_since = now
-        if found.in_sync:
-            found.registered = None
-        self._set_result(found, status, output, now)
+            entry.critical_since = None
+        elif entry.critical_since is None:
+            entry.critical_since = now
+        if entry.in_sync:
+            entry.registered = None
+        self._set_result(entry, status, output, now)
 
     def _set_result(self, found: LocalCheck, status: str, output: str, now: float) -> None:
         check = found.check

@@ -1,7 +1,7 @@
 """
-A small client of an agent's HTTP API: one request after the other, answers as a whole or as a stream.
+A small client of an agent's HTTP API: one request after the other, responses as a whole or as a stream.
 
-L{Client} makes requests from paths and parameters and checks the status of answers. A I{transport} carries them: that
+L{Client} makes requests from paths and parameters and checks the status of responses. A I{transport} carries them: that
 of L{txconsul.cli.transport} uses sockets, that of tests is a function. Errors have the texts of Go's HTTP client, since
 scripts look for them.
 """
@@ -42,12 +42,12 @@ class ApiError(Failed):
     """A request failed. This ends the command, unless it is caught."""
 
     def __init__(self, text: str, lead: str = "") -> None:
-        """@param lead: how the message begins."""
+        """@param lead: how the message starts."""
         super().__init__(f"{lead}: {text}" if lead else text)
 
 
 class StatusError(ApiError):
-    """The answer has an unexpected status."""
+    """The response has an unexpected status."""
 
     def __init__(self, status: int, text: str, lead: str = "") -> None:
         super().__init__(f"Unexpected response code: {status} ({text})", lead)
@@ -55,11 +55,11 @@ class StatusError(ApiError):
 
 
 class TransportFailed(Exception):
-    """There was no HTTP answer; the message is only the cause, such as C{EOF}."""
+    """There was no HTTP response; the message is only the cause, such as C{EOF}."""
 
 
 class Source(Protocol):
-    """The body of an answer."""
+    """The body of a response."""
 
     def read(self, size: int = -1, /) -> bytes: ...
 
@@ -86,13 +86,13 @@ class Request:
 
 
 @dataclass
-class Answer:
+class Response:
     """
-    The answer to a request.
+    The response to a request.
 
     @ivar headers: by name in lower case.
     @ivar interrupt: ends the body for another thread that reads it.
-    @ivar lead: how error messages begin.
+    @ivar lead: how error messages start.
     """
 
     status: int
@@ -157,12 +157,12 @@ class Answer:
 
         @raise ApiError: it is something else.
         """
-        found = self.json()
-        if found is None:
+        value = self.json()
+        if value is None:
             return []
-        if not isinstance(found, list) or not all(isinstance(item, dict) for item in found):
+        if not isinstance(value, list) or not all(isinstance(item, dict) for item in value):
             raise ApiError("the agent's answer is no list of objects", self.lead)
-        return found
+        return value
 
     def fields(self) -> dict[str, Any]:
         """
@@ -170,12 +170,12 @@ class Answer:
 
         @raise ApiError: it is something else.
         """
-        found = self.json()
-        if found is None:
+        value = self.json()
+        if value is None:
             return {}
-        if not isinstance(found, dict):
+        if not isinstance(value, dict):
             raise ApiError("the agent's answer is no object", self.lead)
-        return found
+        return value
 
     @property
     def index(self) -> int:
@@ -184,7 +184,7 @@ class Answer:
         return int(text) if text.isascii() and text.isdigit() else 0
 
 
-Transport = Callable[[Request], Answer]
+Transport = Callable[[Request], Response]
 
 
 class Client:
@@ -204,36 +204,36 @@ class Client:
         headers: Mapping[str, str] | None = None,
         allowed: tuple[int, ...] = (200,),
         lead: str = "",
-    ) -> Answer:
+    ) -> Response:
         """
-        Make a request, and check the answer's status. Its body is not read yet.
+        Make a request, and check the response's status. Its body is not read yet.
 
         @param path: escaped; L{txconsul.codec.apipath} makes it from names.
         @param params: they override those of the settings.
-        @param lead: how the messages of errors begin, also of those in the answer.
+        @param lead: how the messages of errors start, also of those in the response.
         @raise ApiError: the request fails, or the status is not in C{allowed}.
         """
         data = json.dumps(body).encode() if isinstance(body, dict) else body
-        answer = self._exchange(self._request(method, path, params or {}, data, headers or {}), lead)
-        answer.lead = lead
-        if answer.status not in allowed:
-            text = answer.read().decode("utf-8", "replace").strip()
-            raise StatusError(answer.status, text, lead)
-        return answer
+        response = self._exchange(self._request(method, path, params or {}, data, headers or {}), lead)
+        response.lead = lead
+        if response.status not in allowed:
+            text = response.read().decode("utf-8", "replace").strip()
+            raise StatusError(response.status, text, lead)
+        return response
 
-    def _exchange(self, request: Request, lead: str) -> Answer:
-        """The answer after all redirects to paths of the same agent. A body in pieces cannot be sent again."""
+    def _exchange(self, request: Request, lead: str) -> Response:
+        """The response after all redirects to paths of the same agent. A body in pieces cannot be sent again."""
         for _ in range(_REDIRECTS_MAX):
             try:
-                answer = self._transport(request)
+                response = self._transport(request)
             except TransportFailed as error:
                 text = f"{request.method.capitalize()} {go_quoted(request.url)}: {error}"
                 raise ApiError(text, lead) from None
-            target = answer.headers.get("location", "")
+            target = response.headers.get("location", "")
             repeatable = request.body is None or isinstance(request.body, bytes)
-            if answer.status not in _REDIRECTS or not repeatable or not _is_path(target):
-                return answer
-            answer.source.close()
+            if response.status not in _REDIRECTS or not repeatable or not _is_path(target):
+                return response
+            response.source.close()
             url = f"{self._settings.scheme}://{self._settings.host}{target}"
             request = replace(request, target=target, url=url)
         text = f"{request.method.capitalize()} {go_quoted(request.url)}: stopped after {_REDIRECTS_MAX} redirects"

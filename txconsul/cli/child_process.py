@@ -63,17 +63,17 @@ class Child:
 
     def wait(self) -> int:
         """
-        Wait for the end of the child. It cannot be suspended, since locks and watches go on.
+        Wait for the end of the child. It cannot be suspended, since locks and watches continue.
 
         @return: L{status}.
         @raise Interrupted: the user pressed Ctrl-C, which is meant for the command too.
         """
         pid = self._process.pid
-        while (found := os.waitid(os.P_PID, pid, os.WEXITED | os.WSTOPPED | os.WNOWAIT)) is not None:
-            if found.si_code != os.CLD_STOPPED:
+        while (child_state := os.waitid(os.P_PID, pid, os.WEXITED | os.WSTOPPED | os.WNOWAIT)) is not None:
+            if child_state.si_code != os.CLD_STOPPED:
                 break
             os.waitid(os.P_PID, pid, os.WSTOPPED)
-            if found.si_status in (signal.SIGTTIN, signal.SIGTTOU):
+            if child_state.si_status in (signal.SIGTTIN, signal.SIGTTOU):
                 while not self._terminal.give_to_child():
                     time.sleep(_LOOK_SECONDS)
             signal_group(self._process, signal.SIGCONT)
@@ -132,14 +132,22 @@ class _Terminal:
         self._file: int | None = None
 
     def give_to_child(self) -> bool:
-        """Put the child into the foreground. @return: false if the command itself is in the background."""
+        """
+        Put the child into the foreground.
+
+        @return: false if the command itself is in the background.
+        """
         if self._file is None:
             with suppress(OSError):
                 self._file = os.open("/dev/tty", os.O_RDWR | os.O_NOCTTY)
         return self._move(os.getpgrp(), self._group) or self._owner() == self._group
 
     def take_back(self) -> bool:
-        """Put the command into the foreground again. @return: whether the child was there."""
+        """
+        Put the command into the foreground again.
+
+        @return: whether the child was there.
+        """
         had = self._move(self._group, os.getpgrp())
         if self._file is not None:
             os.close(self._file)

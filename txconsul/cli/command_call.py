@@ -38,7 +38,7 @@ def failing(lead: str, *errors: type[Exception], raised: type[Failed] = Failed) 
     """
     Raise L{Failed}, which ends the command, in place of other errors.
 
-    @param lead: how the message begins; the error follows.
+    @param lead: how the message starts; the error follows.
     @param raised: a subclass to raise.
     """
     try:
@@ -80,7 +80,7 @@ class Call:
         self._settings: Settings | None = None
 
     def print(self, text: str | bytes) -> None:
-        """Write a text and a newline to standard output."""
+        """Write a string and a newline to standard output."""
         write_line(self._stdout, text)
 
     def print_verbose(self, text: str | bytes) -> None:
@@ -104,7 +104,7 @@ class Call:
                 write_line(self._stdout, b"\n".join(buffer))
 
     def print_error(self, text: str) -> None:
-        """Write a text and a newline to standard error."""
+        """Write a string and a newline to standard error."""
         write_line(self._stderr, text)
 
     @property
@@ -150,7 +150,7 @@ class Call:
         """
         A new client for the agent that flags and environment name.
 
-        @param lead: how the error message begins.
+        @param lead: how the error message starts.
         @raise Failed: the settings cannot be used.
         """
         from txconsul.net.http.agent_settings import BadSettings
@@ -161,7 +161,11 @@ class Call:
             raise Failed(f"{lead}{error}") from None
 
     def settings(self) -> Settings:
-        """The address and credentials of that agent. @raise BadSettings: they cannot be used."""
+        """
+        The address and credentials of that agent.
+
+        @raise BadSettings: they cannot be used.
+        """
         from txconsul.net.http.agent_settings import read_settings
 
         if self._settings is None:
@@ -178,7 +182,7 @@ class Call:
 
 
 def write_line(stream: BinaryIO, text: str | bytes) -> None:
-    """A text and a newline, at once, so that lines of several programs do not mix."""
+    """A string and a newline, at once, so that lines of several programs do not mix."""
     data = to_bytes(text) if isinstance(text, str) else text
     stream.write(data + b"\n")
     stream.flush()
@@ -247,7 +251,7 @@ def command(
 
     @param flags: those that the command takes. Another one ends it with status 1 and the list of flags.
     @param repeats_errors: write the flags' error again behind that list, as a few of Consul's commands do.
-    @param lead: what that second message begins with.
+    @param lead: what that second message starts with.
     """
     return lambda function: CommandFunction(function, flags, repeats_errors, lead)
 

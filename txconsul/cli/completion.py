@@ -21,7 +21,7 @@ from txconsul.language.go.flags import Flag, Parsed
 if TYPE_CHECKING:
     from txconsul.cli.api_client import Client
 
-#: How long the agent may take. A later answer is not waited for.
+#: How long the agent may take. A later response is not waited for.
 SECONDS_MAX = 1.0
 
 _PROGRAM_FLAGS = ("autocomplete-install", "autocomplete-uninstall", "help", "version")
@@ -82,15 +82,17 @@ def offered(line: str, environment: Mapping[str, str], connect: Connect) -> list
     flag, equals, start = current.partition("=")
     if current.startswith("-") and not equals:
         dashes = "--" if current.startswith("--") else "-"
-        found: Iterable[str] = [dashes + one for one in (flags or dict.fromkeys(_PROGRAM_FLAGS))]
+        candidates: Iterable[str] = [dashes + item for item in (flags or dict.fromkeys(_PROGRAM_FLAGS))]
     elif current.startswith("-"):
-        found = [f"{flag}={value}" for value in _asked(_VALUES.get(flag.lstrip("-")), start, environment, connect)]
+        candidates = [
+            f"{flag}={value}" for value in _fetch_names(_VALUES.get(flag.lstrip("-")), start, environment, connect)
+        ]
     elif words and _takes_next(words[-1], flags):
-        found = _asked(_VALUES.get(words[-1].lstrip("-")), current, environment, connect)
+        candidates = _fetch_names(_VALUES.get(words[-1].lstrip("-")), current, environment, connect)
     else:
-        found = [] if words else [key[-1] for key in COMMANDS if key[:-1] == name]
-        found = [*found, *_asked(_ARGUMENTS.get(name), current, environment, connect)]
-    return sorted({word for word in found if word.startswith(current) and _PLAIN.fullmatch(word)})
+        candidates = [] if words else [key[-1] for key in COMMANDS if key[:-1] == name]
+        candidates = [*candidates, *_fetch_names(_ARGUMENTS.get(name), current, environment, connect)]
+    return sorted({word for word in candidates if word.startswith(current) and _PLAIN.fullmatch(word)})
 
 
 def _flags(name: tuple[str, ...]) -> dict[str, Flag | None]:
@@ -110,25 +112,25 @@ def _takes_next(word: str, flags: Mapping[str, Flag | None]) -> bool:
     return flag is not None and not flag.kind.boolean
 
 
-def _asked(ask: Ask | None, prefix: str, environment: Mapping[str, str], connect: Connect) -> Sequence[str]:
-    """Ask the agent. Without an answer in time there are no names, and no message, which would disturb the line."""
+def _fetch_names(ask: Ask | None, prefix: str, environment: Mapping[str, str], connect: Connect) -> Sequence[str]:
+    """Ask the agent. Without a response in time there are no names, and no message, which would disturb the line."""
     if ask is None:
         return ()
-    found: list[str] = []
+    names: list[str] = []
 
     def work() -> None:
         from txconsul.net.http.agent_settings import read_settings
 
         try:
             client = connect(read_settings(Parsed({}), environment, lambda _: None))
-            found.extend(ask(client, prefix))
-        except Exception:  # an agent's odd answer must not show a traceback in the user's line
-            found.clear()
+            names.extend(ask(client, prefix))
+        except Exception:  # an agent's odd response must not show a traceback in the user's line
+            names.clear()
 
     thread = Thread(target=work, daemon=True)
     thread.start()
     thread.join(SECONDS_MAX)
-    return () if thread.is_alive() else found
+    return () if thread.is_alive() else names
 
 
 def shell_answer(arguments: Sequence[str], environment: Mapping[str, str], connect: Connect) -> str:
@@ -141,11 +143,11 @@ def shell_answer(arguments: Sequence[str], environment: Mapping[str, str], conne
     point = environment.get("COMP_POINT", "")
     if point.isascii() and point.isdigit():
         line = line[: int(point)]
-    found = offered(line, environment, connect)
+    candidates = offered(line, environment, connect)
     # bash replaces only what follows the last colon or equals sign
     typed = "" if line[-1:].isspace() else (line.split() or [""])[-1]
     replaced = arguments[1] if len(arguments) > 1 else typed
     kept = len(typed) - len(replaced) if typed.endswith(replaced) else 0
     # only bash sets COMP_TYPE; there, a space after a whole word comes from here
     end = " " if "COMP_TYPE" in environment else ""
-    return "".join(f"{word[kept:]}{'' if word.endswith('/') else end}\n" for word in found)
+    return "".join(f"{word[kept:]}{'' if word.endswith('/') else end}\n" for word in candidates)

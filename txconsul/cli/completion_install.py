@@ -63,16 +63,16 @@ def _files(home: str) -> dict[str, str]:
     if os.path.basename(program[0]) == "__main__.py":
         program = [sys.executable, "-m", "txconsul"]
     command = join(program)
-    found = {}
+    files = {}
     bash = next((name for name in _BASH_FILES if os.path.isfile(os.path.join(home, name))), None)
     if bash:
-        found[os.path.join(home, bash)] = _BASH.format(command=quote(command))
+        files[os.path.join(home, bash)] = _BASH.format(command=quote(command))
     if os.path.isfile(os.path.join(home, ".zshrc")):
-        found[os.path.join(home, ".zshrc")] = _ZSH.format(command=quote(command))
+        files[os.path.join(home, ".zshrc")] = _ZSH.format(command=quote(command))
     fish = os.path.join(home, ".config", "fish")
     if os.path.isdir(fish):
-        found[os.path.join(fish, "completions", "txconsul.fish")] = _FISH.format(command=command)
-    return found
+        files[os.path.join(fish, "completions", "txconsul.fish")] = _FISH.format(command=command)
+    return files
 
 
 def _add(path: str, text: str) -> str:

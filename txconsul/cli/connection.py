@@ -65,11 +65,11 @@ def _dial_tcp(settings: Settings) -> socket.socket:
     """Try each address of the host. If all fail, report the first error."""
     host, port = _host_and_port(settings)
     try:
-        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        addresses = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError):
         raise TransportFailed(f"dial tcp: lookup {host}: no such host") from None
     failure = ""
-    for family, kind, protocol, _, address in found:
+    for family, kind, protocol, _, address in addresses:
         connection = socket.socket(family, kind, protocol)
         connection.settimeout(DIAL_SECONDS)
         try:

@@ -2,7 +2,7 @@
 Finds the command that the words of a command line name, by the same rules as Consul's program.
 
 C{-h}, C{-help} or C{--help} anywhere before C{--} shows the help. The command is the longest name in the table that the
-words begin with, flags left out; the rest are its arguments. Exit status 127 means that there is no such command,
+words start with, flags left out; the rest are its arguments. Exit status 127 means that there is no such command,
 1 that a group was named without one of its subcommands.
 """
 
@@ -85,7 +85,7 @@ def dispatch(
 
 
 def _longest(words: Sequence[str], table: Table) -> tuple[str, ...] | None:
-    """The longest name that the words begin with. A word with a space in it is an argument, never a name."""
+    """The longest name that the words start with. A word with a space in it is an argument, never a name."""
     named: list[str] = []
     for word in words:
         if not word or word[0] == "-" or " " in word:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 
 def to_bytes(text: str) -> bytes:
-    """Encode a text. Surrogates that stand for no byte become U+FFFD, as in Go."""
+    """Encode a string. Surrogates that stand for no byte become U+FFFD, as in Go."""
     try:
         return text.encode("utf-8", "surrogateescape")
     except UnicodeEncodeError:
@@ -17,7 +17,7 @@ def to_bytes(text: str) -> bytes:
 
 
 def go_quoted(text: str) -> str:
-    """A text in quotes, like Go's C{%q}."""
+    """A string in quotes, like Go's C{%q}."""
     from txconsul.language.go.quote import quote
 
     return quote(text)

@@ -23,7 +23,7 @@ def program_help(rows: Iterable[Row]) -> str:
     @param rows: names and synopses.
     """
     lines = ["Usage: txconsul [--version] [--help] <command> [<args>]", "", "Available commands are:"]
-    return "\n".join([*lines, *_aligned(rows), "", ""])
+    return "\n".join([*lines, *_align_rows(rows), "", ""])
 
 
 def command_help(text: str, flags: Iterable[Flag], subcommands: Iterable[Row]) -> str:
@@ -43,7 +43,7 @@ def command_help(text: str, flags: Iterable[Flag], subcommands: Iterable[Row]) -
                 parts += [title, *(_flag(flag) for flag in members)]
     rows = list(subcommands)
     if rows:
-        parts.append("\n".join(["Subcommands:", *_aligned(rows)]))
+        parts.append("\n".join(["Subcommands:", *_align_rows(rows)]))
     return "\n\n".join(parts) + "\n"
 
 
@@ -53,7 +53,7 @@ def group_help(name: str, subcommands: Iterable[Row]) -> str:
     return command_help(usage + GROUP_HELP[name], (), subcommands)
 
 
-def _aligned(rows: Iterable[Row]) -> list[str]:
+def _align_rows(rows: Iterable[Row]) -> list[str]:
     rows = sorted(rows)
     width = max((len(name) for name, _ in rows), default=0)
     return [f"    {name.ljust(width)}    {synopsis}" for name, synopsis in rows]
@@ -62,11 +62,11 @@ def _aligned(rows: Iterable[Row]) -> list[str]:
 def _flag(flag: Flag) -> str:
     word, usage = unquoted(flag)
     head = f"  -{flag.name}" + (f"=<{word}>" if word else "")
-    return "\n".join([head, *(" " * _INDENT + line for line in _wrapped(usage))])
+    return "\n".join([head, *(" " * _INDENT + line for line in _wrap(usage))])
 
 
-def _wrapped(text: str) -> list[str]:
-    """Break a text into lines."""
+def _wrap(text: str) -> list[str]:
+    """Break a string into lines."""
     lines = [""]
     for word in text.split():
         if lines[-1] and len(lines[-1]) + 1 + len(word) > _COLUMNS - _INDENT:

@@ -99,7 +99,7 @@ def read_text(name: str) -> str:
 
 def text_from(data: bytes, name: str) -> str:
     """
-    Decode a text.
+    Decode a string.
 
     @param name: the name of the source, for the error message.
     @raise Failed: it is not text.

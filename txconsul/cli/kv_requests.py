@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from txconsul.cli.api_client import Answer, ApiError, Client
+from txconsul.cli.api_client import ApiError, Client, Response
 from txconsul.codec.apipath import key_path
 from txconsul.language.duration import format_duration
 
@@ -49,9 +49,13 @@ def listing(client: Client, prefix: str, stale: bool) -> Iterator[Entry]:
 
 
 def poll(client: Client, key: str, params: Mapping[str, str]) -> tuple[list[Entry], int]:
-    """Read with parameters such as C{index} and C{wait}. @return: the keys, and the index of the answer."""
-    answer = client.call("GET", key_path(key), params, allowed=(200, 404))
-    return list(_entries(_listed(answer))), answer.index
+    """
+    Read with parameters such as C{index} and C{wait}.
+
+    @return: the keys, and the index of the response.
+    """
+    response = client.call("GET", key_path(key), params, allowed=(200, 404))
+    return list(_entries(_response_items(response))), response.index
 
 
 def keys(client: Client, prefix: str, separator: str, stale: bool) -> Iterator[str]:
@@ -87,7 +91,11 @@ def transact(client: Client, operations: Sequence[bytes]) -> None:
 
 
 def delete(client: Client, key: str, params: Mapping[str, str]) -> bool:
-    """Delete a key, or with C{recurse} all keys with a prefix. @return: whether the condition in C{params} held."""
+    """
+    Delete a key, or with C{recurse} all keys with a prefix.
+
+    @return: whether the condition in C{params} held.
+    """
     return b"true" in client.call("DELETE", key_path(key), params).read()
 
 
@@ -117,11 +125,11 @@ def _entry(fields: Mapping[str, Any]) -> Entry:
 
 def _read(client: Client, key: str, params: Mapping[str, str], stale: bool) -> Iterator[Any]:
     query = {**params, **({"stale": ""} if stale else {})}
-    return _listed(client.call("GET", key_path(key), query, allowed=(200, 404)))
+    return _response_items(client.call("GET", key_path(key), query, allowed=(200, 404)))
 
 
-def _listed(answer: Answer) -> Iterator[Any]:
-    if answer.status == 404:
-        answer.read()
+def _response_items(response: Response) -> Iterator[Any]:
+    if response.status == 404:
+        response.read()
         return iter(())
-    return answer.elements()
+    return response.elements()

@@ -150,7 +150,7 @@ def watch_lock(client: Client, lock: Lock, session: str, retries: int, wait: Cal
         except LockError:
             return True
         except ApiError as error:
-            refused = error.status < 500  # it is 500 where there was no answer
+            refused = error.status < 500  # it is 500 where there was no response
             if refused or left <= 0:
                 return True
             left -= 1

@@ -70,7 +70,11 @@ class Lock(Protocol):
         """Release the lock."""
 
     def clean_up(self, client: Client) -> bool:
-        """Delete the lock's key if it is unused. @return: whether it was unused."""
+        """
+        Delete the lock's key if it is unused.
+
+        @return: whether it was unused.
+        """
 
 
 class _WaitTimes:
@@ -91,7 +95,7 @@ class _WaitTimes:
         return None if elapsed > self._seconds else self._seconds - elapsed
 
 
-def _waiting(seconds: float, index: int) -> dict[str, str]:
+def _wait_params(seconds: float, index: int) -> dict[str, str]:
     return {"wait": f"{max(int(seconds * 1000), 1)}ms", **({"index": str(index)} if index else {})}
 
 
@@ -108,38 +112,34 @@ class Mutex:
         self.key = posixpath.normpath(posixpath.join(prefix, _NAME))
 
     def acquire(self, client: Client, session: str, seconds: float | None, clock: Clock) -> bool:
-        """See L{Lock}."""
         times, index = _WaitTimes(seconds, clock), 0
         while (wait := times.next()) is not None:
-            entry, found = self._read(client, _waiting(wait, index), "failed to read lock: ")
+            entry, new_index = self._read(client, _wait_params(wait, index), "failed to read lock: ")
             if entry is not None and entry.session == session:
                 return True
             if entry is not None and entry.session:
-                index = found
+                index = new_index
                 continue
             with failing("failed to acquire lock", ApiError, raised=LockError):
                 if kv_requests.put(client, self.key, b"", {"acquire": session}, MUTEX_FLAGS):
                     return True
-            entry, found = self._read(client, {})
+            entry, new_index = self._read(client, {})
             if entry is not None and entry.session:
-                index = found
+                index = new_index
             else:  # it is free, but cannot be acquired: the lock delay after a lost session
                 index = 0
                 clock.wait(RETRY_SECONDS)
         return False
 
     def held(self, client: Client, session: str, index: int) -> int | None:
-        """See L{Lock}."""
-        entries, found = kv_requests.poll(client, self.key, _since(index))
-        return found if entries and entries[0].session == session else None
+        entries, new_index = kv_requests.poll(client, self.key, _since(index))
+        return new_index if entries and entries[0].session == session else None
 
     def release(self, client: Client, session: str) -> None:
-        """See L{Lock}."""
         with failing("failed to release lock", ApiError, raised=LockError):
             kv_requests.put(client, self.key, b"", {"release": session}, MUTEX_FLAGS)
 
     def clean_up(self, client: Client) -> bool:
-        """See L{Lock}."""
         entry, _ = self._read(client, {}, "failed to read lock: ")
         if entry is None:
             return True
@@ -189,39 +189,35 @@ class Semaphore:
         self._key = posixpath.normpath(posixpath.join(prefix, _NAME))
 
     def acquire(self, client: Client, session: str, seconds: float | None, clock: Clock) -> bool:
-        """See L{Lock}."""
         with failing("failed to make contender entry", ApiError, raised=LockError):
             made = kv_requests.put(client, self._contender(session), b"", {"acquire": session}, _SEMAPHORE_FLAGS)
         if not made:
             raise LockError("failed to make contender entry")
         times, index = _WaitTimes(seconds, clock), 0
         while (wait := times.next()) is not None:
-            holders, found = self._read(client, _waiting(wait, index))
+            holders, new_index = self._read(client, _wait_params(wait, index))
             if holders.limit != self.limit:
                 raise LockError(f"semaphore limit conflict (lock: {holders.limit}, local: {self.limit})")
             if len(holders.sessions) >= holders.limit:
-                index = found
+                index = new_index
                 continue
             if self._write(client, holders, holders.sessions | {session}):
                 return True
         return False
 
     def held(self, client: Client, session: str, index: int) -> int | None:
-        """See L{Lock}."""
-        entries, found = kv_requests.poll(client, self.prefix, {"recurse": "", **_since(index)})
-        return found if session in self._holders(entries).sessions else None
+        entries, new_index = kv_requests.poll(client, self.prefix, {"recurse": "", **_since(index)})
+        return new_index if session in self._holders(entries).sessions else None
 
     def release(self, client: Client, session: str) -> None:
-        """See L{Lock}."""
         while True:
             entries, _ = kv_requests.poll(client, self._key, {})
-            holders = self._decoded(entries[0] if entries else None)
+            holders = self._decode(entries[0] if entries else None)
             if session not in holders.sessions or self._write(client, holders, holders.sessions - {session}):
                 break
         kv_requests.delete(client, self._contender(session), {})
 
     def clean_up(self, client: Client) -> bool:
-        """See L{Lock}."""
         holders, _ = self._read(client, {})
         if not holders.version:
             return True
@@ -241,18 +237,18 @@ class Semaphore:
     def _holders(self, entries: Iterable[Entry]) -> _Holders:
         """The holders that have a contender key."""
         entries = list(entries)
-        holders = self._decoded(next((entry for entry in entries if entry.key == self._key), None))
+        holders = self._decode(next((entry for entry in entries if entry.key == self._key), None))
         alive = {entry.session for entry in entries if entry.session}
         return holders._replace(sessions=holders.sessions & alive)
 
-    def _decoded(self, entry: Entry | None) -> _Holders:
+    def _decode(self, entry: Entry | None) -> _Holders:
         if entry is not None and entry.flags != _SEMAPHORE_FLAGS:
             raise LockError("Existing key does not match semaphore use")
         if entry is None or not entry.value:
             return _Holders(self.limit, frozenset(), entry.modify_index if entry else 0)
         try:
-            found = json.loads(entry.value)
-            return _Holders(int(found["Limit"]), frozenset(found["Holders"] or ()), entry.modify_index)
+            content = json.loads(entry.value)
+            return _Holders(int(content["Limit"]), frozenset(content["Holders"] or ()), entry.modify_index)
         except (ValueError, TypeError, KeyError, RecursionError) as error:
             raise LockError(f"lock decoding failed: {error}") from None
 

@@ -32,7 +32,7 @@ def table(rows: Iterable[Sequence[str]]) -> str:
 
 def align(text: bytes, *, width_min: int = 0, padding: int = 6) -> bytes:
     """
-    Align the cells of a text with spaces. A cell ends with a tab; the text after a line's last tab belongs to no
+    Align the cells of a string with spaces. A cell ends with a tab; the text after a line's last tab belongs to no
     column. A column is a run of adjacent lines that have a cell there.
 
     @param width_min: the minimal width of a column, with its padding.
@@ -44,16 +44,16 @@ def align(text: bytes, *, width_min: int = 0, padding: int = 6) -> bytes:
     widths = [[0] * (len(cells) - 1) for cells in lines]
     _measure(lines, widths, 0, len(lines), 0, width_min, padding)
     return b"\n".join(
-        b"".join([*(_padded(cell, width) for cell, width in zip(cells, row, strict=False)), cells[-1]])
+        b"".join([*(_pad(cell, width) for cell, width in zip(cells, row, strict=False)), cells[-1]])
         for cells, row in zip(lines, widths, strict=True)
     )
 
 
 def _measure(
-    lines: list[list[bytes]], widths: list[list[int]], begin: int, end: int, column: int, width_min: int, padding: int
+    lines: list[list[bytes]], widths: list[list[int]], start: int, end: int, column: int, width_min: int, padding: int
 ) -> None:
     """Set the widths of a column's runs between two lines, and of the next columns inside each run."""
-    at = begin
+    at = start
     while at < end:
         if len(lines[at]) - 1 <= column:
             at += 1
@@ -73,5 +73,5 @@ def _length(cell: bytes) -> int:
     return len(cell.decode("utf-8", "replace"))
 
 
-def _padded(cell: bytes, width: int) -> bytes:
+def _pad(cell: bytes, width: int) -> bytes:
     return cell + b" " * (width - _length(cell))

@@ -1,8 +1,8 @@
 """
 HTTP requests over sockets, with the standard library's client.
 
-A connection is used again when its answer was read to the end, for commands with many requests, such as C{kv import}.
-Answers have no time limit, since blocking queries may take long.
+A connection is used again when its response was read to the end, for commands with many requests, such as C{kv import}.
+Responses have no time limit, since blocking queries may take long.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import socket
 import ssl
 from contextlib import suppress
 
-from txconsul.cli.api_client import Answer, Client, Request, TransportFailed
+from txconsul.cli.api_client import Client, Request, Response, TransportFailed
 from txconsul.cli.connection import dial, endpoints, tls_context, tls_failure
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.net.http.agent_settings import Settings
@@ -40,11 +40,11 @@ class _Sockets:
         self._context = context
         self._idle: socket.socket | None = None
 
-    def exchange(self, request: Request) -> Answer:
-        """Send a request, and return its answer. See L{txconsul.cli.api_client.Transport}."""
+    def exchange(self, request: Request) -> Response:
+        """Send a request, and return its response. See L{txconsul.cli.api_client.Transport}."""
         sock = self._take()
         try:
-            return self._answer(sock, request)
+            return self._send_and_receive(sock, request)
         except BaseException:
             sock.close()
             raise
@@ -59,12 +59,12 @@ class _Sockets:
         return dial(self._settings, self._context)
 
     def give_back(self, sock: socket.socket) -> None:
-        """Keep a connection whose answer was read to the end."""
+        """Keep a connection whose response was read to the end."""
         if self._idle is not None:
             self._idle.close()
         self._idle = sock
 
-    def _answer(self, sock: socket.socket, request: Request) -> Answer:
+    def _send_and_receive(self, sock: socket.socket, request: Request) -> Response:
         settings = self._settings
         connection = http.client.HTTPConnection(settings.host.encode("ascii", "replace").decode(), 80)
         connection.sock = sock
@@ -77,7 +77,7 @@ class _Sockets:
         try:
             connection.request(request.method, request.target, request.body, headers, encode_chunked=chunks)
         except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError) as error:
-            broken = error  # the agent may have sent an answer before it stopped reading
+            broken = error  # the agent may have sent a response before it stopped reading
         except ValueError:  # without the error's text, which has the header and perhaps the token
             text = "net/http: a header's value cannot be sent, such as a token of several lines"
             raise TransportFailed(text) from None
@@ -92,13 +92,13 @@ class _Sockets:
             raise TransportFailed(_error_text(cause, names, settings, operation)) from None
         if broken:
             response.will_close = True
-        found = {name.lower(): value for name, value in response.getheaders()}
+        response_headers = {name.lower(): value for name, value in response.getheaders()}
         body = _Body(self, sock, response, names, settings)
-        return Answer(response.status, found, body, body.interrupt)
+        return Response(response.status, response_headers, body, body.interrupt)
 
 
 class _Body:
-    """An answer's body. At its end, the connection is free for the next request."""
+    """A response's body. At its end, the connection is free for the next request."""
 
     def __init__(
         self, sockets: _Sockets, sock: socket.socket, response: http.client.HTTPResponse, names: str, settings: Settings

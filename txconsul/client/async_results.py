@@ -42,10 +42,9 @@ class Result(Deferred[T]):
     def __await__(self) -> Generator[Any, Any, T]:
         if _task() is not None:
             return self._await_in_task()
-        return Deferred.__iter__(_chained(self))  # older releases of Twisted would run this object as a coroutine
+        return Deferred.__iter__(_chain(self))  # older releases of Twisted would run this object as a coroutine
 
     def send(self, value: Any) -> Any:
-        """See L{Coroutine}."""
         if self._steps is None:
             self._steps = self.__await__()
         return self._steps.send(value)
@@ -55,13 +54,11 @@ class Result(Deferred[T]):
         return self.send(None)
 
     def throw(self, *error: Any) -> Any:
-        """See L{Coroutine}."""
         if self._steps is None:
             self._steps = self.__await__()
         return self._steps.throw(*error)
 
     def close(self) -> None:
-        """See L{Coroutine}."""
         if self._steps is not None:
             self._steps.close()
 
@@ -74,7 +71,7 @@ class Result(Deferred[T]):
         return future.result()
 
 
-def _chained(inner: Deferred[Any], outer: Deferred[Any] | None = None) -> Deferred[Any]:
+def _chain(inner: Deferred[Any], outer: Deferred[Any] | None = None) -> Deferred[Any]:
     """
     Let a Deferred have the result of another one. Cancelling it cancels the other one, and waits for what that does
     then.
@@ -89,7 +86,7 @@ def starts(function: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Result[
 
     @wraps(function)
     def start(*args: P.args, **kwargs: P.kwargs) -> Result[T]:
-        return _chained(Deferred.fromCoroutine(function(*args, **kwargs)), Result())  # type: ignore[return-value]
+        return _chain(Deferred.fromCoroutine(function(*args, **kwargs)), Result())  # type: ignore[return-value]
 
     return start
 
@@ -148,7 +145,7 @@ class _Driver(Deferred[None]):
     status: Any = None
 
     def addBoth(self, callback: Any, *args: Any, **kwargs: Any) -> Any:
-        self.status = next((one for one in args if hasattr(one, "waitingOn")), None)
+        self.status = next((item for item in args if hasattr(item, "waitingOn")), None)
         return super().addBoth(callback, *args, **kwargs)
 
 

@@ -1,4 +1,4 @@
-"""The client: everything begins here."""
+"""The client: everything starts here."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from txconsul.net.tls.certificates import TLSUnusable
 
 #: Seconds for a request, unless it waits as a blocking query.
 TIMEOUT = 30.0
-#: Connections that are kept without a request.
+#: Idle connections that stay open.
 IDLE_MAX = 16
 #: Seconds for which a lock is held without contact to the servers.
 TTL = 15.0
@@ -61,7 +61,7 @@ class Client:
         @param ca_file: PEM file of the trusted authorities, instead of the system's.
         @param client_cert: PEM file of a certificate; C{client_key} is that of its key.
         @param timeout: seconds for a request. Blocking queries have more.
-        @param idle_max: connections that are kept without a request. With 0, L{close} is not necessary.
+        @param idle_max: idle connections that stay open. With 0, L{close} is not necessary.
         @param network: by default that of the running event loop.
         @param environment: instead of the variables of this process.
         @raise ValueError: the address or a file cannot be used.
@@ -125,7 +125,7 @@ class Client:
         @param lock_delay: seconds until others can acquire the lock after it was lost; by default C{ttl}, so that a
             holder without contact gives up first.
         @param wait: seconds after which to give up, with L{NotAcquired<txconsul.client.errors.NotAcquired>}; with 0, if
-            the lock is not free now. By default it waits without end, but not for the first answer of an agent.
+            the lock is not free now. By default it waits without end, but not for the first response of an agent.
         """
         data = value.encode() if isinstance(value, str) else value
         return Lock(self._connection, key, data, ttl=ttl, lock_delay=lock_delay, wait=wait)

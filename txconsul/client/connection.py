@@ -48,7 +48,7 @@ class Connection:
         network: INetwork | None,
     ) -> None:
         """
-        @param idle_max: connections that are kept without a request.
+        @param idle_max: idle connections that stay open.
         @param environment: may name proxies; see L{txconsul.net.http.proxy_settings}.
         @param network: by default that of the event loop which runs at a request.
         @raise TLSUnusable: a file for TLS cannot be used.
@@ -97,7 +97,7 @@ class Connection:
         await deferLater(self.network.clock, seconds)
 
     async def close(self) -> None:
-        """Close all connections. Requests that wait for an answer fail."""
+        """Close all connections. Requests that wait for a response fail."""
         if not self._idle and not self._busy:
             return
         for client in (*self._idle, *self._busy):
@@ -123,8 +123,8 @@ class Connection:
         @param path: escaped.
         @param allowed: statuses that are no errors, beside those from 200 to 299.
         @param timeout: seconds, instead of L{timeout}. The request then does not wait for others.
-        @raise Unreachable: there is no answer.
-        @raise Refused: the answer has another status.
+        @raise Unreachable: there is no response.
+        @raise Refused: the response has another status.
         """
         if timeout is not None:
             response = await self._send(method, path, params, body, timeout)
@@ -168,9 +168,9 @@ class Connection:
 
     async def blocking(self, path: str, params: Params, index: int, allowed: tuple[int, ...] = ()) -> Response:
         """
-        Wait until the answer's index is higher than C{index}, or for L{WAIT_SECONDS}. See L{request}.
+        Wait until the response's index is higher than C{index}, or for L{WAIT_SECONDS}. See L{request}.
 
-        @param index: 0 for an answer at once.
+        @param index: 0 for a response at once.
         """
         if not index:
             return await self.request("GET", path, params, allowed=allowed)
@@ -196,7 +196,7 @@ class Connection:
 
 
 def index_of(response: Response) -> int:
-    """The index of an answer; 0 if it has none."""
+    """The index of a response; 0 if it has none."""
     text = response.headers.get("x-consul-index", "")
     return int(text) if text.isdecimal() else 0
 

@@ -10,7 +10,7 @@ class ClientError(TxconsulError):
 
 
 class Unreachable(ClientError):
-    """There is no connection to the agent, or no answer. The agent may have carried out the request all the same."""
+    """There is no connection to the agent, or no response. The agent may have carried out the request all the same."""
 
 
 class Refused(ClientError):

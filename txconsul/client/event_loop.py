@@ -72,7 +72,6 @@ class _Resolution:
         self.task: asyncio.Task[None] | None = None
 
     def cancel(self) -> None:
-        """See L{IHostResolution}."""
         if self.task is not None:
             self.task.cancel()
 
@@ -93,16 +92,15 @@ class _LoopResolver:
         addressTypes: Sequence[Any] | None = None,
         transportSemantics: str = "TCP",
     ) -> IHostResolution:
-        """See L{IHostnameResolver}."""
         types = {socket.AF_INET: IPv4Address, socket.AF_INET6: IPv6Address}
         kind = socket.SOCK_STREAM if transportSemantics == "TCP" else socket.SOCK_DGRAM
 
         async def resolve() -> None:
             try:
-                found = await self._loop.getaddrinfo(hostName, portNumber, type=kind)
+                addresses = await self._loop.getaddrinfo(hostName, portNumber, type=kind)
             except (OSError, UnicodeError):
-                found = []
-            for family, _, _, _, address in found:
+                addresses = []
+            for family, _, _, _, address in addresses:
                 if family in types and (addressTypes is None or types[family] in addressTypes):
                     resolutionReceiver.addressResolved(types[family](transportSemantics, *address[:2]))
             resolutionReceiver.resolutionComplete()

@@ -54,12 +54,12 @@ class KV:
     @starts
     async def get(self, key: str) -> Entry | None:
         """@return: the key; None if it does not exist."""
-        found = await self._read(key, {})
-        return found[0] if found else None
+        entries = await self._read(key, {})
+        return entries[0] if entries else None
 
     @starts
     async def get_all(self, prefix: str) -> list[Entry]:
-        """@return: all keys that begin with C{prefix}, in their order."""
+        """@return: all keys that start with C{prefix}, in their order."""
         return await self._read(prefix, {"recurse": ""})
 
     @starts
@@ -85,7 +85,7 @@ class KV:
 
     @starts
     async def delete_all(self, prefix: str) -> None:
-        """Delete all keys that begin with C{prefix}."""
+        """Delete all keys that start with C{prefix}."""
         await self._change("DELETE", prefix, {"recurse": ""})
 
     def watch(self, key: str) -> Watch[Entry | None]:
@@ -111,17 +111,17 @@ class KV:
         """
         if name and not name.endswith("/"):
             plan = Plan("key", _path(name), {}, lambda entry: entry_of(entry).text, absent=True, single=True)
-            return Watch(self._connection, plan, lambda text: _typed(name, kind, of_text, text))
+            return Watch(self._connection, plan, lambda text: _convert(name, kind, of_text, text))
         start = len(name.removeprefix("/"))
 
         def texts(entries: Any) -> dict[str, str]:
-            found = map(entry_of, entries)
-            return {entry.key[start:]: entry.text for entry in found if not entry.key.endswith("/")}
+            decoded = map(entry_of, entries)
+            return {entry.key[start:]: entry.text for entry in decoded if not entry.key.endswith("/")}
 
         plan = Plan("keyprefix", _path(name), {"recurse": ""}, texts, absent=True)
         missing_keys = _MissingKeys(self._connection, name.removeprefix("/"), field_names(kind))
         return Watch(
-            self._connection, plan, lambda found: _typed(name, kind, of_texts, found or {}), missing_keys.verify
+            self._connection, plan, lambda decoded: _convert(name, kind, of_texts, decoded or {}), missing_keys.verify
         )
 
     async def _read(self, key: str, params: Mapping[str, str]) -> list[Entry]:
@@ -163,7 +163,7 @@ class _MissingKeys:
         return {self._folder + field for field in self._fields if field not in present}
 
 
-def _typed(name: str, kind: Any, convert: Callable[[Any, Any], Any], data: Any) -> Any:
+def _convert(name: str, kind: Any, convert: Callable[[Any, Any], Any], data: Any) -> Any:
     """@param data: None for a key that does not exist."""
     try:
         return msgspec.convert(None, kind) if data is None else convert(data, kind)
@@ -182,9 +182,9 @@ def _path(key: str) -> str:
 
 def entries_of(status: int, body: bytes) -> list[Entry]:
     """
-    The keys in an answer.
+    The keys in a response.
 
-    @raise ClientError: it is not an answer of the key-value store.
+    @raise ClientError: it is not a response of the key-value store.
     """
     try:
         return [] if status == 404 else [entry_of(fields) for fields in json.loads(body)]

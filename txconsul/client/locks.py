@@ -63,7 +63,6 @@ class Lock:
         lock_delay: float | None,
         wait: float | None,
     ) -> None:
-        """See L{Client.lock<txconsul.client.client.Client.lock>}."""
         self.key = key.removeprefix("/")
         self.fencing_token = 0
         self._connection = connection
@@ -169,7 +168,7 @@ class Lock:
             raise self._not_acquired()
 
     async def _compete(self) -> None:
-        """Acquire the lock. Losing the session before that only means to begin again."""
+        """Acquire the lock. Losing the session before that only means to start again."""
         is_first = True
         while True:
             self._session = session = RenewedSession(self._connection, self._ttl, self._cancel_body)
@@ -244,7 +243,11 @@ class Lock:
     # ---- while it is held ----
 
     async def _watch(self, session: RenewedSession) -> str:
-        """Wait until the lock is lost, although the session exists. @return: the cause."""
+        """
+        Wait until the lock is lost, although the session exists.
+
+        @return: the cause.
+        """
         index = 0
         while True:
             try:
@@ -267,8 +270,8 @@ class Lock:
         @return: the key, and the index for the next call.
         """
         response = await self._connection.blocking(key_path(self.key), {"consistent": ""}, index, allowed=(404,))
-        found, entries = index_of(response), entries_of(response.status, response.body)
-        return entries[0] if entries else None, found if found >= index else 0
+        new_index, entries = index_of(response), entries_of(response.status, response.body)
+        return entries[0] if entries else None, new_index if new_index >= index else 0
 
     @starts
     async def _release(self) -> None:
@@ -287,7 +290,7 @@ class Lock:
             return
         try:
             if left and is_held:
-                # Without this, ending the session would begin a lock delay.
+                # Without this, ending the session would start a lock delay.
                 params = {"release": session.id, "flags": str(MUTEX_FLAGS)}
                 await self._connection.request("PUT", key_path(self.key), params, self._value, timeout=left)
             await destroy(self._connection, session.id)

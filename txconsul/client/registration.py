@@ -154,7 +154,6 @@ class RegisteredServer(Service):
         self._serving: Deferred[None] | None = None
 
     def startService(self) -> None:
-        """See L{IService<twisted.application.service.IService>}."""
         super().startService()
         self._serving = Deferred.fromCoroutine(self._serve()).addErrback(self._ended)
 

@@ -105,7 +105,7 @@ class Services:
         path, params = _query(name, tag, datacenter, near)
         response = await self._connection.request("GET", path, params)
         try:
-            return _instances(_reduced(json.loads(response.body)))
+            return _instances(_instance_fields(json.loads(response.body)))
         except (ValueError, TypeError, KeyError, AttributeError) as error:
             raise ClientError(f"the agent's answer is not a list of instances: {error!r}") from None
 
@@ -117,7 +117,7 @@ class Services:
             if is_filtered(response) and response.body.strip() == b"[]":
                 raise Refused(403, f"GET {path}: Permission denied: the token may not read the service or its nodes")
 
-        return Watch(self._connection, Plan("service", path, params, _reduced), _instances, verify)
+        return Watch(self._connection, Plan("service", path, params, _instance_fields), _instances, verify)
 
 
 def _definition(
@@ -134,12 +134,12 @@ def _query(name: str, tag: str, datacenter: str, near: str) -> tuple[str, dict[s
     }
 
 
-def _reduced(entries: Any) -> list[dict[str, Any]]:
+def _instance_fields(entries: Any) -> list[dict[str, Any]]:
     """What an L{Instance} has. Other changes, such as a check's output, are none for a watch."""
-    found = []
+    instances = []
     for entry in entries:
         node, service = entry["Node"], entry["Service"]
-        found.append({
+        instances.append({
             "service": service["Service"],
             "id": service["ID"],
             "address": service.get("Address") or node["Address"],
@@ -149,7 +149,7 @@ def _reduced(entries: Any) -> list[dict[str, Any]]:
             "tags": service.get("Tags") or [],
             "meta": service.get("Meta") or {},
         })  # fmt: skip
-    return found
+    return instances
 
 
 def _port(service: Mapping[str, Any]) -> Any:

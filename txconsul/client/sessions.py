@@ -56,7 +56,11 @@ class Sessions:
 async def create(
     connection: Connection, *, ttl: float, lock_delay: float, behavior: str, name: str, ends_with_node: bool = True
 ) -> str:
-    """See L{Sessions.create}. @param ends_with_node: whether the session ends when its node fails."""
+    """
+    See L{Sessions.create}.
+
+    @param ends_with_node: whether the session ends when its node fails.
+    """
     session: dict[str, Any] = {
         "Name": name,
         "TTL": _duration(ttl),
@@ -73,13 +77,11 @@ async def create(
 
 
 async def renew(connection: Connection, id: str, timeout: float | None = None) -> bool:
-    """See L{Sessions.renew}."""
     path = api_path("/v1/session/renew", id)
     return (await connection.request("PUT", path, allowed=(_GONE,), timeout=timeout)).status != _GONE
 
 
 async def destroy(connection: Connection, id: str) -> None:
-    """See L{Sessions.destroy}."""
     await connection.request("PUT", api_path("/v1/session/destroy", id))
 
 
@@ -160,7 +162,11 @@ class RenewedSession:
         return f"session {self.id} was not renewed for {self._ttl:g} s: {self._error}"
 
     async def _renew(self) -> str:
-        """Renew the session each third of its TTL, and after a failure sooner. @return: why it is lost."""
+        """
+        Renew the session each third of its TTL, and after a failure sooner.
+
+        @return: why it is lost.
+        """
         third = self._ttl / 3
         pause = third
         while True:

@@ -26,7 +26,7 @@ def of_texts(texts: Mapping[str, str], kind: Any) -> Any:
     """
     The values of several keys, by their names. Slashes in a name lead to inner fields, but not in a C{dict}.
 
-    @raise msgspec.ValidationError: a text is not of its field's type, or a field without a default is missing.
+    @raise msgspec.ValidationError: a string is not of its field's type, or a field without a default is missing.
 
     >>> of_texts({"a": "1", "b/c": "2"}, dict[str, int])
     {'a': 1, 'b/c': 2}
@@ -42,7 +42,7 @@ def field_names(kind: Any) -> list[str]:
 
 def _without_none(kind: Any) -> Any:
     if isinstance(kind, UnionType) or get_origin(kind) is Union:
-        return next(one for one in get_args(kind) if one is not type(None))
+        return next(item for item in get_args(kind) if item is not type(None))
     return kind
 
 
@@ -65,14 +65,14 @@ def _object(texts: Mapping[str, str], kind: Any) -> dict[str, Any]:
         value = (*get_args(kind), Any, Any)[1]
         return {name: _plain(text, value) for name, text in texts.items()}
     kinds = _fields(kind)
-    found, inner = {}, dict[str, dict[str, str]]()
+    fields, inner = {}, dict[str, dict[str, str]]()
     for name, text in texts.items():
         first, slash, rest = name.partition("/")
         if slash:
             inner.setdefault(first, {})[rest] = text
         else:
-            found[name] = _plain(text, kinds.get(name, Any))
-    return found | {name: _object(below, kinds.get(name, dict)) for name, below in inner.items()}
+            fields[name] = _plain(text, kinds.get(name, Any))
+    return fields | {name: _object(below, kinds.get(name, dict)) for name, below in inner.items()}
 
 
 def _fields(kind: Any) -> dict[str, Any]:

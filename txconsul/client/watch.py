@@ -20,7 +20,7 @@ from txconsul.watches.plan import Plan
 #: Seconds after the first failure; each further one doubles them.
 RETRY_SECONDS = 0.5
 RETRY_SECONDS_MAX = 30.0
-#: Seconds after an answer without a change, as when other services of a busy cluster change.
+#: Seconds after a response without a change, as when other services of a busy cluster change.
 UNCHANGED_SECONDS = 0.1
 
 T = TypeVar("T")
@@ -33,7 +33,7 @@ class Watch(Generic[T]):
 
     It sends requests only while the next value is awaited, so a slow program gets the newest value, not all in between.
     Without an agent or a leader it waits and tries again. Other errors, such as a missing permission, are raised; the
-    iteration can go on after them.
+    iteration can continue after them.
     """
 
     def __init__(

@@ -32,10 +32,10 @@ class Requirements:
 
     def __init__(self, service: str) -> None:
         self._service = service
-        self._answers: dict[str, Any] = {}
+        self._entries: dict[str, Any] = {}
 
     def plans(self) -> list[Plan]:
-        """The watches to run. Each answer must be passed to L{update}."""
+        """The watches to run. Each response must be passed to L{update}."""
         entries = {_MESH: _MESH, _GLOBAL: "global", _SERVICE: self._service}
         match = {"by": "destination", "name": self._service}
         return [
@@ -43,41 +43,41 @@ class Requirements:
             Plan(_INTENTIONS, "/v1/connect/intentions/match", match, AS_IS),
         ]
 
-    def update(self, plan: Plan, answer: Any) -> None:
-        """@param answer: None if there is no such entry."""
-        self._answers[plan.type] = answer or {}
+    def update(self, plan: Plan, entry: Any) -> None:
+        """@param entry: None if there is no such entry."""
+        self._entries[plan.type] = entry or {}
 
     @property
     def known(self) -> bool:
         """Whether the entries that every listener needs have arrived."""
-        return _MESH in self._answers and _INTENTIONS in self._answers
+        return _MESH in self._entries and _INTENTIONS in self._entries
 
     @property
     def has_defaults(self) -> bool:
         """Whether C{proxy-defaults} and C{service-defaults} have arrived. Incoming connections need them."""
-        return _GLOBAL in self._answers and _SERVICE in self._answers
+        return _GLOBAL in self._entries and _SERVICE in self._entries
 
     def restrictions(self) -> dict[str, Any]:
         """The settings in these two entries that restrict the listener for the mesh, in the form of C{Config}."""
-        common = settings(self._answers.get(_GLOBAL, {}).get("Config"))
+        common = settings(self._entries.get(_GLOBAL, {}).get("Config"))
         config = {name: common.get(name) for name in ("bind_address", "max_inbound_connections", OWN_LISTENER)}
-        if maximum := self._answers.get(_SERVICE, {}).get("MaxInboundConnections"):
+        if maximum := self._entries.get(_SERVICE, {}).get("MaxInboundConnections"):
             config["max_inbound_connections"] = maximum
         return {name: value for name, value in config.items() if value and value not in ("0.0.0.0", "::")}
 
     def limits(self, direction: str) -> TLSLimits:
         """The TLS versions and ciphers that the C{mesh} entry allows."""
         name = "Incoming" if direction == INBOUND else "Outgoing"
-        found = (self._answers[_MESH].get("TLS") or {}).get(name) or {}
+        tls = (self._entries[_MESH].get("TLS") or {}).get(name) or {}
         return TLSLimits(
-            _version(found.get("TLSMinVersion")),
-            _version(found.get("TLSMaxVersion")),
-            tuple(map(cipher_name, found.get("CipherSuites") or ())),
+            _version(tls.get("TLSMinVersion")),
+            _version(tls.get("TLSMaxVersion")),
+            tuple(map(cipher_name, tls.get("CipherSuites") or ())),
         )
 
     def why_refused(self, direction: str) -> str:
         """Why all connections in one direction are refused; empty if they are not."""
-        common, own = self._answers.get(_GLOBAL, {}), self._answers.get(_SERVICE, {})
+        common, own = self._entries.get(_GLOBAL, {}), self._entries.get(_SERVICE, {})
         protocol = str(own.get("Protocol") or settings(common.get("Config")).get("protocol") or "tcp").lower()
         extensions = tuple(
             EnvoyExtension(
@@ -87,7 +87,7 @@ class Requirements:
             for extension in entry.get("EnvoyExtensions") or ()
         )
         why = why_closed(ConnectProxyConfig(envoy_extensions=extensions), direction, protocol)
-        sanitize = (self._answers[_MESH].get("HTTP") or {}).get("SanitizeXForwardedClientCert")
+        sanitize = (self._entries[_MESH].get("HTTP") or {}).get("SanitizeXForwardedClientCert")
         if not why and sanitize and direction == INBOUND and protocol in HTTP_LIKE:
             return "SanitizeXForwardedClientCert of the mesh entry is not supported"
         return why
@@ -97,7 +97,7 @@ class Requirements:
         if not isinstance(source, ServiceID) or source.namespace != DEFAULT:
             return False
         names = (source.service, _ANY)
-        for intention in self._answers[_INTENTIONS].get(self._service) or ():
+        for intention in self._entries[_INTENTIONS].get(self._service) or ():
             if intention["SourceName"] in names and not intention.get("SourcePeer"):
                 return bool(intention.get("JWT"))
         return False

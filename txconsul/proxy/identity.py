@@ -50,7 +50,6 @@ class MeshIdentity(Service):
         self._following: list[Deferred[None]] = []
 
     def startService(self) -> None:
-        """See L{Service}."""
         super().startService()
         followed: list[tuple[Mapping[str, Any] | Plan, Callable[[Any], object]]] = [
             ({"type": "connect_roots"}, self._roots_changed),
@@ -62,7 +61,6 @@ class MeshIdentity(Service):
             self._following.append(following.addErrback(self._ended))
 
     def stopService(self) -> None:
-        """See L{Service}."""
         super().stopService()
         following, self._following = self._following, []
         for query in following:
@@ -82,8 +80,8 @@ class MeshIdentity(Service):
         self._shown = (data["CertPEM"].encode(), data["PrivateKeyPEM"].encode())
         self._renew()
 
-    def _requirement_changed(self, plan: Plan, answer: Any) -> None:
-        self.requirements.update(plan, answer)
+    def _requirement_changed(self, plan: Plan, entry: Any) -> None:
+        self.requirements.update(plan, entry)
         self._changed()  # before the listeners open
         self._renew()
 

@@ -24,7 +24,7 @@ from txconsul.proxy.settings import Public, Upstream
 from txconsul.xds.unsupported_listeners import INBOUND, OUTBOUND
 
 
-async def _connected(agent: AgentClient, target: Target, seconds: float) -> RelayProtocol:
+async def _connect(agent: AgentClient, target: Target, seconds: float) -> RelayProtocol:
     side: RelayProtocol = await dial(agent.network, target, Factory.forProtocol(RelayProtocol), seconds)
     return side
 
@@ -63,9 +63,9 @@ class Inbound:
     async def _reach(self, transport: Any) -> RelayProtocol:
         client, number = stranger(transport)
         body = {"Target": self._service, "ClientCertURI": str(client), "ClientCertSerial": number}
-        answer = await self._agent.ask("POST", "/v1/agent/connect/authorize", body=body)
-        if not answer["Authorized"]:
-            raise PermissionDenied(f"{client} may not come in: {answer['Reason']}")
+        response = await self._agent.ask("POST", "/v1/agent/connect/authorize", body=body)
+        if not response["Authorized"]:
+            raise PermissionDenied(f"{client} may not come in: {response['Reason']}")
         if self._identity.requirements.wants_token(client):
             raise PermissionDenied(
                 f"{client} may not come in: its intention asks for a token (JWT), which the built-in proxy cannot check"
@@ -75,11 +75,15 @@ class Inbound:
         if most and len(self._led_on) >= most:
             raise Unavailable(f"{client} may not come in: {most} connections are open (max_inbound_connections)")
         self._led_on.add(transport)
-        return await _connected(self._agent, Target(*self._public.program), self._public.local_seconds)
+        return await _connect(self._agent, Target(*self._public.program), self._public.local_seconds)
 
 
 class Instance(NamedTuple):
-    """An instance of a service. @ivar who: its required identity."""
+    """
+    An instance of a service.
+
+    @ivar who: its required identity.
+    """
 
     host: str
     port: int
@@ -107,12 +111,12 @@ class Outbound:
 
     async def _reach(self, transport: Any) -> RelayProtocol:
         _check_direction(self._identity, OUTBOUND)
-        found = await self._instances()
-        if not found:
+        instances = await self._instances()
+        if not instances:
             raise Unavailable("no healthy instances found")
-        instance = self._rng.choice(found)
+        instance = self._rng.choice(instances)
         secure = TLSOptions(self._identity.outgoing, server_name=None)
-        side = await _connected(self._agent, Target(instance.host, instance.port, secure), self._upstream.seconds)
+        side = await _connect(self._agent, Target(instance.host, instance.port, secure), self._upstream.seconds)
         client, _ = stranger(side.transport)
         if client.path().lower() != instance.who.path().lower():  # the TLS handshake has verified the trust domain
             side.transport.abortConnection()  # type: ignore[union-attr]
@@ -126,12 +130,14 @@ class Outbound:
         upstream = self._upstream
         params = {"stale": "", **({"dc": upstream.datacenter} if upstream.datacenter else {})}
         if upstream.is_query:
-            answer = await self._agent.ask(
+            response = await self._agent.ask(
                 "GET", api_path("/v1/query", upstream.name, "execute"), {**params, "connect": "true"}
             )
-            return [*filter(None, map(_instance, answer["Nodes"] or ()))]
-        answer = await self._agent.ask("GET", api_path("/v1/health/connect", upstream.name), {**params, "passing": "1"})
-        return [*filter(None, map(_instance, answer or ()))]
+            return [*filter(None, map(_instance, response["Nodes"] or ()))]
+        response = await self._agent.ask(
+            "GET", api_path("/v1/health/connect", upstream.name), {**params, "passing": "1"}
+        )
+        return [*filter(None, map(_instance, response or ()))]
 
 
 def _instance(row: Any) -> Instance | None:

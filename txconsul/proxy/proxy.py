@@ -76,7 +76,6 @@ class Proxy(MultiService):
         self._following: Deferred[None] | None = None
 
     def startService(self) -> None:
-        """See L{MultiService}."""
         super().startService()
         if self._settings is not None:
             self._change(self._settings)
@@ -162,7 +161,7 @@ class Proxy(MultiService):
         return settled.addErrback(lambda reason: self._log.failure("The proxy cannot listen", reason))
 
     async def _listen(self) -> None:
-        wanted = self._wanted()
+        wanted = self._needed_listeners()
         reported, self._failing = self._failing, set()
         for port in [port for port in self._ports if port not in wanted]:
             self._log.info("No longer listening for {name}", name=port[1])
@@ -185,7 +184,7 @@ class Proxy(MultiService):
             else:
                 self._log.info("Listening for {name} on {host}:{port}", name=name, host=name.address, port=name.port)
 
-    def _wanted(self) -> dict[_Port, Inbound | Outbound]:
+    def _needed_listeners(self) -> dict[_Port, Inbound | Outbound]:
         """The needed listeners; none until there is a certificate."""
         settings, identity = self._settings, self._identity
         if not self.running or settings is None or identity is None or not identity.ready.called:

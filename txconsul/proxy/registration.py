@@ -45,7 +45,6 @@ class Registration(Service):
         return f"{self._id}-ttl"
 
     def startService(self) -> None:
-        """See L{Service}."""
         super().startService()
         self._beating.start(BEAT_SECONDS)
 

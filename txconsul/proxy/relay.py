@@ -49,7 +49,6 @@ class RelayProtocol(Protocol):
         return self.transport
 
     def dataReceived(self, data: bytes) -> None:
-        """See L{Protocol}."""
         if self._other is None:
             self._early.append(data)
         elif not self._other._lost:
@@ -91,7 +90,6 @@ class AcceptedRelay(RelayProtocol):
         self._counted = False
 
     def connectionMade(self) -> None:
-        """See L{Protocol}."""
         self._begin()
 
     def _begin(self) -> None:
@@ -120,7 +118,6 @@ class AcceptedRelay(RelayProtocol):
         self._stream().abortConnection()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{Protocol}."""
         super().connectionLost(reason)
         if self._counted:
             self._traffic.connections.value -= 1
@@ -150,16 +147,13 @@ class AcceptedTLSRelay(AcceptedRelay):
         self._ended = ended
 
     def connectionMade(self) -> None:
-        """See L{Protocol}."""
         self._timer = self._late(lambda: self._stream().abortConnection())
 
     def handshakeCompleted(self) -> None:
-        """See L{IHandshakeListener}."""
         self._timer.cancel()
         self._begin()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{Protocol}."""
         if self._timer.active():
             self._timer.cancel()
             why = tls_error(reason, self.transport)

@@ -28,7 +28,7 @@ class DefinitionFilesTests(SynchronousTestCase):
         services.mkdir()
         (services / "a").symlink_to("/proc/self/mem")  # reading its beginning is an error, also for root
         self.assertRaises(OSError, files.services)
-        files.keep_state(CheckState(check_id="c", status="passing"))
+        files.store_state(CheckState(check_id="c", status="passing"))
         files.commit_unobserved()
         (state,) = (root / "checks/state").iterdir()
         state.unlink()

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.api.acl.test_login import Believing
 from tests.cli.invoking import Outcome
 from tests.http.controlled import ROOT, Controlled
-from txconsul.cli.api_client import Answer, Client, Request
+from txconsul.cli.api_client import Client, Request, Response
 from txconsul.cli.command_table import COMMANDS
 from txconsul.cli.dispatch import dispatch
 from txconsul.net.http.agent_settings import Settings
@@ -27,11 +27,11 @@ class ACLCommandTests(SynchronousTestCase):
     def connect(self, settings: Settings) -> Client:
         """Make a request to the agent."""
 
-        def exchange(request: Request) -> Answer:
+        def exchange(request: Request) -> Response:
             headers = {name.lower().replace("-", "_"): value for name, value in request.headers.items()}
             body = request.body or b""
             answer = self.it.ask(request.method, request.target, body, **headers)  # type: ignore[arg-type]
-            return Answer(answer.status, {}, BytesIO(answer.body))  # type: ignore[arg-type]
+            return Response(answer.status, {}, BytesIO(answer.body))  # type: ignore[arg-type]
 
         return Client(settings, exchange)
 

@@ -10,7 +10,7 @@ from urllib.parse import parse_qs, urlsplit
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import Outcome, invoke
-from txconsul.cli.api_client import Answer, Client, Request
+from txconsul.cli.api_client import Client, Request, Response
 from txconsul.net.http.agent_settings import Settings
 
 DIRECTORY = "_rexec/s-1/"
@@ -35,7 +35,7 @@ class ExecAgent:
         """See C{FakeAgent}."""
         return Client(settings, self._exchange)
 
-    def _exchange(self, request: Request) -> Answer:
+    def _exchange(self, request: Request) -> Response:
         from tests.cli.invoking import answer
 
         url = urlsplit(request.target)
@@ -54,7 +54,7 @@ class ExecAgent:
         }.get(path, True)
         return answer(json.dumps(said))
 
-    def _kv(self, method: str, key: str, query: dict[str, list[str]]) -> Answer:
+    def _kv(self, method: str, key: str, query: dict[str, list[str]]) -> Response:
         from tests.cli.invoking import answer
 
         if method != "GET":

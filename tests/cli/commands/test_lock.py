@@ -10,7 +10,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke
-from txconsul.cli.api_client import Answer, Client, Request, TransportFailed
+from txconsul.cli.api_client import Client, Request, Response, TransportFailed
 from txconsul.cli.lock_session import Renewal, create_session, watch_lock
 from txconsul.cli.locks import Clock, LockError, Mutex, Semaphore
 from txconsul.net.http.agent_settings import Settings
@@ -41,18 +41,18 @@ class LockCase(SynchronousTestCase):
         """A clock by which each request takes four seconds."""
         self.now = 0.0
         self.waits: list[float] = []
-        self.script: list[tuple[str, Answer | Exception]] = []
+        self.script: list[tuple[str, Response | Exception]] = []
         self.clock = Clock(lambda: self.now, self.waits.append)
 
     def client(self, *script: tuple[str, Any]) -> Client:
         """An agent that expects these requests in this order. JSON answers have the index 9."""
         self.script = [
-            (asked, one if isinstance(one, Answer | Exception) else answer(json.dumps(one), X_Consul_Index="9"))
+            (asked, one if isinstance(one, Response | Exception) else answer(json.dumps(one), X_Consul_Index="9"))
             for asked, one in script
         ]
         return Client(Settings(), self._exchange)
 
-    def _exchange(self, request: Request) -> Answer:
+    def _exchange(self, request: Request) -> Response:
         self.now += 4
         expected, found = self.script.pop(0)
         self.assertEqual(f"{request.method} {request.target}", expected)
@@ -230,7 +230,7 @@ class KeepingTests(LockCase):
         """A session has a name and a time to live."""
         asked: list[bytes] = []
 
-        def exchange(request: Request) -> Answer:
+        def exchange(request: Request) -> Response:
             assert isinstance(request.body, bytes)
             asked.append(request.body)
             return answer('{"ID": "abc"}')

@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke
 from txconsul.children import CannotStart, start_program
-from txconsul.cli.api_client import Answer, Request, TransportFailed
+from txconsul.cli.api_client import Request, Response, TransportFailed
 from txconsul.cli.child_process import ended, run_child, shell_words
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.watch import CursorFile, follow
@@ -144,7 +144,7 @@ class FollowTests(SynchronousTestCase):
     def test_retries(self) -> None:
         """After errors, requests are repeated with longer and longer pauses. Unchanged data is not handled again."""
         index7, index9 = answer("{}", X_Consul_Index="7"), answer('{"a": []}', X_Consul_Index="9")
-        script: list[Answer | Exception] = [
+        script: list[Response | Exception] = [
             index7,
             TransportFailed("EOF"),
             answer("no leader", 500),
@@ -154,7 +154,7 @@ class FollowTests(SynchronousTestCase):
         ]
         asked: list[str] = []
 
-        def next_one(request: Request) -> Answer:
+        def next_one(request: Request) -> Response:
             asked.append(request.target)
             found = script.pop(0)
             if isinstance(found, Exception):

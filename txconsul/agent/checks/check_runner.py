@@ -108,7 +108,7 @@ class CheckRunner:
     def _run(self) -> None:
         self._current = current = maybeDeferred(self._check.run)
         self._call = self._clock.callLater(self._timeout, self._expire)
-        current.addCallbacks(_validated, _failed).addCallback(self._received, current)
+        current.addCallbacks(_validate_result, _failed).addCallback(self._received, current)
 
     def _received(self, result: CheckResult, run: Deferred[Any]) -> None:
         if run is self._current:
@@ -130,7 +130,7 @@ class CheckRunner:
             self._call = self._clock.callLater(self._interval, self._run)
 
 
-def _validated(result: object) -> CheckResult:
+def _validate_result(result: object) -> CheckResult:
     """A plugin can return anything."""
     if not isinstance(result, CheckResult):
         problem = f"{type(result).__name__} instead of a CheckResult"

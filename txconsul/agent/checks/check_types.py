@@ -73,8 +73,8 @@ def runs_as(definition: CheckType) -> str:
 
 def installed(name: str) -> ICheckKind | None:
     """The Twisted plugin for a check type; None if there is none. This reads directories."""
-    found: ICheckKind | None = next((kind for kind in getPlugins(ICheckKind) if kind.name == name), None)
-    return found
+    plugin: ICheckKind | None = next((kind for kind in getPlugins(ICheckKind) if kind.name == name), None)
+    return plugin
 
 
 def cached_plugins() -> Callable[[str], ICheckKind | None]:
@@ -121,7 +121,11 @@ class CheckOptions(NamedTuple):
     output_size_max: int
 
     def tls(self, *protocols: bytes) -> TLSOptions:
-        """The TLS options of the definition. @param protocols: for ALPN."""
+        """
+        The TLS options of the definition.
+
+        @param protocols: for ALPN.
+        """
         definition = self.definition
         return TLSOptions(self.surroundings.tls, definition.tls_server_name, not definition.tls_skip_verify, protocols)
 

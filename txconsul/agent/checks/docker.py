@@ -32,7 +32,7 @@ from txconsul.records.health import CRITICAL, CheckResult
 #: The daemon's address without DOCKER_HOST.
 DEFAULT_HOST = "unix:///var/run/docker.sock"
 #: Bytes that are kept of a JSON response; usual ones have a kilobyte or two.
-ANSWER_BYTES_MAX = 64 * 1024
+RESPONSE_BYTES_MAX = 64 * 1024
 PORT = 2375
 #: Seconds between two requests whether the program has ended.
 AGAIN_SECONDS = 0.1
@@ -115,9 +115,8 @@ class DockerCheck:
         self._output_size_max = output_size_max
 
     def run(self) -> Deferred[CheckResult]:
-        """See L{ICheck}."""
-        found: Deferred[CheckResult] = Deferred.fromCoroutine(self._run())
-        return found.addTimeout(self._timeout, self._network.clock).addErrback(self._failed)
+        result: Deferred[CheckResult] = Deferred.fromCoroutine(self._run())
+        return result.addTimeout(self._timeout, self._network.clock).addErrback(self._failed)
 
     def _failed(self, reason: Failure) -> CheckResult:
         if reason.check(DeferredTimeout):
@@ -150,7 +149,7 @@ class DockerCheck:
         if response.status != 201:
             status, text = response.status, response.text
             raise _Failed(f"create exec failed for container {container} with status {status}: {text}")
-        created: _Created = self._decoded("create", response, _Created)
+        created: _Created = self._decode("create", response, _Created)
         return created.id
 
     async def _start(self, name: str) -> Response:
@@ -168,9 +167,9 @@ class DockerCheck:
         while True:
             response = await self._request("inspect", "GET", f"/exec/{quote(name, safe='')}/json", None)
             self._require_ok("inspect", name, response)
-            found: _Inspected = self._decoded("inspect", response, _Inspected)
-            if not found.running:
-                return found.exit_code
+            inspected: _Inspected = self._decode("inspect", response, _Inspected)
+            if not inspected.running:
+                return inspected.exit_code
             # The output may end before the program does.
             await deferLater(self._network.clock, AGAIN_SECONDS)
 
@@ -181,14 +180,14 @@ class DockerCheck:
             status, text = response.status, response.text
             raise _Failed(f"{what} exec failed for container {self._container} with status {status}: {text}")
 
-    def _decoded(self, what: str, response: Response, shape: Any) -> Any:
+    def _decode(self, what: str, response: Response, shape: Any) -> Any:
         try:
             return msgspec.json.decode(response.body, type=shape)
         except msgspec.MsgspecError as error:
             text = f"{what} exec response for container {self._container} cannot be parsed: {error}"
             raise _Failed(text) from None
 
-    async def _request(self, what: str, method: str, path: str, body: Any, kept: int = ANSWER_BYTES_MAX) -> Response:
+    async def _request(self, what: str, method: str, path: str, body: Any, kept: int = RESPONSE_BYTES_MAX) -> Response:
         data = b"" if body is None else msgspec.json.encode(body)
         lines = [f"{method} {self._daemon.base}{path} HTTP/1.1", f"Host: {self._daemon.host}", "Connection: close"]
         if body is not None:

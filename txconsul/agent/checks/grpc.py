@@ -104,9 +104,8 @@ class GRPCCheck:
         self._tls = tls
 
     def run(self) -> Deferred[CheckResult]:
-        """See L{ICheck}."""
-        found: Deferred[CheckResult] = Deferred.fromCoroutine(self._run())
-        return found.addTimeout(self._timeout, self._network.clock).addErrback(self._failed)
+        result: Deferred[CheckResult] = Deferred.fromCoroutine(self._run())
+        return result.addTimeout(self._timeout, self._network.clock).addErrback(self._failed)
 
     def _failed(self, reason: Failure) -> CheckResult:
         if reason.check(DeferredTimeout):

@@ -66,12 +66,10 @@ class HTTPCheck:
         )
 
     def run(self) -> Deferred[CheckResult]:
-        """See L{ICheck}."""
-        found: Deferred[CheckResult] = Deferred.fromCoroutine(self._run())
-        return found.addTimeout(self._timeout, self._clock).addErrback(self._failed)
+        result: Deferred[CheckResult] = Deferred.fromCoroutine(self._run())
+        return result.addTimeout(self._timeout, self._clock).addErrback(self._failed)
 
     def stop(self) -> None:
-        """See L{ICheck}."""
         self._client.close()
 
     def _failed(self, reason: Failure) -> CheckResult:
@@ -81,7 +79,7 @@ class HTTPCheck:
         elif reason.check(CannotDial, PeerMisbehaved, ValueError):
             why = reason.getErrorMessage()
         else:
-            return reason  # type: ignore[return-value]  # a Failure goes on as one
+            return reason  # type: ignore[return-value]  # a Failure continues as one
         verb = self._method[:1] + self._method[1:].lower()
         return CheckResult(status=CRITICAL, output=f'{verb} "{self._url}": {why}')
 

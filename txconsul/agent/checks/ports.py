@@ -39,7 +39,6 @@ class _PortCheck(ABC):
         self._tls = tls
 
     def run(self) -> Deferred[CheckResult]:
-        """See L{ICheck}."""
         return Deferred.fromCoroutine(self._run()).addErrback(self._failed)
 
     @abstractmethod
@@ -70,7 +69,7 @@ class TCPCheck(_PortCheck):
 
 
 class H2PingCheck(_PortCheck):
-    """An HTTP/2 server must answer a ping."""
+    """An HTTP/2 server must respond to a ping."""
 
     async def _run(self) -> CheckResult:
         factory = Factory.forProtocol(HTTP2Client)

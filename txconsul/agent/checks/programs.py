@@ -45,11 +45,9 @@ class _Exit:
         reactor.addReader(self)
 
     def fileno(self) -> int:
-        """See L{IReadDescriptor}."""
         return self._descriptor
 
     def logPrefix(self) -> str:
-        """See L{IReadDescriptor}."""
         return "check"
 
     def doRead(self) -> None:
@@ -127,11 +125,9 @@ class Program:
     # ---- called by the reactor ----
 
     def fileno(self) -> int:
-        """See L{IReadDescriptor}."""
         return -1 if self._out.closed else self._out.fileno()
 
     def logPrefix(self) -> str:
-        """See L{IReadDescriptor}."""
         return "check"
 
     def doRead(self) -> None:
@@ -167,7 +163,11 @@ class Program:
             self.processEnded(status)
 
     def processEnded(self, status: int) -> None:
-        """The program has ended. @param status: as from C{os.wait}."""
+        """
+        The program has ended.
+
+        @param status: as from C{os.wait}.
+        """
         self._reaped = True
         self._code = os.WEXITSTATUS(status) if os.WIFEXITED(status) else None
         self._process.returncode = os.waitstatus_to_exitcode(status)  # so that subprocess does not wait for it

@@ -72,12 +72,11 @@ class ScriptCheck:
             return CheckResult(status=CRITICAL, output=f"{text}\n\n{printed}" if printed else text, certain=True)
 
         call = self._clock.callLater(self._timeout, expire)
-        answer: Deferred[CheckResult] = Deferred(lambda _: program.kill())
+        result: Deferred[CheckResult] = Deferred(lambda _: program.kill())
         # A cancelled Deferred has fired already.
-        program.ended.addCallback(ended).addCallback(lambda found: None if answer.called else answer.callback(found))
-        return answer
+        program.ended.addCallback(ended).addCallback(lambda found: None if result.called else result.callback(found))
+        return result
 
     def stop(self) -> None:
-        """See L{ICheck}."""
         if self._program is not None:
             self._program.kill()

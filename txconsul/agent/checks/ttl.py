@@ -42,7 +42,11 @@ class TTLCheck:
         self._call: IDelayedCall | None = None
 
     def start(self, seconds: float | None = None) -> None:
-        """Start the timer. @param seconds: the remaining time after a restart; None for the whole TTL."""
+        """
+        Start the timer.
+
+        @param seconds: the remaining time after a restart; None for the whole TTL.
+        """
         self._call = self._clock.callLater(self.ttl if seconds is None else seconds, self._expire)
 
     def stop(self) -> None:

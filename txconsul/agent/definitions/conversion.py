@@ -32,19 +32,19 @@ _KEYS: dict[type[Record], dict[str, str]] = {
 def from_configuration(record: type[R], values: Mapping[str, Any]) -> R:
     """Convert the definition of a file, which passed the checks of the configuration parser."""
     keys = _KEYS.get(record, {})
-    found = {}
+    fields = {}
     for field in fields_of(record):
         value = values.get(keys.get(field.attribute, field.attribute))
         if value is not None:
-            found[field.attribute] = (
+            fields[field.attribute] = (
                 parse_duration(value) if field.duration_input and isinstance(value, str) else _in(field.shape, value)
             )
     if issubclass(record, CheckType):
-        found.setdefault("output_max_size", OUTPUT_SIZE_MAX)
-        found.setdefault("h2_ping_use_tls", bool(found.get("h2_ping")))
+        fields.setdefault("output_max_size", OUTPUT_SIZE_MAX)
+        fields.setdefault("h2_ping_use_tls", bool(fields.get("h2_ping")))
     if record is Weights:  # if only one of them is given, the other is 1, unlike in the HTTP API
-        found = {"passing": 1, "warning": 1, **found}
-    return record(**found)
+        fields = {"passing": 1, "warning": 1, **fields}
+    return record(**fields)
 
 
 def _in(shape: Shape, value: Any) -> Any:
@@ -60,13 +60,13 @@ def _in(shape: Shape, value: Any) -> Any:
 def as_configured(record: Record) -> dict[str, Any]:
     """Convert a record to the format of a file, without empty values."""
     keys = _KEYS.get(type(record), {})
-    found = {}
+    values = {}
     for field in fields_of(type(record)):
         value = getattr(record, field.attribute)
         if value != field.default or type(record) is Weights:
             shown = format_duration(value) if field.duration_input else _out(value)
-            found[keys.get(field.attribute, field.attribute)] = shown
-    return found
+            values[keys.get(field.attribute, field.attribute)] = shown
+    return values
 
 
 def _out(value: Any) -> Any:

@@ -40,7 +40,11 @@ def ids_of(service_id: str, checks: Sequence[CheckType]) -> list[str]:
 
 
 def with_sidecars(id: str, find: Callable[[str], NodeService | None]) -> Iterator[NodeService]:
-    """Yield a service, and the sidecar that was registered with it. @param find: returns a service by its ID."""
+    """
+    Yield a service, and the sidecar that was registered with it.
+
+    @param find: returns a service by its ID.
+    """
     service = find(id)
     while service is not None:
         yield service
@@ -52,7 +56,9 @@ def as_service(definition: ServiceDefinition) -> NodeService:
     """Return the service of a definition. Without an id, its name is the id."""
     proxy = definition.proxy or ConnectProxyConfig()
     if proxy.upstreams:
-        proxy = msgspec.structs.replace(proxy, upstreams=tuple([_typed(upstream) for upstream in proxy.upstreams]))
+        proxy = msgspec.structs.replace(
+            proxy, upstreams=tuple([_with_default_type(upstream) for upstream in proxy.upstreams])
+        )
     connect = definition.connect
     plain = NodeService()
     service = msgspec.structs.replace(
@@ -76,7 +82,7 @@ def as_service(definition: ServiceDefinition) -> NodeService:
     return with_default_port(service)
 
 
-def _typed(upstream: Upstream) -> Upstream:
+def _with_default_type(upstream: Upstream) -> Upstream:
     return upstream if upstream.destination_type else msgspec.structs.replace(upstream, destination_type="service")
 
 
@@ -132,9 +138,9 @@ def listening_checks(
 
     @param deregister_after: nanoseconds after which these remove a critical sidecar; 0 for never.
     """
-    found = tuple(given)
-    if found:
-        return found
+    checks = tuple(given)
+    if checks:
+        return checks
     host = sidecar.address or LOOPBACK
     alias = CheckType(
         name=f"Connect Sidecar Aliasing {sidecar.proxy.destination_service_id}",

@@ -256,19 +256,19 @@ class AntiEntropy(Service):
         denied: list[RegisterRequest] = []
         for batch in repairs(self._local, node, self._tokens):
             # With concurrent requests, the leader needs only one disk sync.
-            answers = DeferredList([self._ask(*repair[:3]) for repair in batch], consumeErrors=True)
+            responses = DeferredList([self._ask(*repair[:3]) for repair in batch], consumeErrors=True)
             failed: Failure | None = None
-            for repair, (succeeded, answer) in zip(batch, await answers, strict=True):
+            for repair, (succeeded, response) in zip(batch, await responses, strict=True):
                 if succeeded:
                     self._done(repair)
-                elif isinstance(answer.value, PermissionDenied):
-                    self._blocked(repair, answer.value)
+                elif isinstance(response.value, PermissionDenied):
+                    self._handle_denial(repair, response.value)
                     if isinstance(repair.request, RegisterRequest):
                         denied.append(repair.request)
-                elif isinstance(answer.value, RequestRefused):
-                    refused = answer.value  # the other changes must still be sent
+                elif isinstance(response.value, RequestRefused):
+                    refused = response.value  # the other changes must still be sent
                 else:
-                    failed = answer
+                    failed = response
             if failed is not None:
                 failed.raiseException()
         if node is not self._node:  # the node has changed in the meantime, so the data that was sent is outdated
@@ -303,7 +303,7 @@ class AntiEntropy(Service):
         if isinstance(request, RegisterRequest) and request.service is not None and awaits_address(request.service):
             self._addresses_due = True
 
-    def _blocked(self, repair: Repair, error: PermissionDenied) -> None:
+    def _handle_denial(self, repair: Repair, error: PermissionDenied) -> None:
         """
         The token has no permission for this request. It is retried with the next full comparison. Until then, the entry
         is marked as synchronized, so that it does not block others: a service can be registered although the token must
@@ -323,9 +323,9 @@ class AntiEntropy(Service):
     async def _read_catalog(self) -> tuple[Node | None, dict[str, NodeService], list[HealthCheck]]:
         """Return the node, its services by id, and its checks."""
         request = NodeSpecificRequest(datacenter=self._node.datacenter, node=self._node.node)
-        found = (await self._ask("Catalog.NodeServices", request, self._agent_token)).value
+        node_services = (await self._ask("Catalog.NodeServices", request, self._agent_token)).value
         checks = (await self._ask("Health.NodeChecks", request, self._agent_token)).value
-        return (None, {}, checks) if found is None else (found[0], found[1], checks)
+        return (None, {}, checks) if node_services is None else (node_services[0], node_services[1], checks)
 
     def _is_other_node(self, node: Node | None) -> bool:
         return node is not None and node.id.lower() not in ("", self._node.id.lower())

@@ -100,8 +100,8 @@ def compare(local: LocalState, services: Mapping[str, NodeService], checks: Iter
         for id in ids:
             _compare_service(local, id, services.get(id))
         yield
-    for found in in_steps(services.items()):
-        for id, service in found:
+    for batch in in_steps(services.items()):
+        for id, service in batch:
             if id not in local.services and id != SERVERS_SERVICE:
                 local.services[id] = LocalService(service, deleted=True, only_in_catalog=True)
         yield
@@ -246,10 +246,10 @@ def _service_repairs(local: LocalState, node: RegisterRequest, tokens: AgentToke
 
 def _checks_by_service(local: LocalState) -> dict[str, list[str]]:
     """Return the ids of all checks by their service."""
-    found: dict[str, list[str]] = {}
+    check_ids: dict[str, list[str]] = {}
     for id, check in local.checks.items():
-        found.setdefault(check.check.service_id, []).append(id)
-    return found
+        check_ids.setdefault(check.check.service_id, []).append(id)
+    return check_ids
 
 
 def _check_repairs(
@@ -286,8 +286,8 @@ def _put_service(
 
 def _checks_of(local: LocalState, service_id: str, check_ids: list[str]) -> list[LocalCheck]:
     """Return those of these checks that still exist and belong to the service."""
-    found = [local.checks.get(id) for id in check_ids]
-    return [entry for entry in found if entry is not None and entry.check.service_id == service_id]
+    entries = [local.checks.get(id) for id in check_ids]
+    return [entry for entry in entries if entry is not None and entry.check.service_id == service_id]
 
 
 def _put(

@@ -121,7 +121,7 @@ class ServiceEntries(Service):
         asking, registration.asking = registration.asking, None
         if asking is not None:
             asking.cancel()
-        self._answered(registration)
+        self._response_received(registration)
 
     def fetched(self) -> Deferred[None] | None:
         """
@@ -134,7 +134,7 @@ class ServiceEntries(Service):
         self._waiting.append(waiting)
         return waiting.addTimeout(FETCH_SECONDS, self._clock, lambda *_: None)
 
-    def _answered(self, registration: _Followed) -> None:
+    def _response_received(self, registration: _Followed) -> None:
         self._pending.discard(registration)
         if not self._pending:
             waiting, self._waiting = self._waiting, []
@@ -154,7 +154,7 @@ class ServiceEntries(Service):
                 reason,
                 id=registration.service.id,
             )
-            self._answered(registration)
+            self._response_received(registration)
 
     async def _go_on_asking(self, registration: _Followed) -> None:
         index, reported = 0, ""
@@ -162,7 +162,7 @@ class ServiceEntries(Service):
             options = QueryOptions(min_query_index=index, max_query_time=_WAIT_SECONDS * SECOND)
             request = replace(registration.request, options=options)
             try:
-                answer: Answer = await maybeDeferred(
+                response: Answer = await maybeDeferred(
                     self._door.call, "ConfigEntry.ResolveServiceConfig", request, Context(token=registration.token)
                 )
             except TxconsulError as error:
@@ -173,18 +173,18 @@ class ServiceEntries(Service):
                         id=registration.service.id,
                         error=reported,
                     )
-                self._answered(registration)
+                self._response_received(registration)
                 await deferLater(self._clock, PAUSE_SECONDS)
                 continue
             reported = ""
-            resolved: Any = replace(answer.value, index=0, last_contact=0, known_leader=False)
+            resolved: Any = replace(response.value, index=0, last_contact=0, known_leader=False)
             if resolved != registration.resolved:
                 registration.resolved = resolved
                 if (
                     registration.asking is not None
                 ):  # otherwise the caller that started this does not have the result yet
                     self.changed(registration.merged())
-            self._answered(registration)
-            if answer.index <= index:  # avoid a busy loop
+            self._response_received(registration)
+            if response.index <= index:  # avoid a busy loop
                 await deferLater(self._clock, PAUSE_SECONDS)
-            index = answer.index
+            index = response.index

@@ -24,7 +24,7 @@ def _host(address: str) -> str:
 
 def through_http(url: str, address: str, port: int) -> str:
     """
-    Return the URL of the same page through a listener. A text that is not a URL is unchanged.
+    Return the URL of the same page through a listener. A string that is not a URL is unchanged.
 
     >>> through_http("http://web:80/health?deep", "10.0.0.1", 21500)
     'http://10.0.0.1:21500/health?deep'
@@ -71,7 +71,11 @@ class ExposedChecks:
         self._ports: dict[str, int] = {}
 
     def put(self, proxy: NodeService) -> bool:
-        """Add a registered service. @return: whether this changes the route of another service's checks."""
+        """
+        Add a registered service.
+
+        @return: whether this changes the route of another service's checks.
+        """
         if proxy.kind != "connect-proxy" or not proxy.proxy.destination_service_id or not proxy.proxy.expose.checks:
             return self.drop(proxy)
         here = (proxy.id, proxy.address)
@@ -80,7 +84,11 @@ class ExposedChecks:
         return changed
 
     def drop(self, proxy: NodeService) -> bool:
-        """Remove a service. @return: as L{put}."""
+        """
+        Remove a service.
+
+        @return: as L{put}.
+        """
         known = self._proxies.get(destination_of(proxy))
         if known is None or known[0] != proxy.id:
             return False

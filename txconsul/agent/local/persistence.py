@@ -77,17 +77,17 @@ class DefinitionFiles:
         self._writer = writer or FileWriter()
         self._changes: dict[Path, Content | None] = {}
 
-    def keep_service(self, kept: PersistedService) -> None:
+    def store_service(self, persisted: PersistedService) -> None:
         """Store a service."""
-        self._change("services", kept.service.id, kept)
+        self._change("services", persisted.service.id, persisted)
 
-    def keep_check(self, kept: PersistedCheck) -> None:
+    def store_check(self, persisted: PersistedCheck) -> None:
         """Store a check."""
-        self._change("checks", kept.check.check_id, kept)
+        self._change("checks", persisted.check.check_id, persisted)
 
-    def keep_state(self, kept: CheckState) -> None:
+    def store_state(self, persisted: CheckState) -> None:
         """Store the state of a TTL check."""
-        self._change("checks/state", kept.check_id, kept)
+        self._change("checks/state", persisted.check_id, persisted)
 
     def forget_service(self, id: str) -> None:
         """Delete a service's file, if it exists."""
@@ -156,7 +156,7 @@ class DefinitionFiles:
         except FileNotFoundError:
             return []
         paths = [self._root / kind / name for name in names if not name.endswith(".tmp")]
-        return [found for path in paths if (found := self._read(path, record)) is not None]
+        return [loaded for path in paths if (loaded := self._read(path, record)) is not None]
 
     def _read(self, path: Path, record: type[R]) -> R | None:
         try:
@@ -189,10 +189,10 @@ def _without_checksum(text: bytes) -> bytes:
 
     @raise Corrupt: the checksum is wrong.
     """
-    found = _CHECKSUM.search(text)
-    if found is None:
+    match = _CHECKSUM.search(text)
+    if match is None:
         return text
-    text = text[: found.start()] + b"}"
-    if crc32(text) != int(found[1], 16):
+    text = text[: match.start()] + b"}"
+    if crc32(text) != int(match[1], 16):
         raise Corrupt("the checksum is wrong")
     return text

@@ -116,7 +116,7 @@ class Registrations(PeriodicService):
         self._local = local
         self._running = running
         self._entries = entries
-        entries.changed = self._run_anew
+        entries.changed = self._apply_merged_service
         self._files = files
         self._clock = clock
         self._wall = wall
@@ -146,25 +146,25 @@ class Registrations(PeriodicService):
         @raise TxconsulError: a definition is invalid.
         """
         stored = self._files.services()
-        read = finish(
+        definitions = finish(
             self._read(services, checks, stored, lambda problem: self._log.warn("{problem}", problem=problem))
         )
         self._loading = self._loaded = True
         try:
             with self._local.at_once():
-                finish(self._load_services(read))
-                for kept in stored:
-                    self._restore_service(kept)
-                finish(self._load_checks(read))
-                for kept_check in self._files.checks():
-                    self._restore_check(kept_check)
+                finish(self._load_services(definitions))
+                for persisted in stored:
+                    self._restore_service(persisted)
+                finish(self._load_checks(definitions))
+                for persisted_check in self._files.checks():
+                    self._restore_check(persisted_check)
         finally:
             self._loading = False
             self._files.commit_unobserved()
 
     def reload(self, services: Iterable[Mapping[str, Any]], checks: Iterable[Mapping[str, Any]]) -> None:
         """
-        Replace the definitions of the configuration files. Unchanged checks go on running, changed ones keep their
+        Replace the definitions of the configuration files. Unchanged checks keep running, changed ones keep their
         status, and registrations from the HTTP API stay.
 
         @raise TxconsulError: a definition is invalid. Nothing has changed then.
@@ -183,23 +183,23 @@ class Registrations(PeriodicService):
     def _reload(
         self, services: Iterable[Mapping[str, Any]], checks: Iterable[Mapping[str, Any]]
     ) -> Generator[None, None, None]:
-        read = yield from self._read(services, checks, () if self._loaded else self._files.services())
+        definitions = yield from self._read(services, checks, () if self._loaded else self._files.services())
         try:
             with self._local.at_once():
-                yield from self._replace(read)
+                yield from self._replace(definitions)
         finally:
             self._files.commit_unobserved()
 
-    def _replace(self, read: Configured) -> Generator[None, None, None]:
+    def _replace(self, definitions: Configured) -> Generator[None, None, None]:
         old_checks = {id: registered for id, registered in self._checks.items() if registered.configured}
-        gone = {id: old for id, old in self._services.items() if old.configured and id not in read.service_ids}
+        gone = {id: old for id, old in self._services.items() if old.configured and id not in definitions.service_ids}
         # Their ports are free for new sidecars. Their checks may move to another service.
         for id, service in gone.items():
             if self._services.get(id) is service:
                 self._remove_service_only(id)
             yield
-        yield from self._load_services(read)
-        yield from self._load_checks(read)
+        yield from self._load_services(definitions)
+        yield from self._load_checks(definitions)
         for id, registered in old_checks.items():
             if self._checks.get(id) is registered:
                 self._remove_check(id)
@@ -210,7 +210,7 @@ class Registrations(PeriodicService):
             yield
         for id in list(self._checks):
             check = self._checks.get(id)
-            if check is not None and not check.configured and check.check.service_id in read.service_ids:
+            if check is not None and not check.configured and check.check.service_id in definitions.service_ids:
                 self._run_check(check)  # the name or the tags of its service may have changed
                 yield
 
@@ -222,18 +222,18 @@ class Registrations(PeriodicService):
         warn: Callable[[str], object] | None = None,
     ) -> Generator[None, None, Configured]:
         by_api = {id for id, registered in self._services.items() if not registered.configured}
-        by_api.update(kept.service.id for kept in stored)
+        by_api.update(persisted.service.id for persisted in stored)
         return convert_in_steps(
             services, checks, by_api, lambda check: self._running.validate(check, configured=True), warn
         )
 
-    def _load_services(self, read: Configured) -> Generator[None, None, None]:
-        for registration in read.services:
+    def _load_services(self, definitions: Configured) -> Generator[None, None, None]:
+        for registration in definitions.services:
             self._apply(registration, registration.definition.token, replace_checks=False, configured=True)
             yield
 
-    def _load_checks(self, read: Configured) -> Generator[None, None, None]:
-        for definition in read.checks:
+    def _load_checks(self, definitions: Configured) -> Generator[None, None, None]:
+        for definition in definitions.checks:
             if definition.service_id and definition.service_id not in self._services:
                 continue  # a request has deregistered its service since the validation
             # As in Consul, separate checks in files have no type. Aliases need theirs to recognize each other.
@@ -241,30 +241,33 @@ class Registrations(PeriodicService):
             self._register_check(definition, definition.token, configured=True, type=type)
             yield
 
-    def _restore_service(self, kept: PersistedService) -> None:
-        service = kept.service
+    def _restore_service(self, persisted: PersistedService) -> None:
+        service = persisted.service
         if not service.id or self._local.service(service.id) is not None:
             self._files.forget_service(service.id)
             return
         service = msgspec.structs.replace(
-            service, locally_registered_as_sidecar=kept.locally_registered_as_sidecar, create_index=0, modify_index=0
+            service,
+            locally_registered_as_sidecar=persisted.locally_registered_as_sidecar,
+            create_index=0,
+            modify_index=0,
         )
         if not service.kind and service.proxy.destination_service_id == f"{service.id}{SUFFIX}":
             # Earlier releases stored the sidecar as the destination of its own service.
             service = msgspec.structs.replace(service, proxy=ConnectProxyConfig())
-        self._put_service(_Service(with_default_port(service), kept.token, configured=False))
+        self._put_service(_Service(with_default_port(service), persisted.token, configured=False))
 
-    def _restore_check(self, kept: PersistedCheck) -> None:
-        id, service_id = kept.check.check_id, kept.check.service_id
+    def _restore_check(self, persisted: PersistedCheck) -> None:
+        id, service_id = persisted.check.check_id, persisted.check.service_id
         if id in self._checks:  # a file defines it now
             self._files.forget_check(id)
             return
         if id and (not service_id or service_id in self._services):
-            check = msgspec.structs.replace(kept.check, status=CRITICAL, create_index=0, modify_index=0)
+            check = msgspec.structs.replace(persisted.check, status=CRITICAL, create_index=0, modify_index=0)
             try:
-                if kept.chk_type is not None:
-                    self._running.validate(kept.chk_type, configured=False)
-                self._put_check(_Check(check, kept.chk_type, kept.token, configured=False))
+                if persisted.chk_type is not None:
+                    self._running.validate(persisted.chk_type, configured=False)
+                self._put_check(_Check(check, persisted.chk_type, persisted.token, configured=False))
                 return
             except TxconsulError as error:
                 self._log.warn("Cannot restore a check check={id}: {error}", id=id, error=error)
@@ -356,7 +359,11 @@ class Registrations(PeriodicService):
         return self._entries.unmerged(service_id)
 
     def watch(self, service_id: str, woken: Callable[[], object]) -> Callable[[], None]:
-        """Call C{woken} for every change of a service. @return: a function that ends this."""
+        """
+        Call C{woken} for every change of a service.
+
+        @return: a function that ends this.
+        """
         return self._local.watch(service_id, woken)
 
     def register_service(self, definition: ServiceDefinition, token: str, replace_checks: bool) -> Stored:
@@ -401,23 +408,23 @@ class Registrations(PeriodicService):
         self._store_service(_Service(service, token, configured))
         ids = ids_of(service.id, checks)
         # Of two checks with the same ID, the last one counts.
-        for id, what in dict(zip(ids, checks, strict=True)).items():
+        for id, check_type in dict(zip(ids, checks, strict=True)).items():
             check = HealthCheck(
                 node=self.node,
                 check_id=id,
-                name=what.name or f"Service '{service.service}' check",
-                interval=format_duration(what.interval) if what.interval else "",
-                timeout=format_duration(what.timeout) if what.timeout else "",
-                status=what.status or CRITICAL,
-                notes=what.notes,
+                name=check_type.name or f"Service '{service.service}' check",
+                interval=format_duration(check_type.interval) if check_type.interval else "",
+                timeout=format_duration(check_type.timeout) if check_type.timeout else "",
+                status=check_type.status or CRITICAL,
+                notes=check_type.notes,
                 service_id=service.id,
-                type=kind_of(what),
+                type=kind_of(check_type),
             )
-            self._store_check(_Check(check, what, token, configured))
+            self._store_check(_Check(check, check_type, token, configured))
         if replace_checks:
-            kept = {*ids, maintenance_id(service.id)}
+            wanted_ids = {*ids, maintenance_id(service.id)}
             for check in list(self._local.checks_of(service.id)):
-                if check.check_id not in kept:
+                if check.check_id not in wanted_ids:
                     self._remove_check(check.check_id)
 
     def _store_service(self, registered: _Service) -> None:
@@ -425,7 +432,7 @@ class Registrations(PeriodicService):
         before = self._services.get(service.id)
         if not registered.configured:
             as_sidecar = service.locally_registered_as_sidecar
-            self._files.keep_service(
+            self._files.store_service(
                 PersistedService(token=registered.token, service=service, locally_registered_as_sidecar=as_sidecar)
             )
         elif before is not None and not before.configured:
@@ -440,9 +447,9 @@ class Registrations(PeriodicService):
         if self._replaced is not None:
             self._replaced.services.setdefault(id, before)
         self._services[id] = registered
-        self._run_anew(self._entries.follow(registered.service, registered.token))
+        self._apply_merged_service(self._entries.follow(registered.service, registered.token))
 
-    def _run_anew(self, service: NodeService) -> None:
+    def _apply_merged_service(self, service: NodeService) -> None:
         """Use a service with the values of its configuration entries, and update the checks that depend on it."""
         registered = self._services.get(service.id)
         if registered is None:
@@ -521,8 +528,8 @@ class Registrations(PeriodicService):
         if definition.service_id and self._local.service(definition.service_id) is None:
             raise NotFound(f"ServiceID {quote(definition.service_id)} does not exist")
         values = {name: getattr(definition, name) for name in CheckType.__struct_fields__}
-        what = CheckType(**values)
-        self._running.validate(what, configured)
+        check_type = CheckType(**values)
+        self._running.validate(check_type, configured)
         check = HealthCheck(
             node=self.node,
             check_id=definition.id or definition.name,
@@ -534,7 +541,7 @@ class Registrations(PeriodicService):
             service_id=definition.service_id,
             type=type,
         )
-        self._store_check(_Check(check, what, token, configured))
+        self._store_check(_Check(check, check_type, token, configured))
 
     def _store_check(self, registered: _Check) -> None:
         id, definition = registered.check.check_id, registered.definition
@@ -547,7 +554,7 @@ class Registrations(PeriodicService):
             )
         check = self._put_check(registered)
         if not registered.configured:
-            self._files.keep_check(PersistedCheck(check=check, chk_type=definition, token=registered.token))
+            self._files.store_check(PersistedCheck(check=check, chk_type=definition, token=registered.token))
         elif before is not None and not before.configured:
             self._files.forget_check(id)
 
@@ -585,7 +592,7 @@ class Registrations(PeriodicService):
         if not self._running.runs(check, routed, registered.token):
             self._running.start(check, routed, registered.token, left)
             if ttl > 0 and not self._loading and check.status != CRITICAL:
-                self._keep_state(check, ttl)
+                self._store_state(check, ttl)
         return check
 
     def _previous_status(self, check: HealthCheck, ttl: float) -> tuple[HealthCheck, float | None]:
@@ -639,15 +646,15 @@ class Registrations(PeriodicService):
             raise InvalidRequest(f"CheckID {quote(id)} does not have associated TTL")
         check = self._local.check(id)
         if check is not None:
-            self._keep_state(check, ttl)
+            self._store_state(check, ttl)
         stored = self._commit()
         return None if stored is None else stored.addTimeout(STATE_SECONDS, self._clock, _ignore_timeout)
 
-    def _keep_state(self, check: HealthCheck, ttl: float) -> None:
+    def _store_state(self, check: HealthCheck, ttl: float) -> None:
         """Store the state of a TTL check for a restart."""
         expires = int(self._wall() + ttl)
         state = CheckState(check_id=check.check_id, output=check.output, status=check.status, expires=expires)
-        self._files.keep_state(state)
+        self._files.store_state(state)
 
     def _require_check(self, id: str) -> None:
         if self._local.check(id) is None:
@@ -683,15 +690,15 @@ class Registrations(PeriodicService):
     def _act(self) -> None:
         """Deregister services that have been critical for longer than one of their checks allows."""
         now = self._clock.seconds()
-        doomed = set()
+        expired_ids = set()
         for id, entry in self._local.checks.items():
-            what = None if entry.deleted else self._checks[id].definition
-            if what is None or entry.critical_since is None or not entry.check.service_id:
+            check_type = None if entry.deleted else self._checks[id].definition
+            if check_type is None or entry.critical_since is None or not entry.check.service_id:
                 continue
-            after = what.deregister_critical_service_after / SECOND
+            after = check_type.deregister_critical_service_after / SECOND
             if after > 0 and now - entry.critical_since > max(after, REAP_AFTER_SECONDS_MIN):
-                doomed.add(entry.check.service_id)
-        for service_id in doomed:
+                expired_ids.add(entry.check.service_id)
+        for service_id in expired_ids:
             if self._local.service(service_id) is not None:
                 self._log.info("A service was critical for too long and is deregistered service={id}", id=service_id)
                 self._remove_service(service_id)

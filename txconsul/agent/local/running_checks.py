@@ -133,7 +133,9 @@ class RunningChecks:
             self._running[id] = ttl
             ttl.start(left)
             return
-        running = self._alias(definition, token, notify) if kind == "alias" else self._repeated(definition, notify, id)
+        running = (
+            self._alias(definition, token, notify) if kind == "alias" else self._periodic_runner(definition, notify, id)
+        )
         self._running[id] = running
         running.start()
 
@@ -157,7 +159,7 @@ class RunningChecks:
         alias = self._running.get(id)
         return alias.service_id if isinstance(alias, LocalAlias) else None
 
-    def _repeated(self, definition: CheckType, notify: Any, id: str) -> _Running:
+    def _periodic_runner(self, definition: CheckType, notify: Any, id: str) -> _Running:
         critical = definition.failures_before_critical
         thresholds = Thresholds(
             definition.success_before_passing, definition.failures_before_warning or critical, critical

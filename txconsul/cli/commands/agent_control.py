@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from txconsul.cli.api_client import Answer, ApiError, Client
+from txconsul.cli.api_client import ApiError, Client, Response
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS
@@ -22,8 +22,8 @@ def info(call: Call) -> None:
       runtime.
     """
     client = call.client()
-    answer = client.call("GET", "/v1/agent/self", lead="Error querying agent").json()
-    stats: Any = answer.get("Stats") if isinstance(answer, dict) else None
+    response = client.call("GET", "/v1/agent/self", lead="Error querying agent").json()
+    stats: Any = response.get("Stats") if isinstance(response, dict) else None
     if not isinstance(stats, dict):
         raise Failed("Agent response did not contain 'Stats' key")
     for name, values in sorted(stats.items()):
@@ -67,11 +67,11 @@ def monitor(call: Call) -> int:
         return 1
 
 
-def _show_log(call: Call, answer: Answer) -> None:
+def _show_log(call: Call, response: Response) -> None:
     """Write whole lines only."""
     rest = b""
     try:
-        for piece in answer.pieces():
+        for piece in response.pieces():
             lines, newline, rest = (rest + piece).rpartition(b"\n")
             if newline:
                 call.print(lines)

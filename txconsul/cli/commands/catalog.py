@@ -30,8 +30,8 @@ def datacenters(call: Call) -> None:
     """
     call.limit_arguments(0)
     client = call.client()
-    found = client.call("GET", "/v1/catalog/datacenters", lead="Error listing datacenters").json()
-    for name in found if isinstance(found, list) else ():
+    names = client.call("GET", "/v1/catalog/datacenters", lead="Error listing datacenters").json()
+    for name in names if isinstance(names, list) else ():
         call.print(str(name))
 
 
@@ -71,13 +71,13 @@ def nodes(call: Call) -> None:
     if call.flags["filter"]:
         params["filter"] = _filter(call)
     service = call.flags["service"]
-    found = _nodes_of_service(client, service, params) if service else _all_nodes(client, params)
-    if not found:
+    node_list = _nodes_of_service(client, service, params) if service else _all_nodes(client, params)
+    if not node_list:
         call.print_error("No nodes match the given query - try expanding your search.")
         return
     detailed = call.flags["detailed"]
     header = ["Node", "ID", "Address", "DC", *(["TaggedAddresses", "Meta"] if detailed else [])]
-    call.print(table([header, *(_node_row(node, detailed) for node in found)]))
+    call.print(table([header, *(_node_row(node, detailed) for node in node_list)]))
 
 
 def _filter(call: Call) -> str:
@@ -91,8 +91,8 @@ def _all_nodes(client: Client, params: Params) -> list[dict[str, Any]]:
 
 def _nodes_of_service(client: Client, service: str, params: Params) -> list[dict[str, Any]]:
     path, lead = api_path("/v1/catalog/service", service), "Error listing nodes for service"
-    found = client.call("GET", path, params, lead=lead).objects()
-    return [{**instance, "Meta": instance.get("NodeMeta")} for instance in found]
+    instances = client.call("GET", path, params, lead=lead).objects()
+    return [{**instance, "Meta": instance.get("NodeMeta")} for instance in instances]
 
 
 def _node_row(node: Mapping[str, Any], detailed: bool) -> list[str]:
@@ -134,28 +134,28 @@ def services(call: Call) -> None:
     """
     call.limit_arguments(0)
     client, params, node = call.client(), _node_meta(call), call.flags["node"]
-    found = _services_of_node(client, node, params) if node else _all_services(client, params)
-    if not found:
+    tags_by_service = _services_of_node(client, node, params) if node else _all_services(client, params)
+    if not tags_by_service:
         call.print_error("No services match the given query - try expanding your search.")
         return
     if not call.flags["tags"]:
-        for name in sorted(found):
+        for name in sorted(tags_by_service):
             call.print(name)
         return
-    lines = (f"{name}\t{','.join(sorted(tags))}" for name, tags in sorted(found.items()))
+    lines = (f"{name}\t{','.join(sorted(tags))}" for name, tags in sorted(tags_by_service.items()))
     call.print(align(to_bytes("\n".join(lines) + "\n")).strip())
 
 
 def _all_services(client: Client, params: Params) -> dict[str, list[str]]:
-    found = client.call("GET", "/v1/catalog/services", params, lead="Error listing services").fields()
-    return {name: list(tags or ()) for name, tags in found.items()}
+    tags_by_service = client.call("GET", "/v1/catalog/services", params, lead="Error listing services").fields()
+    return {name: list(tags or ()) for name, tags in tags_by_service.items()}
 
 
 def _services_of_node(client: Client, node: str, params: Params) -> dict[str, list[str]]:
     path = api_path("/v1/catalog/node", node)
-    found = client.call("GET", path, params, lead="Error listing services for node").fields()
+    node_services = client.call("GET", path, params, lead="Error listing services for node").fields()
     services: dict[str, list[str]] = {}
-    instances = found.get("Services")
+    instances = node_services.get("Services")
     for instance in instances.values() if isinstance(instances, dict) else ():
         services.setdefault(str(instance.get("Service", "")), []).extend(instance.get("Tags") or ())
     return services

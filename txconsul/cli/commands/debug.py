@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from txconsul.cli.api_client import Answer, ApiError, Client
+from txconsul.cli.api_client import ApiError, Client, Response
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.operator.raft import peers_table
 from txconsul.cli.http_flags import CLIENT_FLAGS
@@ -212,13 +212,13 @@ def pack(folder: str, name: str) -> None:
             os.unlink(temporary)
 
 
-#: Answers that do not change: target, path and parameters.
+#: Responses that do not change: target, path and parameters.
 _STATIC: tuple[tuple[str, str, dict[str, str]], ...] = (
     ("host", "/v1/agent/host", {}),
     ("agent", "/v1/agent/self", {}),
     ("members", "/v1/agent/members", {"wan": "1"}),
 )
-#: Answers that go on until they are ended: target, file, path and parameters.
+#: Responses that continue until they are ended: target, file, path and parameters.
 _STREAMS: tuple[tuple[str, str, str, dict[str, str]], ...] = (
     ("logs", "consul.log", "/v1/agent/monitor", {"loglevel": "TRACE"}),
     ("metrics", "metrics.json", "/v1/agent/metrics/stream", {}),
@@ -237,9 +237,9 @@ def capture_static(call: Call, client: Client, recording: Recording) -> None:
         if target not in recording.targets:
             continue
         try:
-            found = client.call("GET", path, params).json()
+            content = client.call("GET", path, params).json()
             with open(recording.path(f"{target}.json"), "w", encoding="utf-8") as file:
-                json.dump(found, file, indent="\t", ensure_ascii=False)
+                json.dump(content, file, indent="\t", ensure_ascii=False)
         except ApiError as error:
             call.print_error(f"Static capture failed: {target}: {error}")
         except OSError as error:
@@ -310,7 +310,7 @@ def _now() -> str:
 
 class _Stream(threading.Thread):
     """
-    Copies a long answer into a file.
+    Copies a long response into a file.
 
     @ivar problem: the error, or an empty text.
     """
@@ -321,17 +321,17 @@ class _Stream(threading.Thread):
         self._name = name
         self._path = path
         self._params = params
-        self._answer: Answer | None = None
+        self._response: Response | None = None
         self._ended = False
         self.problem = ""
 
     def run(self) -> None:
         """The thread."""
         try:
-            answer = self._client.call("GET", self._path, self._params)
-            self._answer = answer
+            response = self._client.call("GET", self._path, self._params)
+            self._response = response
             with open(self._name, "wb") as file:
-                for piece in answer.pieces():
+                for piece in response.pieces():
                     file.write(piece)
         except ApiError as error:
             if not self._ended:
@@ -342,8 +342,8 @@ class _Stream(threading.Thread):
     def end(self) -> None:
         """Stop copying."""
         self._ended = True
-        if self._answer is not None:
-            self._answer.interrupt()
+        if self._response is not None:
+            self._response.interrupt()
         self.join(_LAST_SECONDS)
 
 
@@ -351,9 +351,9 @@ def capture_peers(call: Call, client: Client, recording: Recording) -> None:
     """Write the table of C{txconsul operator raft list-peers}, into a file with the name that Consul gives it."""
     name = recording.path("listpeers.json")
     try:
-        found = client.call("GET", "/v1/operator/raft/configuration").fields()
+        configuration = client.call("GET", "/v1/operator/raft/configuration").fields()
         with open(name, "w", encoding="utf-8") as file:
-            file.write(peers_table(found))
+            file.write(peers_table(configuration))
     except ApiError as error:
         call.print_error(f"Raft list peers capture failed: Failed to retrieve raft configuration: {error}")
     except OSError as error:

@@ -132,10 +132,14 @@ def _create_session(call: Call, client: Client, own: dict[str, Any]) -> str:
 
 
 def _server_of(client: Client) -> str:
-    """The node of a server in another datacenter. @raise ApiError: there is none."""
+    """
+    The node of a server in another datacenter.
+
+    @raise ApiError: there is none.
+    """
     problem = "Failed to find Consul server in remote datacenter"
-    found = client.call("GET", "/v1/health/service/consul", {"passing": "1"}, lead=problem).objects()
-    node = found[0].get("Node") if found else None
+    servers = client.call("GET", "/v1/health/service/consul", {"passing": "1"}, lead=problem).objects()
+    node = servers[0].get("Node") if servers else None
     if not isinstance(node, dict) or not node.get("Node"):
         raise ApiError(problem)
     return str(node["Node"])
@@ -198,14 +202,18 @@ class Results:
                 last = now()
 
     def _poll(self, seconds: float) -> bool:
-        """Wait at most so long for new keys, and show them. @return: whether there were some."""
+        """
+        Wait at most so long for new keys, and show them.
+
+        @return: whether there were some.
+        """
         wait = format_duration(max(1, int(seconds * 1000)) * SECOND // 1000)
         params = {"keys": "", "wait": wait, **({"index": str(self._index)} if self._index else {})}
         path, lead = key_path(self._directory), "Failed to read results"
-        answer = self._client.call("GET", path, params, allowed=(200, 404), lead=lead)
-        found = answer.json() if answer.status == 200 else answer.read() and []
-        self._index = answer.index
-        new = [key for key in found or () if isinstance(key, str) and key not in self._seen]
+        response = self._client.call("GET", path, params, allowed=(200, 404), lead=lead)
+        keys = response.json() if response.status == 200 else response.read() and []
+        self._index = response.index
+        new = [key for key in keys or () if isinstance(key, str) and key not in self._seen]
         self._seen.update(new)
         for key in new:
             self._show(key)
@@ -218,7 +226,7 @@ class Results:
             return
         if kind == ACK and node:
             self.acknowledged += 1
-            self._call.print_verbose(_prefixed("==>", node, b"acknowledged"))
+            self._call.print_verbose(_prefix_lines("==>", node, b"acknowledged"))
         elif kind == EXIT and node:
             self._show_exit(node, key)
         elif node.endswith(f"/{OUTPUT}"):
@@ -237,14 +245,14 @@ class Results:
             return
         self.exited += 1
         self.failed += code != 0
-        self._call.print(_prefixed("==>", node, f"finished with exit code {code}".encode()))
+        self._call.print(_prefix_lines("==>", node, f"finished with exit code {code}".encode()))
 
     def _show_output(self, node: str, key: str) -> None:
         value = self._value(key)
         if value:
-            self._call.print(_prefixed("   ", node, value))
+            self._call.print(_prefix_lines("   ", node, value))
         elif value is not None:
-            self._call.print_verbose(_prefixed("==>", node, b"heartbeat received"))
+            self._call.print_verbose(_prefix_lines("==>", node, b"heartbeat received"))
 
     def _value(self, key: str) -> bytes | None:
         try:
@@ -257,7 +265,7 @@ class Results:
         return None if entry is None else entry.value
 
 
-def _prefixed(arrow: str, node: str, text: bytes) -> bytes:
-    """A text with the node's name before each line."""
+def _prefix_lines(arrow: str, node: str, text: bytes) -> bytes:
+    """A string with the node's name before each line."""
     lead = f"{arrow} {node}: ".encode()
     return b"\n".join([lead + line for line in text.split(b"\n")]).rstrip()

@@ -71,13 +71,13 @@ def _entry(client: Client, name: str) -> dict[str, Any]:
 
 def _add_consumers(entry: dict[str, Any], name: str, namespace: str, new: list[dict[str, str]]) -> None:
     services = entry["Services"] = list(entry.get("Services") or ())
-    found = [
+    matches = [
         service for service in services if service.get("Name") == name and (service.get("Namespace") or "") == namespace
     ]
-    if not found:
-        found = [{"Name": name, **({"Namespace": namespace} if namespace else {})}]
-        services += found
-    for service in found:
+    if not matches:
+        matches = [{"Name": name, **({"Namespace": namespace} if namespace else {})}]
+        services += matches
+    for service in matches:
         consumers = service["Consumers"] = list(service.get("Consumers") or ())
         for consumer in new:
             key, value = next(iter(consumer.items()))
@@ -111,22 +111,22 @@ def list_(call: Call) -> None:
     """
     wants_json = call.wants_json("Invalid format, valid formats are {pretty|json}")
     client = call.client("Error connect to Consul agent: ")
-    found = client.call("GET", "/v1/exported-services", lead="Error reading exported services").objects()
+    exported = client.call("GET", "/v1/exported-services", lead="Error reading exported services").objects()
     if call.flags["filter"]:
-        found = _filtered(found, call.flags["filter"])
-    if not found:
+        exported = _apply_filter(exported, call.flags["filter"])
+    if not exported:
         call.print("No exported services found")
     elif wants_json:
-        call.print(json.dumps(found, indent=4, ensure_ascii=False))
+        call.print(json.dumps(exported, indent=4, ensure_ascii=False))
     else:
         rows = [
             (str(service.get("Service")), ", ".join((service.get("Consumers") or {}).get("Peers") or ()))
-            for service in found
+            for service in exported
         ]
         call.print(table([("Service", "Consumer Peers"), *rows]))
 
 
-def _filtered(found: list[dict[str, Any]], expression: str) -> list[dict[str, Any]]:
+def _apply_filter(exported: list[dict[str, Any]], expression: str) -> list[dict[str, Any]]:
     from txconsul.codec.json import from_json, to_json
     from txconsul.errors import RequestRefused
     from txconsul.records.config_entry.exported_services import ResolvedExportedService
@@ -134,5 +134,5 @@ def _filtered(found: list[dict[str, Any]], expression: str) -> list[dict[str, An
 
     with failing("Error while creating filter", RequestRefused):
         chosen = filter_for(expression, ResolvedExportedService)
-    records = [from_json(ResolvedExportedService, item) for item in found]
+    records = [from_json(ResolvedExportedService, item) for item in exported]
     return [to_json(ResolvedExportedService)(record) for record in chosen.select(records)]

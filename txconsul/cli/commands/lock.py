@@ -150,7 +150,7 @@ def _run_program(
             interruptions.interrupt()
 
     try:
-        with interruptions.defer():  # otherwise a program that was just started would go on
+        with interruptions.defer():  # otherwise a program that was just started would continue
             child = Child(words, environment, None if call.flags["pass-stdin"] else subprocess.DEVNULL)
             child.guard()
             for target in (watch, watch_expiry):

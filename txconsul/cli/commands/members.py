@@ -47,16 +47,16 @@ def members(call: Call) -> int | None:
 
       Exit status 2 means that no member matches.
     """
-    found = _fetch_members(call)
-    if not found:
+    member_list = _fetch_members(call)
+    if not member_list:
         if call.flags["status"] == _ANY and not call.flags["filter"]:  # the agent itself is always a member
             call.print_error("The token may not see any member. It needs the permission node:read.")
         return _NONE_FOUND
-    found.sort(key=_sort_key)
+    member_list.sort(key=_sort_key)
     detailed = call.flags["detailed"]
     header = ["Node", "Address", "Status"]
     header += ["Tags"] if detailed else ["Type", "Build", "Protocol", "DC", "Partition", "Segment"]
-    call.print(table([header, *(_row(member, detailed) for member in found)]))
+    call.print(table([header, *(_row(member, detailed) for member in member_list)]))
     return None
 
 

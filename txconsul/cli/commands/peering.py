@@ -25,12 +25,20 @@ _AGENT_FLAGS = (*CLIENT_FLAGS, PARTITION_FLAG)
 
 
 def _peer_name(call: Call) -> str:
-    """The value of C{-name}. @raise Failed: it is missing."""
+    """
+    The value of C{-name}.
+
+    @raise Failed: it is missing.
+    """
     return str(call.required("name", "Missing the required -name flag"))
 
 
 def _wants_json(call: Call) -> bool:
-    """Whether C{-format} is json. @raise Failed: it is not a format."""
+    """
+    Whether C{-format} is json.
+
+    @raise Failed: it is not a format.
+    """
     return call.wants_json("Invalid format, valid formats are {json|pretty}")
 
 
@@ -47,16 +55,24 @@ def _request_body(call: Call, **fields: Any) -> dict[str, Any]:
 
 
 def _find(call: Call, name: str) -> dict[str, Any]:
-    """The peering with a name. @raise Failed: there is none, or the request fails."""
+    """
+    The peering with a name.
+
+    @raise Failed: there is none, or the request fails.
+    """
     client = call.client(_CONNECTING)
-    answer = client.call("GET", api_path(_PATH, name), allowed=(200, 404), lead="Error reading peering")
-    if answer.status == 200:
-        return answer.fields()
+    response = client.call("GET", api_path(_PATH, name), allowed=(200, 404), lead="Error reading peering")
+    if response.status == 200:
+        return response.fields()
     raise Failed(f"No peering with name {name} found.")
 
 
 def _services(peering: dict[str, Any], which: str) -> list[str]:
-    """The names of a peering's services. @param which: C{Imported} or C{Exported}."""
+    """
+    The names of a peering's services.
+
+    @param which: C{Imported} or C{Exported}.
+    """
     return list((peering.get("StreamStatus") or {}).get(f"{which}Services") or ())
 
 
@@ -72,12 +88,12 @@ def list_(call: Call) -> None:
     """
     json_wanted = _wants_json(call)
     client = call.client(_CONNECTING)
-    found = client.call("GET", "/v1/peerings", lead="Error listing peerings").objects()
-    found.sort(key=lambda peering: str(peering.get("Name")))
+    peerings = client.call("GET", "/v1/peerings", lead="Error listing peerings").objects()
+    peerings.sort(key=lambda peering: str(peering.get("Name")))
     if json_wanted:
-        call.print(_as_json(found))
+        call.print(_as_json(peerings))
         return
-    if not found:
+    if not peerings:
         call.print("There are no peering connections.")
         return
     rows = [
@@ -88,7 +104,7 @@ def list_(call: Call) -> None:
             str(len(_services(peering, "Exported"))),
             ",".join(f"{key}={value}" for key, value in sorted((peering.get("Meta") or {}).items())),
         )
-        for peering in found
+        for peering in peerings
     ]
     call.print(table([("Name", "State", "Imported Svcs", "Exported Svcs", "Meta"), *rows]))
 

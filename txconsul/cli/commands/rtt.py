@@ -46,11 +46,11 @@ def run(call: Call) -> int | None:
         if position is None:
             raise Failed(f"Could not find a coordinate for node {go_quoted(name)}")
         positions.append(position)
-    one, other = positions
-    if not compatible(one, other):
+    first, second = positions
+    if not compatible(first, second):
         raise Failed(f"The coordinates of {nodes[0]} and {nodes[1]} have different numbers of dimensions")
     call.print(
-        f"Estimated {nodes[0]} <-> {nodes[1]} rtt: {distance(one, other) / _MILLISECOND:.3f} ms"
+        f"Estimated {nodes[0]} <-> {nodes[1]} rtt: {distance(first, second) / _MILLISECOND:.3f} ms"
         f" (using {'WAN' if wan else 'LAN'} coordinates)"
     )
     return None
@@ -86,9 +86,9 @@ def _of_servers(client: Client, nodes: list[str]) -> tuple[Position | None, Posi
             if entry.coord is not None:
                 area[entry.node.lower(), datacenter] = entry.coord
     for area in areas.values():
-        one, other = (area.get((name.lower(), datacenter)) for name, datacenter in names)
-        if one is not None and other is not None:
-            return one, other
+        first, second = (area.get((name.lower(), datacenter)) for name, datacenter in names)
+        if first is not None and second is not None:
+            return first, second
     return None, None
 
 

@@ -177,7 +177,7 @@ def _services_of_files(call: Call) -> list[dict[str, Any]]:
     from txconsul.codec.json import to_json
     from txconsul.records.catalog.services import CheckType, ServiceDefinition
 
-    found = []
+    definitions = []
     for definition in _definitions_of_files(call):
         name = definition.name
         with failing(f"Invalid Service address for service '{name}'. Use port field instead", ValueError):
@@ -189,8 +189,8 @@ def _services_of_files(call: Call) -> list[dict[str, Any]]:
         shown = to_json(ServiceDefinition)(replace(definition, token=""))
         if definition.check == CheckType():
             del shown["Check"]
-        found.append(shown)
-    return found
+        definitions.append(shown)
+    return definitions
 
 
 @command(Flag("id", STRING, "ID of the service, instead of files."), *HTTP_FLAGS)

@@ -23,7 +23,7 @@ def tables(counts: Mapping[str, Any]) -> str:
     """
     Requests by endpoint and by client, those with the most CPU time first.
 
-    @param counts: the answer of C{/v1/txconsul/requests}.
+    @param counts: the response of C{/v1/txconsul/requests}.
     """
     rows = [row for row in counts.get("Requests") or [] if isinstance(row, dict)]
     seconds = float(counts.get("Seconds") or 1)

@@ -112,8 +112,8 @@ def follow(
     allowed = (200, 404) if plan.absent else (200,)
     while True:
         try:
-            answer = client.call("GET", plan.path, progress.question(), allowed=allowed)
-            change = progress.answered(answer.status, answer.index, answer.read())
+            response = client.call("GET", plan.path, progress.question(), allowed=allowed)
+            change = progress.answered(response.status, response.index, response.read())
         except (ApiError, BadAnswer) as error:
             seconds = progress.failed()
             failed(error, seconds)
@@ -126,16 +126,16 @@ def follow(
 def _parameters(call: Call) -> dict[str, Any]:
     """The parameters of the watch. Token and datacenter belong to the client."""
     names = ("type", "key", "prefix", "service", "filter", "tag", "state", "name")
-    found: dict[str, Any] = {name: call.flags[name] for name in names if call.flags[name]}
+    parameters: dict[str, Any] = {name: call.flags[name] for name in names if call.flags[name]}
     if call.flags["stale"]:
-        found["stale"] = True
+        parameters["stale"] = True
     passing = call.flags["passingonly"]
     if passing:
         try:
-            found["passingonly"] = parse_bool(passing)
+            parameters["passingonly"] = parse_bool(passing)
         except ValueError as error:
             raise Failed(f"Failed to parse passingonly flag: {error}") from None
-    return found
+    return parameters
 
 
 def _run_program(call: Call, change: Change, interruptions: Interruptions) -> None:

@@ -52,15 +52,15 @@ def _load_config(call: Call, lead: str) -> dict[str, Any]:
     """
     The configuration that C{-config} gives.
 
-    @param lead: how the message begins where it is not JSON.
+    @param lead: how the message starts where it is not JSON.
     @raise Failed: it is not, or cannot be read.
     """
     text = load_text(call.flags["config"], call.stdin)
     with failing(lead, Failed):
-        found = parsed_json(text)
-    if not isinstance(found, dict):
+        config = parsed_json(text)
+    if not isinstance(config, dict):
         raise Failed(f"{lead}: it is no object")
-    return found
+    return config
 
 
 @command(FORMAT, META, *HTTP_FLAGS)

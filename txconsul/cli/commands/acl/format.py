@@ -48,10 +48,10 @@ def show_all(call: Call, items: list[Item], lines: Format, title: str = "", betw
         return
     shown = []
     for item in items:
-        found = lines(item, _with_meta(call))
+        item_lines = lines(item, _with_meta(call))
         if title:
-            found = [f"{item[title]}:", *(f"   {line}" for line in found if not line.startswith(f"{title}:"))]
-        shown.append("".join(f"{line}\n" for line in found))
+            item_lines = [f"{item[title]}:", *(f"   {line}" for line in item_lines if not line.startswith(f"{title}:"))]
+        shown.append("".join(f"{line}\n" for line in item_lines))
     if shown:
         call.print(between.join(shown))
 
@@ -195,7 +195,11 @@ def auth_method_lines(item: Item, meta: bool) -> Iterator[str]:
 
 
 def show_policy(call: Call, item: Item) -> None:
-    """Show a policy with its rules. @raise Failed: as L{show}."""
+    """
+    Show a policy with its rules.
+
+    @raise Failed: as L{show}.
+    """
     if call.wants_json():
         call.print(_as_json({**item, "Datacenters": item.get("Datacenters")}))
     else:
@@ -203,7 +207,11 @@ def show_policy(call: Call, item: Item) -> None:
 
 
 def show_auth_method(call: Call, item: Item) -> None:
-    """Show an auth method with its configuration. @raise Failed: as L{show}."""
+    """
+    Show an auth method with its configuration.
+
+    @raise Failed: as L{show}.
+    """
     if call.wants_json():
         call.print(_as_json(item))
         return

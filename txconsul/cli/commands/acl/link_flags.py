@@ -38,7 +38,7 @@ def template_flags(prefix: str = "", effect: str = "") -> tuple[Flag, Flag]:
     """
     The two flags that name templated policies.
 
-    @param prefix: how their names begin.
+    @param prefix: how their names start.
     @param effect: what becomes of the policies, for the end of the help text.
     """
     return (
@@ -82,8 +82,8 @@ def links(client: Client, resource: Resource, names: Iterable[str], ids: Iterabl
     @raise Failed: no object has an id.
     """
     lead = f"Error resolving {resource.name} ID"
-    found = [{"Name": name} for name in names if name]
-    return [*found, *[{"ID": resource.full_id(client, id, f"{lead} {id}")} for id in ids if id]]
+    result = [{"Name": name} for name in names if name]
+    return [*result, *[{"ID": resource.full_id(client, id, f"{lead} {id}")} for id in ids if id]]
 
 
 def merge(old: Sequence[Item] | None, new: Iterable[Item], *keys: str) -> list[Item]:
@@ -107,38 +107,50 @@ def merge_services(old: Sequence[Item] | None, new: Sequence[Item]) -> list[Item
 
 
 def service_identities(given: Iterable[str]) -> list[Item]:
-    """The values of C{-service-identity}. @raise Failed: one is malformed."""
-    found: list[Item] = []
+    """
+    The values of C{-service-identity}.
+
+    @raise Failed: one is malformed.
+    """
+    identities: list[Item] = []
     for text in filter(None, given):
         name, *datacenters = text.split(":")
         if len(datacenters) > 1:
             raise Failed(f"Malformed -service-identity argument: {go_quoted(text)}")
-        found.append({"ServiceName": name, **({"Datacenters": datacenters[0].split(",")} if datacenters else {})})
-    return found
+        identities.append({"ServiceName": name, **({"Datacenters": datacenters[0].split(",")} if datacenters else {})})
+    return identities
 
 
 def node_identities(given: Iterable[str]) -> list[Item]:
-    """The values of C{-node-identity}. @raise Failed: one is malformed."""
-    found = []
+    """
+    The values of C{-node-identity}.
+
+    @raise Failed: one is malformed.
+    """
+    identities = []
     for text in filter(None, given):
         name, *datacenter = text.split(":")
         if len(datacenter) != 1:
             raise Failed(f"Malformed -node-identity argument: {go_quoted(text)}")
-        found.append({"NodeName": name, "Datacenter": datacenter[0]})
-    return found
+        identities.append({"NodeName": name, "Datacenter": datacenter[0]})
+    return identities
 
 
 def templated_policies(call: Call, prefix: str = "") -> list[Item]:
-    """The values of L{template_flags}. @raise Failed: one is malformed, or the file is."""
-    found: list[Item] = []
+    """
+    The values of L{template_flags}.
+
+    @raise Failed: one is malformed, or the file is.
+    """
+    policies: list[Item] = []
     name, file = call.flags[f"{prefix}templated-policy"], call.flags[f"{prefix}templated-policy-file"]
     if file and call.flags["var"] and not name:
         raise Failed("-var has no effect on a templated policy from a file: set the variables in the file")
     if name:
-        found.append({"TemplateName": name, "TemplateVariables": _variables(call.flags["var"])})
+        policies.append({"TemplateName": name, "TemplateVariables": _variables(call.flags["var"])})
     if file:
-        found += _templates_in_file(file)
-    return found
+        policies += _templates_in_file(file)
+    return policies
 
 
 def _variables(given: Iterable[str]) -> dict[str, str] | None:
@@ -162,13 +174,13 @@ def _templates_in_file(name: str) -> list[Item]:
         raise Failed(f"Failed to read file: {file_error(error, name)}") from None
     except HCLError as error:
         raise Failed(f"{name}: {error}") from None
-    found = []
+    templates = []
     for block in _as_list(whole.get("TemplatedPolicy")):
         for template, bodies in block.items():
             for body in _as_list(bodies):
                 variables = {key: value for key, value in body.items() if key.lower() == "name"}
-                found.append({"TemplateName": template, "TemplateVariables": variables})
-    return found
+                templates.append({"TemplateName": template, "TemplateVariables": variables})
+    return templates
 
 
 def _as_list(value: Any) -> list[Any]:

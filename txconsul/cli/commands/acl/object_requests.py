@@ -1,7 +1,7 @@
 """
 The kinds of ACL objects, one row each, and the requests that they have in common.
 
-An id may be shortened, as long as only one id begins like that.
+An id may be shortened, as long as only one id starts like that.
 """
 
 from __future__ import annotations
@@ -22,18 +22,22 @@ _UUID_CHARACTERS = 36
 
 def ask(client: Client, method: str, path: str, lead: str, body: Any = None, **params: str) -> Any:
     """
-    Make a request, and return the agent's answer as JSON.
+    Make a request, and return the agent's response as JSON.
 
-    @param lead: how the error message begins.
+    @param lead: how the error message starts.
     @raise Failed: the agent refuses the request.
     """
     return client.call(method, path, params, body=body, lead=lead).json()
 
 
 def ask_optional(client: Client, path: str, lead: str) -> Item | None:
-    """An object, or None if it does not exist. @raise Failed: as L{ask}."""
-    answer = client.call("GET", path, allowed=(200, 404), lead=lead)
-    return None if answer.status == 404 else answer.fields()
+    """
+    An object, or None if it does not exist.
+
+    @raise Failed: as L{ask}.
+    """
+    response = client.call("GET", path, allowed=(200, 404), lead=lead)
+    return None if response.status == 404 else response.fields()
 
 
 class Resource(NamedTuple):
@@ -44,7 +48,7 @@ class Resource(NamedTuple):
     @ivar plural: the end of the path that lists all.
     @ivar id_name: what messages call its id.
     @ivar id_field: the field that has its id.
-    @ivar unknown_id: the message for a shortened id that none begins with.
+    @ivar unknown_id: the message for a shortened id that none starts with.
     @ivar aliases: names that stand for the ids of built-in objects.
     """
 
@@ -68,7 +72,7 @@ class Resource(NamedTuple):
         """
         The whole id for one that may be shortened.
 
-        @raise Failed: no id begins like that, or several do.
+        @raise Failed: no id starts like that, or several do.
         """
         lead = lead or f"Error determining {self.name} ID"
         if id in self.aliases:
@@ -84,14 +88,22 @@ class Resource(NamedTuple):
         return ids[0]
 
     def read(self, client: Client, id: str, lead: str = "") -> Item:
-        """One object. @raise Failed: there is none."""
-        found = ask_optional(client, api_path(self.path, id), lead or f"Error reading {self.name} {go_quoted(id)}")
-        if found is None:
+        """
+        One object.
+
+        @raise Failed: there is none.
+        """
+        item = ask_optional(client, api_path(self.path, id), lead or f"Error reading {self.name} {go_quoted(id)}")
+        if item is None:
             raise Failed(f"{self.name.capitalize()} not found with {self.id_name} {go_quoted(id)}")
-        return found
+        return item
 
     def read_for_update(self, client: Client, id: str) -> Item:
-        """One object that is to be changed. @raise Failed: there is none."""
+        """
+        One object that is to be changed.
+
+        @raise Failed: there is none.
+        """
         return self.read(client, id, f"Error when retrieving current {self.name}")
 
     def create(self, client: Client, fields: Item) -> Item:
@@ -128,7 +140,11 @@ BINDING_RULE = Resource("binding rule", "binding-rules", unknown_id="no such rul
 
 
 def id_or_name(call: Call, missing: str = "Must specify either the -id or -name parameters") -> tuple[str, str]:
-    """The values of C{-id} and C{-name}. @raise Failed: neither is given; the message is C{missing}."""
+    """
+    The values of C{-id} and C{-name}.
+
+    @raise Failed: neither is given; the message is C{missing}.
+    """
     id, name = call.flags["id"], call.flags["name"]
     if not id and not name:
         raise Failed(missing)

@@ -42,15 +42,19 @@ def _load_rules(call: Call) -> str:
 
 
 def _full_id(client: Client, id: str, name: str) -> str:
-    """The ID of the policy with an ID or a name. @raise Failed: there is none, or several."""
+    """
+    The ID of the policy with an ID or a name.
+
+    @raise Failed: there is none, or several.
+    """
     if id:
         return POLICY.full_id(client, id)
     lead = "Error determining policy ID"
     path = api_path("/v1/acl/policy/name", name)
-    found = ask_optional(client, path, f"{lead}: Failed to find policy with name {name}")
-    if found is None:
+    policy = ask_optional(client, path, f"{lead}: Failed to find policy with name {name}")
+    if policy is None:
         raise Failed(f"{lead}: No such policy with name: {name}")
-    return str(found["ID"])
+    return str(policy["ID"])
 
 
 @command(FORMAT, META, *HTTP_FLAGS)
@@ -76,13 +80,13 @@ def read(call: Call) -> None:
     client = call.client()
     if id:
         id = POLICY.full_id(client, id)
-        found = ask(client, "GET", api_path(POLICY.path, id), f"Error reading policy {go_quoted(f'id:{id}')}")
+        policy = ask(client, "GET", api_path(POLICY.path, id), f"Error reading policy {go_quoted(f'id:{id}')}")
     else:
         lead = f"Error reading policy {go_quoted(f'name:{name}')}"
-        found = ask_optional(client, api_path("/v1/acl/policy/name", name), lead)
-    if found is None:
+        policy = ask_optional(client, api_path("/v1/acl/policy/name", name), lead)
+    if policy is None:
         raise Failed(f"Error policy not found: {name}")
-    show_policy(call, found)
+    show_policy(call, policy)
 
 
 @command(*_FIELD_FLAGS)

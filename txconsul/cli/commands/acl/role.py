@@ -54,13 +54,13 @@ def read(call: Call) -> None:
     id, name = id_or_name(call)
     client = call.client()
     if id:
-        found = ROLE.read(client, ROLE.full_id(client, id))
+        role = ROLE.read(client, ROLE.full_id(client, id))
     else:
         named = _by_name(client, name, f"Error reading role {go_quoted(name)}")
         if named is None:
             raise Failed(f"Role not found with name {go_quoted(name)}")
-        found = named
-    show(call, found, role_lines)
+        role = named
+    show(call, role, role_lines)
 
 
 @command(
@@ -156,8 +156,8 @@ def delete(call: Call) -> None:
     if id:
         id = ROLE.full_id(client, id)
     else:
-        found = _by_name(client, name, "Error determining role ID")
-        if found is None:
+        role = _by_name(client, name, "Error determining role ID")
+        if role is None:
             raise Failed(f"Error determining role ID: No such role with name {name}")
-        id = found["ID"]
+        id = role["ID"]
     ROLE.delete(call, client, id)

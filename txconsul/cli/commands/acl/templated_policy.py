@@ -70,9 +70,9 @@ def preview(call: Call) -> None:
     """
     if not call.flags["templated-policy"] and not call.flags["templated-policy-file"]:
         raise Failed("Cannot preview a templated policy without specifying -name or -file")
-    found = templated_policies(call)
-    if len(found) != 1:
+    policies = templated_policies(call)
+    if len(policies) != 1:
         raise Failed("Can only preview a single templated policy at a time.")
-    path = api_path("/v1/acl/templated-policy/preview", found[0]["TemplateName"])
-    variables = found[0]["TemplateVariables"] or {}
+    path = api_path("/v1/acl/templated-policy/preview", policies[0]["TemplateName"])
+    variables = policies[0]["TemplateVariables"] or {}
     show_policy(call, ask(call.client(), "POST", path, "Failed to generate the templated policy preview", variables))

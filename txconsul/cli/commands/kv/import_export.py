@@ -62,9 +62,9 @@ def run(call: Call) -> None:
         raise Failed("Error! Empty DATA argument")
     with _text(call, call.rest[0]) as text:
         keys = _Writer(call)
-        begin = text.tell()
+        start = text.tell()
         deque(_entries(call, text), maxlen=0)  # a first pass, so that nothing is written of a malformed text
-        text.seek(begin)
+        text.seek(start)
         for entry in _entries(call, text):
             keys.add(entry)
         keys.finish()
@@ -99,13 +99,17 @@ class _Writer:
         self._size = 0
 
     def add(self, entry: Imported) -> None:
-        """Write a key with the next transaction. @raise Failed: this key or one before it cannot be written."""
+        """
+        Write a key with the next transaction.
+
+        @raise Failed: this key or one before it cannot be written.
+        """
         try:
             value = decode_base64(entry.value)
         except BadBase64 as error:
             self.finish()
             raise Failed(f"Error base 64 decoding value for key {entry.key}: {error}") from None
-        key = _joined(self._call.flags["prefix"], entry.key)
+        key = _join_key(self._call.flags["prefix"], entry.key)
         operation = kv_requests.set_operation(key, value, entry.flags)
         # older releases and Consul accept a key that cannot be printed in a transaction, but in no other request
         alone = bool(entry.namespace) or not key.isprintable() or len(operation) > _TRANSACTION_BYTES_MAX
@@ -118,7 +122,11 @@ class _Writer:
             self.finish()
 
     def finish(self) -> None:
-        """Write the waiting keys. @raise Failed: a key cannot be written; those before it are."""
+        """
+        Write the waiting keys.
+
+        @raise Failed: a key cannot be written; those before it are.
+        """
         waiting, operations = self._waiting, self._operations
         self._waiting, self._operations, self._size = [], [], 0
         if len(waiting) > 1 and self._write_together(operations):
@@ -143,12 +151,12 @@ class _Writer:
         return True
 
 
-def _joined(prefix: str, key: str) -> str:
+def _join_key(prefix: str, key: str) -> str:
     """
     Join prefix and key as a path without empty and dot segments, as Consul does. Without a prefix the key does not
     change, so that an import writes the same keys that were exported. Consul's command would clean it too.
 
-    >>> _joined("copy/", "shop//open/"), _joined("", "shop//open")
+    >>> _join_key("copy/", "shop//open/"), _join_key("", "shop//open")
     ('copy/shop/open/', 'shop//open')
     """
     if not prefix:

@@ -57,14 +57,14 @@ def get(call: Call) -> None:
         elif recurse:
             between = b"\n" if call.flags["detailed"] else b""
             entries = enumerate(kv_requests.listing(client, key, stale))
-            call.print_lines((between if place else b"") + _shown(entry, call) for place, entry in entries)
+            call.print_lines((between if place else b"") + _format_entry(entry, call) for place, entry in entries)
         elif entry := kv_requests.fetch(client, key, stale):
-            call.print(_shown(entry, call))
+            call.print(_format_entry(entry, call))
         else:
             raise Failed(f"Error! No key exists at: {key}")
 
 
-def _shown(entry: Entry, call: Call) -> bytes:
+def _format_entry(entry: Entry, call: Call) -> bytes:
     value = b64encode(entry.value) if call.flags["base64"] else entry.value
     only_name = call.flags["keys"]
     if call.flags["detailed"]:
@@ -260,19 +260,19 @@ def _json_lines(entries: Iterable[Entry]) -> Iterator[str]:
     for entry in entries:
         yield previous + "," if previous else "["
         fields: dict[str, str] = {
-            "key": _quoted(entry.key),
+            "key": _quote(entry.key),
             "flags": str(entry.flags),
             "value": f'"{b64encode(entry.value).decode("ascii")}"',
         }
         if entry.namespace:
-            fields["namespace"] = _quoted(entry.namespace)
+            fields["namespace"] = _quote(entry.namespace)
         if entry.partition:
-            fields["partition"] = _quoted(entry.partition)
+            fields["partition"] = _quote(entry.partition)
         body = ",\n".join(f'\t\t"{name}": {value}' for name, value in fields.items())
         previous = f"\t{{\n{body}\n\t}}"
     yield f"{previous}\n]" if previous else "[]"
 
 
-def _quoted(text: str) -> str:
+def _quote(text: str) -> str:
     quoted: str = _encode(text)
     return quoted.translate(_ESCAPED) if _search_special(quoted) else quoted

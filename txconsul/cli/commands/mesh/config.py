@@ -124,7 +124,7 @@ def delete(call: Call) -> None:
 
           $ txconsul config delete -cas -modify-index=118 -filename=web.hcl
     """
-    kind, name = _named(call)
+    kind, name = _kind_and_name(call)
     client = call.client(_CONNECTING)
     compares = call.flags["cas"]
     params = {"cas": str(call.flags["modify-index"])} if compares else {}
@@ -136,7 +136,7 @@ def delete(call: Call) -> None:
     call.print(f"Config entry deleted: {kind}/{name}")
 
 
-def _named(call: Call) -> tuple[str, str]:
+def _kind_and_name(call: Call) -> tuple[str, str]:
     """Kind and name of the entry that the flags of L{delete} name."""
     flags = call.flags
     kind, name, file = flags["kind"], flags["name"], flags["filename"]

@@ -32,7 +32,7 @@ def load_entry(name: str, stdin: BinaryIO, warn: Callable[[str], object] | None 
     if not text.strip():
         raise Failed(f"Failed to decode config entry input: {'it' if name == '-' else name} is empty")
     try:
-        return entry_from(_parsed(text, name, warn))
+        return entry_from(_parse(text, name, warn))
     except (BadValue, Failed, HCLError) as error:
         place = "" if name == "-" else f"{name}: "
         lines = _lines(text, str(error)) if isinstance(error, BadValue) else ""
@@ -42,11 +42,11 @@ def load_entry(name: str, stdin: BinaryIO, warn: Callable[[str], object] | None 
 def _lines(text: str, message: str) -> str:
     """The lines of the keys that an error message names."""
     keys = re.findall(r"""(?:key "|error decoding '|parse '|\* ')([^'"]+)""", message)
-    found = sorted({KeyLines(text).line(key) for key in keys[:KEYS_MAX]} - {0})
-    return f"line {', '.join(map(str, found))}: " if found else ""
+    numbers = sorted({KeyLines(text).line(key) for key in keys[:KEYS_MAX]} - {0})
+    return f"line {', '.join(map(str, numbers))}: " if numbers else ""
 
 
-def _parsed(text: str, name: str, warn: Callable[[str], object] | None) -> Any:
+def _parse(text: str, name: str, warn: Callable[[str], object] | None) -> Any:
     """JSON is not parsed as HCL, since the two differ in details."""
     is_json = text.lstrip().startswith("{") or (name.lower().endswith(".json") and text.strip())
     return parsed_json(text, warn) if is_json else parse(text, warn=warn)

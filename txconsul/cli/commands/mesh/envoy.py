@@ -109,26 +109,26 @@ def run(call: Call) -> int:
 
 def _texts(value: Any) -> list[str]:
     """The texts of a setting that may have one or several."""
-    return [str(one) for one in (value if isinstance(value, list) else [value]) if one]
+    return [str(item) for item in (value if isinstance(value, list) else [value]) if item]
 
 
 def _metric_places(call: Call, config: Mapping[str, Any], kind: str) -> dict[str, SocketAddress]:
     """The addresses for metrics and readiness, by their settings in the registration. Flags replace one of them."""
-    found = {}
+    receivers = {}
     for name in filter(config.get, (*PAGES, *SINKS)):
         try:
-            found[name] = _place(name, _expanded(call, str(config[name])))
+            receivers[name] = _place(name, _expand_address(call, str(config[name])))
         except Failed as error:  # one value in proxy-defaults must not keep all proxies from starting
             call.print_error(f"Warning: {error}. The setting is ignored")
     ready = gateway_address(call, "address") if kind == GATEWAYS["ingress"] else None
     if call.flags["envoy-ready-bind-address"]:
         ready = call.flags["envoy-ready-bind-address"], call.flags["envoy-ready-bind-port"]
     if ready is not None:
-        found[READY] = _resolved(READY, ready[0] or THIS_HOST, ready[1])
-    return found
+        receivers[READY] = _resolve(READY, ready[0] or THIS_HOST, ready[1])
+    return receivers
 
 
-def _expanded(call: Call, address: str) -> str:
+def _expand_address(call: Call, address: str) -> str:
     """The address of a metrics receiver, which may be a variable of the environment, or have HOST_IP as its host."""
     if address.startswith("$") and not address.startswith("${"):
         address = call.environment.get(address[1:], "")
@@ -142,12 +142,12 @@ def _authority(call: Call) -> str:
         return ""
     try:
         with open(path, encoding="utf-8") as file:
-            found = file.read()
+            pem = file.read()
     except (OSError, UnicodeDecodeError) as error:
         raise Failed(f"-grpc-ca-file {path}: {system_error(error) if isinstance(error, OSError) else error}") from None
-    if "-----BEGIN CERTIFICATE-----" not in found:
+    if "-----BEGIN CERTIFICATE-----" not in pem:
         raise Failed(f"-grpc-ca-file {path}: there is no certificate in this file")
-    return found
+    return pem
 
 
 def _agent_place(call: Call, client: Client, *, with_tls: bool) -> SocketAddress:
@@ -160,16 +160,20 @@ def _agent_place(call: Call, client: Client, *, with_tls: bool) -> SocketAddress
     port = _port(client, "TLS" if with_tls else "Plaintext")
     settings = call.settings()
     host = "" if settings.unix else split_address(settings.address, port)[0]
-    return _resolved("-http-addr", host or "localhost", port)
+    return _resolve("-http-addr", host or "localhost", port)
 
 
 def _port(client: Client, kind: str) -> int:
-    """The agent's gRPC port, or the default one if the token may not read it. @param kind: Plaintext or TLS."""
+    """
+    The agent's gRPC port, or the default one if the token may not read it.
+
+    @param kind: Plaintext or TLS.
+    """
     lead = "Error asking the agent where it listens for Envoys"
-    answer = client.call("GET", "/v1/agent/self", allowed=(200, 403), lead=lead)
-    if answer.status == 403:
+    response = client.call("GET", "/v1/agent/self", allowed=(200, 403), lead=lead)
+    if response.status == 403:
         return _DEFAULT_PORTS[kind]
-    ports = (answer.fields().get("xDS") or {}).get("Ports") or {}
+    ports = (response.fields().get("xDS") or {}).get("Ports") or {}
     port = int(ports.get(kind, -1))
     if port > 0:
         return port
@@ -181,14 +185,18 @@ def _port(client: Client, kind: str) -> int:
 
 
 def _place(what: str, address: str) -> SocketAddress:
-    """An address from a flag. @raise Failed: it is invalid, or cannot be resolved."""
+    """
+    An address from a flag.
+
+    @raise Failed: it is invalid, or cannot be resolved.
+    """
     if address.startswith("unix://"):
         return SocketAddress(address.removeprefix("unix://"))
     with failing(what, ValueError):
-        return _resolved(what, *split_address(address))
+        return _resolve(what, *split_address(address))
 
 
-def _resolved(what: str, host: str, port: int) -> SocketAddress:
+def _resolve(what: str, host: str, port: int) -> SocketAddress:
     """Look up the IP address, since Envoy needs one."""
     if not 0 <= port <= PORT_MAX:
         raise Failed(f"{what}: there is no port {port}")

@@ -84,11 +84,15 @@ def gateway_address(call: Call, flag: str) -> tuple[str, int] | None:
 
 
 def _register(call: Call, kind: str, id: str) -> str:
-    """Register a gateway, with a check that something listens at its address. @return: its ID, by default its name."""
+    """
+    Register a gateway, with a check that something listens at its address.
+
+    @return: its ID, by default its name.
+    """
     name = call.flags["service"] or kind
     id = id or name
     given = {what: gateway_address(call, flag) for what, flag in (("lan", "address"), ("wan", "wan-address"))}
-    places = {what: _place(*found) for what, found in given.items() if found is not None and found[0]}
+    places = {what: _place(*value) for what, value in given.items() if value is not None and value[0]}
     host, port = given["lan"] or ("", _PORT)
     check = {
         "Name": f"{kind} listening",

@@ -24,11 +24,11 @@ def _read(client: Client, lead: str, *words: str) -> dict[str, Any] | None:
     """
     The intention with an ID, or for exactly this source and destination; None where there is none.
 
-    @param lead: how the error message begins.
+    @param lead: how the error message starts.
     """
     path, params = _path_of(words)
-    answer = client.call("GET", path, params, allowed=(200, 404), lead=lead)
-    return answer.fields() if answer.status == 200 else None
+    response = client.call("GET", path, params, allowed=(200, 404), lead=lead)
+    return response.fields() if response.status == 200 else None
 
 
 def _path_of(words: Sequence[str]) -> tuple[str, dict[str, str]]:
@@ -56,7 +56,11 @@ def _find(client: Client, words: list[str]) -> dict[str, Any]:
 
 
 def _service(intention: dict[str, Any], side: str) -> str:
-    """The name of one side's service. @param side: C{Source} or C{Destination}."""
+    """
+    The name of one side's service.
+
+    @param side: C{Source} or C{Destination}.
+    """
     namespace = intention.get(f"{side}NS") or "default"
     name = str(intention.get(f"{side}Name") or "")
     return name if namespace == "default" else f"{namespace}/{name}"
@@ -80,11 +84,11 @@ def list_(call: Call) -> int:
       Lists all intentions by their precedence, the highest first. Exit status 2
       means that there are none.
     """
-    found = call.client().call("GET", _PATH, lead="Failed to retrieve the intentions list").objects()
-    if not found:
+    intentions = call.client().call("GET", _PATH, lead="Failed to retrieve the intentions list").objects()
+    if not intentions:
         call.print_error("There are no intentions.")
         return 2
-    rows = [[str(intention.get(column, "")) for column in _COLUMNS] for intention in found]
+    rows = [[str(intention.get(column, "")) for column in _COLUMNS] for intention in intentions]
     call.print(table([["ID", "Source", "Action", "Destination", "Precedence"], *rows]))
     return 0
 
@@ -155,7 +159,7 @@ def create(call: Call) -> None:
     intentions = _read_files(call.rest) if call.flags["file"] else [_from_arguments(call)]
     client = call.client()
     for intention in intentions:
-        if call.flags["replace"] and _replaced(client, intention):
+        if call.flags["replace"] and _replace_existing(client, intention):
             continue
         client.call("POST", _PATH, body=intention, lead=f"Error creating intention {go_quoted(_summary(intention))}")
         call.print(f"Created: {_summary(intention)}")
@@ -177,7 +181,7 @@ def _from_arguments(call: Call) -> dict[str, Any]:
 
 
 def _read_files(names: list[str]) -> list[dict[str, Any]]:
-    found = []
+    intentions = []
     for name in names:
         try:
             intention = parsed_json(read_text(name))
@@ -192,12 +196,16 @@ def _read_files(names: list[str]) -> list[dict[str, Any]]:
                 f"Error: cannot create L7 intention from file {go_quoted(name)} using this CLI;"
                 " use 'consul config write' instead"
             )
-        found.append(intention)
-    return found
+        intentions.append(intention)
+    return intentions
 
 
-def _replaced(client: Client, intention: dict[str, Any]) -> bool:
-    """Replace the intention for the same services. @return: whether there was one."""
+def _replace_existing(client: Client, intention: dict[str, Any]) -> bool:
+    """
+    Replace the intention for the same services.
+
+    @return: whether there was one.
+    """
     source, destination = _service(intention, "Source"), _service(intention, "Destination")
     which = f"with source {go_quoted(source)} and destination {go_quoted(destination)}"
     old = _read(client, f"Error looking up intention for replacement {which}", source, destination)
@@ -241,8 +249,8 @@ def check(call: Call) -> int:
     source, destination = call.rest
     pair = {"source": source, "destination": destination, "source-type": "consul"}
     try:
-        answer = call.client().call("GET", f"{_PATH}/check", pair, lead="Error checking the connection")
-        allowed = answer.fields().get("Allowed")
+        response = call.client().call("GET", f"{_PATH}/check", pair, lead="Error checking the connection")
+        allowed = response.fields().get("Allowed")
     except Failed as error:
         call.print_error(str(error))
         return 2
@@ -271,6 +279,6 @@ def match(call: Call) -> None:
         raise Failed("Error: only one of -source or -destination may be specified")
     name, by = call.rest[0], "source" if call.flags["source"] else "destination"
     params = {"by": by, "name": name}
-    answer = call.client().call("GET", f"{_PATH}/match", params, lead="Error matching the connection")
-    for intention in answer.fields().get(name) or ():
+    response = call.client().call("GET", f"{_PATH}/match", params, lead="Error matching the connection")
+    for intention in response.fields().get(name) or ():
         call.print(_summary(intention))

@@ -67,7 +67,11 @@ def run(call: Call) -> int:
 
 
 def _settings_of_flags(call: Call) -> Settings:
-    """The proxy's settings from the flags. @raise InvalidRequest: they are incomplete."""
+    """
+    The proxy's settings from the flags.
+
+    @raise InvalidRequest: they are incomplete.
+    """
     from txconsul.proxy.settings import Settings, read_upstream
 
     if not call.flags["service"]:

@@ -17,7 +17,11 @@ SIDECAR_FLAGS = (
 
 
 def proxy_id(call: Call) -> str:
-    """The proxy's service ID; empty where the flags name none. @raise Failed: it cannot be found."""
+    """
+    The proxy's service ID; empty where the flags name none.
+
+    @raise Failed: it cannot be found.
+    """
     id: str = call.flags["proxy-id"] or call.environment.get("CONNECT_PROXY_ID", "")
     service = call.flags["sidecar-for"] or call.environment.get("CONNECT_SIDECAR_FOR", "")
     if id or not service:
@@ -31,9 +35,13 @@ def proxy_id(call: Call) -> str:
 
 
 def only_registration(call: Call, is_wanted: Callable[[dict[str, Any]], bool], what: str) -> str:
-    """The ID of the agent's only service of this description. @raise Failed: there is none, or several."""
-    answer = call.client().call("GET", "/v1/agent/services", lead=f"Failed looking for a {what}")
-    found = [id for id, registration in answer.fields().items() if is_wanted(registration)]
+    """
+    The ID of the agent's only service of this description.
+
+    @raise Failed: there is none, or several.
+    """
+    response = call.client().call("GET", "/v1/agent/services", lead=f"Failed looking for a {what}")
+    found = [id for id, registration in response.fields().items() if is_wanted(registration)]
     if not found:
         raise Failed(f"No {what}")
     if len(found) > 1:

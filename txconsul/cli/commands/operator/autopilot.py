@@ -92,8 +92,8 @@ def set_config(call: Call) -> int:
         if value is not None:
             config[name] = format_duration(value) if flag in _DURATIONS else value
     params = {"cas": str(config.get("ModifyIndex", 0))}
-    answer = client.call("PUT", _PATH, params, body=config, lead="Error setting Autopilot configuration")
-    if answer.read().strip() == b"true":
+    response = client.call("PUT", _PATH, params, body=config, lead="Error setting Autopilot configuration")
+    if response.read().strip() == b"true":
         call.print("Configuration updated!")
         return 0
     call.print("Configuration could not be atomically updated, please try again")

@@ -60,7 +60,7 @@ def _names(reports: list[dict[str, Any]]) -> str:
 
 
 def _paragraph(lead: str, text: str) -> str:
-    """A text in lines, as wide as a terminal. Addresses and commands are not broken."""
+    """A string in lines, as wide as a terminal. Addresses and commands are not broken."""
     indent = " " * len(lead)
     return fill(
         text, _WIDTH, initial_indent=lead, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False

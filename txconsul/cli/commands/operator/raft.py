@@ -24,7 +24,7 @@ def peers_table(configuration: Mapping[str, Any]) -> str:
     """
     The servers, and how far each is behind the leader.
 
-    @param configuration: the answer of C{/v1/operator/raft/configuration}.
+    @param configuration: the response of C{/v1/operator/raft/configuration}.
     """
     servers = configuration.get("Servers")
     servers = [server for server in servers if isinstance(server, dict)] if isinstance(servers, list) else []
@@ -59,8 +59,8 @@ def list_peers(call: Call) -> None:
     """
     client = call.client("Error initializing client: ")
     lead = "Error getting peers: Failed to retrieve raft configuration"
-    found = client.call("GET", "/v1/operator/raft/configuration", call.stale, lead=lead).fields()
-    call.print(peers_table(found))
+    configuration = client.call("GET", "/v1/operator/raft/configuration", call.stale, lead=lead).fields()
+    call.print(peers_table(configuration))
 
 
 @command(
@@ -102,10 +102,10 @@ def transfer_leader(call: Call) -> None:
     client = call.client("Error initializing client: ")
     id = call.flags["id"]
     try:
-        answer = client.call("POST", "/v1/operator/raft/transfer-leader", {"id": id} if id else {}).fields()
+        response = client.call("POST", "/v1/operator/raft/transfer-leader", {"id": id} if id else {}).fields()
     except ApiError as error:
         raise Failed(f"{_FAILED} {error}") from None
-    if not answer.get("Success"):
+    if not response.get("Success"):
         raise Failed(_FAILED)
     call.print("Success")
 
@@ -173,7 +173,11 @@ def recover(call: Call) -> None:
 
 
 def _show_data(call: Call, directory: DataDirectory, node_id: str) -> Configuration:
-    """Show how new the data is, and the servers of the Raft configuration. @return: that configuration."""
+    """
+    Show how new the data is, and the servers of the Raft configuration.
+
+    @return: that configuration.
+    """
     from txconsul.consensus.startup import last_known
     from txconsul.records.operator.snapshot import SnapshotMeta
     from txconsul.records.raft.log import Suffrage

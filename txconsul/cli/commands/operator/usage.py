@@ -35,28 +35,28 @@ def instances(call: Call) -> None:
     if billable and connect:
         raise Failed("Cannot specify both -billable and -connect flags")
     client = call.client()
-    answer = client.call(
+    response = client.call(
         "GET", "/v1/operator/usage", {"global": ""} if everywhere else {}, lead="Error fetching usage information"
     ).fields()
-    usage: _Usage = dict(sorted((answer.get("Usage") or {}).items()))
+    usage: _Usage = dict(sorted((response.get("Usage") or {}).items()))
     if not connect:
         call.print(f"Billable Service Instances Total: {_total(usage, 'BillableServiceInstances')}")
         for name, counts in usage.items():
             call.print(f"{name} Billable Service Instances: {counts.get('BillableServiceInstances', 0)}")
         call.print("\nBillable Services")
-        call.print(_aligned(_billable(usage, everywhere)) + b"\n")
+        call.print(_align_lines(_billable(usage, everywhere)) + b"\n")
         call.print("\nNodes")
-        call.print(_aligned(_nodes(usage)) + b"\n\n")
+        call.print(_align_lines(_nodes(usage)) + b"\n\n")
     if not billable:
         call.print("Connect Services")
-        call.print(_aligned(_connect(usage, everywhere)))
+        call.print(_align_lines(_connect(usage, everywhere)))
 
 
 def _total(usage: _Usage, name: str) -> int:
     return sum(counts.get(name, 0) for counts in usage.values())
 
 
-def _aligned(lines: list[str]) -> bytes:
+def _align_lines(lines: list[str]) -> bytes:
     return align("\n".join(lines).encode()).strip()
 
 

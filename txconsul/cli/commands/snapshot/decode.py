@@ -96,9 +96,9 @@ def _with_address(record: type[Record]) -> Callable[[Any], Any]:
     read, show = from_wire(record), json.to_json(record)
 
     def shown(value: Any) -> Any:
-        found: Any = read(value)
-        address = ip_address(found.ip) if found.ip and len(found.ip) in (4, 16) else None
-        return {**show(found), "IP": str(getattr(address, "ipv4_mapped", None) or address or "")}
+        record: Any = read(value)
+        address = ip_address(record.ip) if record.ip and len(record.ip) in (4, 16) else None
+        return {**show(record), "IP": str(getattr(address, "ipv4_mapped", None) or address or "")}
 
     return shown
 

@@ -25,7 +25,11 @@ _PIECE_BYTES = 1 << 20
 
 
 def named_file(call: Call) -> str:
-    """The command's only argument, a file name. @raise Failed: there is none, or more."""
+    """
+    The command's only argument, a file name.
+
+    @raise Failed: there is none, or more.
+    """
     if not call.rest:
         raise Failed("Missing FILE argument")
     if len(call.rest) > 1:
@@ -84,9 +88,9 @@ def _read(file: BinaryIO, spool: BinaryIO, lead: str) -> SnapshotMeta:
     """Copy an archive's state into C{spool}, and rewind that."""
     from txconsul.storage.snapshot_archive import open_archive
 
-    begin = file.read(len(_GZIP_MAGIC))
-    if begin != _GZIP_MAGIC:
-        reason = "gzip: invalid header" if len(begin) == len(_GZIP_MAGIC) else "unexpected EOF" if begin else "EOF"
+    magic = file.read(len(_GZIP_MAGIC))
+    if magic != _GZIP_MAGIC:
+        reason = "gzip: invalid header" if len(magic) == len(_GZIP_MAGIC) else "unexpected EOF" if magic else "EOF"
         raise Failed(f"{lead}failed to decompress snapshot: {reason}")
     file.seek(0)
     try:

@@ -100,21 +100,21 @@ def survey(read: Callable[[int], bytes], groups: KeyGrouping | None) -> Survey:
     @param groups: None to count no keys.
     @raise BadMessage: the file is malformed or cut off.
     """
-    found = Survey()
+    statistics = Survey()
     reader = StateReader(read)
     reader.value("the header")
     while (number := reader.type_byte()) is not None:
         name = type_name(number)
         value = reader.value(f"msg type {name}")
-        size = reader.offset - found.size
-        found.size = reader.offset
-        _add(found.types, name, size)
+        size = reader.offset - statistics.size
+        statistics.size = reader.offset
+        _add(statistics.types, name, size)
         if groups is not None and number == Command.KVS and isinstance(value, dict):
             key = value.get(b"Key")
             if isinstance(key, bytes) and key.startswith(groups.prefix):
                 beginning = b"/".join(key.split(b"/")[: groups.depth])
-                _add(found.keys, beginning.decode("utf-8", "surrogateescape"), size)
-    return found
+                _add(statistics.keys, beginning.decode("utf-8", "surrogateescape"), size)
+    return statistics
 
 
 def type_name(number: int) -> str:
@@ -152,7 +152,12 @@ class StateReader:
         return byte[0] if byte else None
 
     def value(self, what: str) -> Any:
-        """The next value. @param what: for the error message. @raise BadMessage: it is malformed or cut off."""
+        """
+        The next value.
+
+        @param what: for the error message.
+        @raise BadMessage: it is malformed or cut off.
+        """
         try:
             return self._unpacker.unpack()
         except msgpack.OutOfData:
@@ -195,18 +200,18 @@ def run(call: Call) -> None:
         raise Failed("-kvdepth must not be negative")
     groups = KeyGrouping(depth, to_bytes(call.flags["kvfilter"])) if call.flags["kvdetails"] else None
     with open_snapshot(name) as (meta, state), failing("Error extracting snapshot data", BadMessage):
-        found = survey(state.read, groups)
+        statistics = survey(state.read, groups)
     with failing("Error outputting enhanced snapshot data", Failed):
-        call.print(_json(meta, found) if call.wants_json() else _pretty(meta, found))
+        call.print(_json(meta, statistics) if call.wants_json() else _pretty(meta, statistics))
 
 
-def _sorted(groups: Iterable[Group]) -> list[Group]:
+def _sort_by_size(groups: Iterable[Group]) -> list[Group]:
     return sorted(groups, key=lambda group: (-group.size, group.name))
 
 
 def _json(meta: SnapshotMeta, found: Survey) -> str:
     def rows(groups: Iterable[Group]) -> list[dict[str, str | int]]:
-        return [{"Name": group.name, "Sum": group.size, "Count": group.count} for group in _sorted(groups)]
+        return [{"Name": group.name, "Sum": group.size, "Count": group.count} for group in _sort_by_size(groups)]
 
     shown = {
         "Meta": {"ID": meta.id, "Size": meta.size, "Index": meta.index, "Term": meta.term, "Version": meta.version},
@@ -235,7 +240,7 @@ def _pretty(meta: SnapshotMeta, found: Survey) -> bytes:
 
 def _table(title: str, groups: Iterable[Group], total: int) -> list[str]:
     rule = f" {_RULE}\t{_RULE}\t{_RULE}"
-    rows = [f" {group.name}\t{group.count}\t{_size(group.size)}" for group in _sorted(groups)]
+    rows = [f" {group.name}\t{group.count}\t{_size(group.size)}" for group in _sort_by_size(groups)]
     return [f" {title}\tCount\tSize", rule, *rows, rule, f" Total\t\t{_size(total)}"]
 
 

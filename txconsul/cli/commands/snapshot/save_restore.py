@@ -7,7 +7,7 @@ import stat
 from collections.abc import Iterator
 from typing import Any, BinaryIO
 
-from txconsul.cli.api_client import Answer, Client
+from txconsul.cli.api_client import Client, Response
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.snapshot.file import named_file, verify_snapshot
 from txconsul.cli.go_error_messages import go_quoted
@@ -49,23 +49,23 @@ def save(call: Call) -> None:
     name = _file_name(client, file, (call.flags["append-filename"] or "").split(","))
     unverified = name + ".unverified"
     try:
-        answer = client.call("GET", "/v1/snapshot", call.stale, lead="Error saving snapshot")
-        _write(answer, unverified)
+        response = client.call("GET", "/v1/snapshot", call.stale, lead="Error saving snapshot")
+        _write(response, unverified)
         expiring = verify_snapshot(unverified)
         _rename(unverified, name)
     finally:
         _remove(unverified)
-    call.print(f"Saved and verified snapshot to index {answer.index}")
+    call.print(f"Saved and verified snapshot to index {response.index}")
     if expiring:
         call.print_error(f"Warning: {expiring} keys in this snapshot expire. A server of Consul would keep them.")
 
 
-def _write(answer: Answer, name: str) -> None:
+def _write(response: Response, name: str) -> None:
     """Write the file for its owner only, since it contains tokens."""
     try:
         descriptor = os.open(os.fsencode(name), os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
         with open(descriptor, "wb") as file:
-            while piece := answer.read(_CHUNK_BYTES):
+            while piece := response.read(_CHUNK_BYTES):
                 file.write(piece)
             file.flush()
             os.fsync(file.fileno())
@@ -120,8 +120,8 @@ def _file_name(client: Client, name: str, words: list[str]) -> str:
 
 
 def _map(value: Any, key: str) -> dict[str, Any]:
-    found = value.get(key) if isinstance(value, dict) else None
-    return found if isinstance(found, dict) else {}
+    item = value.get(key) if isinstance(value, dict) else None
+    return item if isinstance(item, dict) else {}
 
 
 def _list(value: Any, key: str) -> list[dict[str, Any]]:
