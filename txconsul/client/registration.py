@@ -38,7 +38,7 @@ class Registration:
     @ivar id: of the instance.
     """
 
-    def __init__(self, connection: Connection, definition: Mapping[str, Any], drain: float) -> None:
+    def __init__(self, connection: Connection, definition: Mapping[str, object], drain: float) -> None:
         """@param definition: for the agent, without a check."""
         self.id = str(definition["ID"])
         self._connection = connection

@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Callable
-from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.interfaces import IDelayedCall
 
 from txconsul.client.async_results import starts
 from txconsul.client.connection import Connection
@@ -61,7 +61,7 @@ async def create(
 
     @param ends_with_node: whether the session ends when its node fails.
     """
-    session: dict[str, Any] = {
+    session: dict[str, object] = {
         "Name": name,
         "TTL": _duration(ttl),
         "LockDelay": _duration(lock_delay),
@@ -109,8 +109,8 @@ class RenewedSession:
         self._lost = lost
         self._valid_until = 0.0
         self._error = _PAUSED
-        self._expiry: Any = None
-        self._renewing: Deferred[Any] | None = None
+        self._expiry: IDelayedCall | None = None
+        self._renewing: Deferred[str] | None = None
 
     @property
     def seconds_left(self) -> float:

@@ -86,7 +86,7 @@ class AcceptedRelay(RelayProtocol):
         self._name = name
         self._traffic = traffic
         self._reach = reach
-        self._reaching: Deferred[Any] | None = None
+        self._reaching: Deferred[RelayProtocol] | None = None
         self._counted = False
 
     def connectionMade(self) -> None:

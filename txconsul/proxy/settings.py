@@ -75,7 +75,7 @@ class Settings(Record, frozen=True):
     service: str
     public: Public | None = None
     upstreams: tuple[Upstream, ...] = ()
-    telemetry: Any = None
+    telemetry: object = None
 
 
 def read_upstream(text: str) -> Upstream:

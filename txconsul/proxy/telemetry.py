@@ -40,7 +40,7 @@ _FIXED = {
 }
 
 
-def _settings(service: str, given: Any) -> TelemetrySettings:
+def _settings(service: str, given: object) -> TelemetrySettings:
     """@raise InvalidRequest: a value has a wrong type."""
     try:
         values = {
@@ -53,7 +53,7 @@ def _settings(service: str, given: Any) -> TelemetrySettings:
         raise InvalidRequest(f"telemetry: {error}") from None
 
 
-def proxy_telemetry(service: str, given: Any, network: INetwork, now_utc: Callable[[], float]) -> Telemetry:
+def proxy_telemetry(service: str, given: object, network: INetwork, now_utc: Callable[[], float]) -> Telemetry:
     """
     Create the metrics of a proxy, and the service that sends them.
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
@@ -79,7 +78,7 @@ class CheckRunner:
         self._rng = rng
         self._notify = notify
         self._call: IDelayedCall | None = None
-        self._current: Deferred[Any] | None = None
+        self._current: Deferred[CheckResult] | None = None
         self._running = False
 
     def start(self) -> None:
@@ -110,7 +109,7 @@ class CheckRunner:
         self._call = self._clock.callLater(self._timeout, self._expire)
         current.addCallbacks(_validate_result, _failed).addCallback(self._received, current)
 
-    def _received(self, result: CheckResult, run: Deferred[Any]) -> None:
+    def _received(self, result: CheckResult, run: Deferred[CheckResult]) -> None:
         if run is self._current:
             self._current = None
             cancel(self._call)

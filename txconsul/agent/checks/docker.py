@@ -187,7 +187,9 @@ class DockerCheck:
             text = f"{what} exec response for container {self._container} cannot be parsed: {error}"
             raise _Failed(text) from None
 
-    async def _request(self, what: str, method: str, path: str, body: Any, kept: int = RESPONSE_BYTES_MAX) -> Response:
+    async def _request(
+        self, what: str, method: str, path: str, body: object, kept: int = RESPONSE_BYTES_MAX
+    ) -> Response:
         data = b"" if body is None else msgspec.json.encode(body)
         lines = [f"{method} {self._daemon.base}{path} HTTP/1.1", f"Host: {self._daemon.host}", "Connection: close"]
         if body is not None:

@@ -137,7 +137,7 @@ class _Probe(DatagramProtocol):
         self._target = target
         self.answered: Deferred[None] = Deferred()
 
-    def datagramReceived(self, datagram: bytes, addr: Any) -> None:
+    def datagramReceived(self, datagram: bytes, addr: object) -> None:
         if not self.answered.called:
             self.answered.callback(None)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Generator, Iterable, Mapping
-from typing import Any, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 from txconsul.agent.definitions.conversion import from_configuration
 from txconsul.agent.definitions.plan import Registration, plan_registration
@@ -30,8 +30,8 @@ class Configured(NamedTuple):
 
 
 def configured(
-    services: Iterable[Mapping[str, Any]],
-    checks: Iterable[Mapping[str, Any]],
+    services: Iterable[Mapping[str, object]],
+    checks: Iterable[Mapping[str, object]],
     elsewhere: Collection[str],
     validate_check: Callable[[CheckType], object],
     warn: Callable[[str], object] | None = None,
@@ -41,8 +41,8 @@ def configured(
 
 
 def convert_in_steps(
-    services: Iterable[Mapping[str, Any]],
-    checks: Iterable[Mapping[str, Any]],
+    services: Iterable[Mapping[str, object]],
+    checks: Iterable[Mapping[str, object]],
     elsewhere: Collection[str],
     validate_check: Callable[[CheckType], object],
     warn: Callable[[str], object] | None = None,

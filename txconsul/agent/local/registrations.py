@@ -8,7 +8,7 @@ Source: Consul's documentation of the agent's services and checks.
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Mapping
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 from twisted.internet.defer import CancelledError, Deferred
@@ -137,7 +137,7 @@ class Registrations(PeriodicService):
         super().stopService()
         self._running.stop_all()
 
-    def load(self, services: Iterable[Mapping[str, Any]], checks: Iterable[Mapping[str, Any]]) -> None:
+    def load(self, services: Iterable[Mapping[str, object]], checks: Iterable[Mapping[str, object]]) -> None:
         """
         Register the definitions of the configuration files, which have passed the parser's checks, and the stored
         registrations. A file's definition has priority over a stored one with the same id. Checks whose service does
@@ -162,7 +162,7 @@ class Registrations(PeriodicService):
             self._loading = False
             self._files.commit_unobserved()
 
-    def reload(self, services: Iterable[Mapping[str, Any]], checks: Iterable[Mapping[str, Any]]) -> None:
+    def reload(self, services: Iterable[Mapping[str, object]], checks: Iterable[Mapping[str, object]]) -> None:
         """
         Replace the definitions of the configuration files. Unchanged checks keep running, changed ones keep their
         status, and registrations from the HTTP API stay.
@@ -172,7 +172,7 @@ class Registrations(PeriodicService):
         finish(self._reload(services, checks))
 
     def reload_in_steps(
-        self, services: Iterable[Mapping[str, Any]], checks: Iterable[Mapping[str, Any]]
+        self, services: Iterable[Mapping[str, object]], checks: Iterable[Mapping[str, object]]
     ) -> Generator[None, None, None]:
         """Like L{reload}, but requests may run between the steps. Watches see one change, at the end."""
         if self._loaded:
@@ -181,7 +181,7 @@ class Registrations(PeriodicService):
             self.reload(services, checks)
 
     def _reload(
-        self, services: Iterable[Mapping[str, Any]], checks: Iterable[Mapping[str, Any]]
+        self, services: Iterable[Mapping[str, object]], checks: Iterable[Mapping[str, object]]
     ) -> Generator[None, None, None]:
         definitions = yield from self._read(services, checks, () if self._loaded else self._files.services())
         try:
@@ -216,8 +216,8 @@ class Registrations(PeriodicService):
 
     def _read(
         self,
-        services: Iterable[Mapping[str, Any]],
-        checks: Iterable[Mapping[str, Any]],
+        services: Iterable[Mapping[str, object]],
+        checks: Iterable[Mapping[str, object]],
         stored: Iterable[PersistedService],
         warn: Callable[[str], object] | None = None,
     ) -> Generator[None, None, Configured]:
@@ -308,7 +308,7 @@ class Registrations(PeriodicService):
             return None
         after = self._current(before)
         # A client that disconnects cancels this Deferred, but not the one that undoes.
-        result: Deferred[Any] = Deferred()
+        result: Deferred[None] = Deferred()
 
         def finished(outcome: Failure | None) -> None:
             self._unstored -= 1

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import Any, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 import msgspec
 from twisted.internet.interfaces import IReactorTime
@@ -68,9 +68,6 @@ def validate_check(definition: CheckType, surroundings: CheckEnvironment, limits
                 " 'enable_script_checks' to true"
             )
     validate_type(definition, surroundings)
-
-
-vet_check = validate_check
 
 
 class RunningChecks:
@@ -148,7 +145,7 @@ class RunningChecks:
         else:
             self._log.warn("Check is now {status}: check={id}", status=status, id=id)
 
-    def _alias(self, definition: CheckType, token: str, notify: Any) -> _Running:
+    def _alias(self, definition: CheckType, token: str, notify: Callable[[str, str], None]) -> _Running:
         service = definition.alias_service
         if definition.alias_node:
             node = definition.alias_node
@@ -159,7 +156,7 @@ class RunningChecks:
         alias = self._running.get(id)
         return alias.service_id if isinstance(alias, LocalAlias) else None
 
-    def _periodic_runner(self, definition: CheckType, notify: Any, id: str) -> _Running:
+    def _periodic_runner(self, definition: CheckType, notify: Callable[[str, str], None], id: str) -> _Running:
         critical = definition.failures_before_critical
         thresholds = Thresholds(
             definition.success_before_passing, definition.failures_before_warning or critical, critical
