@@ -128,7 +128,11 @@ class AnswerRecords(msgspec.Struct):
         return NOERROR if exists else NXDOMAIN
 
     async def _look_up(self, what: ParsedName) -> bool:
-        """Collect the records of a lookup. @return: whether its name exists."""
+        """
+        Collect the records of a lookup.
+
+        @return: whether its name exists.
+        """
         try:
             if what.kind in ("service", "connect", "ingress", "query"):
                 await (self._query if what.kind == "query" else self._service)(what)
@@ -185,7 +189,11 @@ class AnswerRecords(msgspec.Struct):
             self.additional.extend(metadata_records(name, node, self.settings.node_ttl))
 
     async def node_records(self, node: Node, kind: int, name: Name) -> list[Record]:
-        """The records of a node's address. @param kind: the query type; C{name}: of the records."""
+        """
+        The records of a node's address.
+
+        @param kind: the query type; C{name}: of the records.
+        """
         ttl = self.settings.node_ttl
         text = node_address(self.settings, node, kind)
         address = parse_address(text)
@@ -247,13 +255,13 @@ class AnswerRecords(msgspec.Struct):
 
     async def _query(self, what: ParsedName) -> None:
         """The results of a prepared query, in its order."""
-        found = await self.lookups.query(what.name, what.datacenter or self.settings.datacenter)
-        if not found.nodes:
+        response = await self.lookups.query(what.name, what.datacenter or self.settings.datacenter)
+        if not response.nodes:
             raise _NoSuchName
-        if len(found.nodes) > 1:
+        if len(response.nodes) > 1:
             self.lookups.is_random = True
-        ttl = _seconds(found.dns.ttl) if found.dns.ttl else self.context.ttl_of(found.service)
-        await self._instances(found.nodes, found.datacenter, ttl)
+        ttl = _seconds(response.dns.ttl) if response.dns.ttl else self.context.ttl_of(response.service)
+        await self._instances(response.nodes, response.datacenter, ttl)
 
     async def _instances(self, instances: Sequence[CheckServiceNode], datacenter: str, ttl: int) -> None:
         if self.kind == SRV:
@@ -344,7 +352,11 @@ class AnswerRecords(msgspec.Struct):
         address: object,
         target: Name,
     ) -> tuple[list[Record], list[Record]]:
-        """The records of an instance with an address. @param target: of its SRV record."""
+        """
+        The records of an instance with an address.
+
+        @param target: of its SRV record.
+        """
         asked = self.question
         record = address_record(target or asked.name, address, ttl, asked.type)  # type: ignore[arg-type]
         if record is None:

@@ -135,7 +135,11 @@ class Responder:
         self._context = AnswerContext(settings, self._zone, ServiceTTLs(settings.service_ttl), rng, resolve)
 
     def lookups(self, client_address: str) -> Lookups:
-        """The catalog reads for a response. @param client_address: the address of the client."""
+        """
+        The catalog reads for a response.
+
+        @param client_address: the address of the client.
+        """
         return Lookups(self._door, self._settings, self._options, self._missing, client_address)
 
     async def answer(self, question: Message, lookups: Lookups, answers_max: int) -> Reply:

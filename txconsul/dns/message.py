@@ -105,7 +105,11 @@ class EDNS(NamedTuple):
         return ""
 
     def record(self, rcode: int = NOERROR) -> Record:
-        """Its OPT record. @param rcode: of the message; the record has the upper bits, which the header lacks."""
+        """
+        Its OPT record.
+
+        @param rcode: of the message; the record has the upper bits, which the header lacks.
+        """
         data = b"".join([_TWO.pack(code, len(value)) + value for code, value in self.options])
         return Record(ROOT, OPT, rcode >> 4 << 24, (data,), self.size)
 
@@ -147,7 +151,7 @@ class Message(msgspec.Struct):
 
 
 def _options(data: bytes) -> tuple[tuple[int, bytes], ...]:
-    found = []
+    options = []
     at = 0
     while at < len(data):
         if at + 4 > len(data):
@@ -156,9 +160,9 @@ def _options(data: bytes) -> tuple[tuple[int, bytes], ...]:
         at += 4
         if at + size > len(data):
             raise Malformed("an EDNS option is cut off")
-        found.append((code, data[at : at + size]))
+        options.append((code, data[at : at + size]))
         at += size
-    return tuple(found)
+    return tuple(options)
 
 
 # ---- names ----

@@ -54,7 +54,7 @@ class QueryMetrics:
         metrics.together("dns.domain_query", forward, node=node)
         metrics.together("dns.ptr_query", [reverse], node=node)
 
-    def taken(self, packet: bytes, began: float) -> None:
+    def taken(self, packet: bytes, started: float) -> None:
         """
         Measure an answered query.
 
@@ -63,4 +63,4 @@ class QueryMetrics:
         """
         end = packet.find(0, _HEADER_BYTES)
         sample: Sample = self._by_type.get(packet[end + 1 : end + 3], self._other)
-        sample.add((self.seconds() - began) * 1000)
+        sample.add((self.seconds() - started) * 1000)

@@ -81,7 +81,6 @@ class _UDPQuery(DatagramProtocol):
         self.answer: Deferred[tuple[bytes, Message]] = Deferred()
 
     def datagramReceived(self, datagram: bytes, addr: tuple[str, int]) -> None:
-        """See L{DatagramProtocol}."""
         if addr[:2] != self._server or self.over or self.answer.called:
             return
         message = _answers(datagram, self._question, self._id)
@@ -89,7 +88,6 @@ class _UDPQuery(DatagramProtocol):
             self.answer.callback((datagram, message))
 
     def connectionRefused(self) -> None:
-        """See L{DatagramProtocol}."""
         if not (self.over or self.answer.called):
             self.answer.errback(ConnectionRefusedError())
 
@@ -111,11 +109,9 @@ class _TCPQuery(Int16StringReceiver):
         self.answer: Deferred[tuple[bytes, Message]] = Deferred()
 
     def connectionMade(self) -> None:
-        """See L{Protocol}."""
         self.sendString(self._packet)
 
     def stringReceived(self, string: bytes) -> None:
-        """See L{Int16StringReceiver}."""
         if self.over or self.answer.called:
             return
         message = _answers(string, self._question, self._id)
@@ -125,7 +121,6 @@ class _TCPQuery(Int16StringReceiver):
             self.answer.callback((string, message))
 
     def connectionLost(self, reason: Failure = Failure(ConnectionLost())) -> None:  # noqa: B008
-        """See L{Protocol}."""
         if not (self.over or self.answer.called):
             self.answer.errback(reason)
 
@@ -153,8 +148,8 @@ class Recursor:
         @param udp: whether it was received, and is forwarded, over UDP or TCP.
         @return: the first response with NOERROR or NXDOMAIN; None if there is none.
         """
-        found = await self._forward(packet, question, udp)
-        return None if found is None else packet[:2] + found[0][2:]
+        response = await self._forward(packet, question, udp)
+        return None if response is None else packet[:2] + response[0][2:]
 
     async def resolve(self, name: Name, kinds: Sequence[int]) -> list[Record]:
         """
@@ -183,9 +178,9 @@ class Recursor:
         self._running += 1
         try:
             for server in servers:
-                found = await self._forward_to(packet, question, udp, server)
-                if found is not None:
-                    return found
+                response = await self._forward_to(packet, question, udp, server)
+                if response is not None:
+                    return response
         finally:
             self._running -= 1
         return None
@@ -196,11 +191,11 @@ class Recursor:
         id = self._rng.getrandbits(16)
         packet = id.to_bytes(2, "big") + packet[2:]
         try:
-            found = await (self._by_udp if udp else self._by_tcp)(packet, question, id, server)
+            response = await (self._by_udp if udp else self._by_tcp)(packet, question, id, server)
         except Exception as error:
             _log.info("recursor {host}:{port} failed: {error!r}", host=server[0], port=server[1], error=error)
             return None
-        return found if found[1].rcode in (NOERROR, NXDOMAIN) else None
+        return response if response[1].rcode in (NOERROR, NXDOMAIN) else None
 
     async def _by_udp(
         self, packet: bytes, question: Question, id: int, server: tuple[str, int]

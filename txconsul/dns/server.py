@@ -139,14 +139,14 @@ class DNSServer:
             question.additional = []
             send(encode(refusal(question, NOTIMP if question.opcode else FORMERR)))
             return
-        began = self.times.seconds()
+        started = self.times.seconds()
         lookups = self._responder.lookups(client_address)
         done = Deferred.fromCoroutine(self._answer(packet, question, udp, lookups))
         at_once = done.called
         done.addCallbacks(
             self._answered,
             self._failed,
-            callbackArgs=(packet, question, udp, lookups, at_once, began, send),
+            callbackArgs=(packet, question, udp, lookups, at_once, started, send),
             errbackArgs=(packet, question, send),
         )
 
@@ -178,12 +178,12 @@ class DNSServer:
         udp: bool,
         lookups: Lookups,
         at_once: bool,
-        began: float,
+        started: float,
         send: Send,
     ) -> None:
         encoded, reply = result
         send(encoded)
-        self.times.taken(packet, began)
+        self.times.taken(packet, started)
         if lookups.is_stale:
             self.times.stale.add()
         # A slow lookup may be outdated already, and responses of recursors are not ours to cache. Queries with EDNS
@@ -224,12 +224,11 @@ class _UDPProtocol(DatagramProtocol):
         self._taken = server.times.taken
 
     def datagramReceived(self, datagram: bytes, addr: tuple[str, int]) -> None:
-        """See L{DatagramProtocol}."""
-        began = self._seconds()
+        started = self._seconds()
         kept = self._kept(datagram[2:])
         if kept is not None:
             self.transport.write(datagram[:2] + kept, addr)  # type: ignore[union-attr]
-            self._taken(datagram, began)
+            self._taken(datagram, started)
             return
         self._server.answer(datagram, True, lambda answer: self._send(answer, addr), addr[0])
 
@@ -253,11 +252,9 @@ class _TCPProtocol(Int16StringReceiver, TimeoutMixin):
         self._client_address = ""
 
     def callLater(self, period: float, func: Callable[[], object]) -> IDelayedCall:
-        """See L{TimeoutMixin}."""
         return self._factory.clock.callLater(period, func)  # type: ignore[no-any-return]
 
     def connectionMade(self) -> None:
-        """See L{Protocol}."""
         self._is_open = True
         self._client_address = getattr(self.transport.getPeer(), "host", "")
         self._factory.open.add(self)
@@ -265,7 +262,6 @@ class _TCPProtocol(Int16StringReceiver, TimeoutMixin):
         self.transport.registerProducer(self, True)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{Protocol}."""
         self._is_open = False
         self._factory.open.discard(self)
         self.setTimeout(None)
@@ -276,11 +272,11 @@ class _TCPProtocol(Int16StringReceiver, TimeoutMixin):
             return
         self.resetTimeout()
         server = self._factory.server
-        began = server.times.seconds()
+        started = server.times.seconds()
         kept = server.tcp_answers.get(string[2:])
         if kept is not None:
             self.sendString(string[:2] + kept)
-            server.times.taken(string, began)
+            server.times.taken(string, started)
         else:
             server.answer(string, False, self._send, self._client_address)
 
@@ -289,7 +285,6 @@ class _TCPProtocol(Int16StringReceiver, TimeoutMixin):
             self.sendString(answer)
 
     def timeoutConnection(self) -> None:
-        """See L{TimeoutMixin}."""
         self.close()
 
     def close(self) -> None:
@@ -321,5 +316,4 @@ class _TCPFactory(Factory):
         self.open: set[_TCPProtocol] = set()
 
     def buildProtocol(self, addr: object) -> _TCPProtocol | None:
-        """See L{Factory}."""
         return _TCPProtocol(self) if len(self.open) < CONNECTIONS_MAX else None

@@ -71,7 +71,11 @@ class ServiceTTLs:
         self._prefixes = sorted(prefixes, key=lambda prefix: len(prefix[0]), reverse=True)
 
     def __call__(self, service: str, default: int = 0) -> int:
-        """Seconds. @param default: for a service that no name matches."""
+        """
+        Seconds.
+
+        @param default: for a service that no name matches.
+        """
         service = service.lower()
         exact = self._exact.get(service)
         if exact is not None:

@@ -64,7 +64,7 @@ class _Trimmer:
         message.additional = self._needed() + self._opt
 
     def _needed(self) -> list[Record]:
-        found: list[Record] = []
+        records: list[Record] = []
         seen: set[Name] = set()
         for record in self._message.answer:
             if record.type != SRV:
@@ -74,10 +74,10 @@ class _Trimmer:
                 seen.add(target)
                 glue = self._glue.get(target)
                 if glue is not None:
-                    found.append(glue)
+                    records.append(glue)
                     if glue.type == CNAME:
                         target = lower_name(glue.data[0])  # type: ignore[arg-type]
-        return found
+        return records
 
     def fit(self, size: int, bytes_max: int) -> None:
         """

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from txconsul.serf.members import Member
     from txconsul.state.store import Store
 
-#: Seconds between two health checks. Answers count if they arrive within half of that.
+#: Seconds between two health checks. Responses count if they arrive within half of that.
 LOOK_SECONDS = 2.0
 
 _SERF_STATUS = {NodeStatus.ALIVE: Status.ALIVE, NodeStatus.LEFT: Status.LEFT, NodeStatus.FAILED: Status.FAILED}
@@ -67,7 +67,11 @@ class Group(Protocol):
 
 
 class Autopilot(Service):
-    """Checks the health of the group, on every server. @ivar health: the last result; None before the first."""
+    """
+    Checks the health of the group, on every server.
+
+    @ivar health: the last result; None before the first.
+    """
 
     name = "autopilot"
     _log = Logger("txconsul.leader")
@@ -134,7 +138,7 @@ class Autopilot(Service):
     # ---- checks ----
 
     def look(self) -> None:
-        """Request the statistics of all servers. Assess them when all have answered, or after half of the interval."""
+        """Request the statistics of all servers. Assess them when all have responded, or after half of the interval."""
         consensus = self._consensus
         if self._end is not None or not consensus.is_running:
             return
@@ -181,7 +185,7 @@ class Autopilot(Service):
     def _assess(self) -> None:
         self._end = None
         before, consensus = self.health, self._consensus
-        stats, self._stats = self._stats, {}  # later answers count in the next check
+        stats, self._stats = self._stats, {}  # later responses count in the next check
         self.health = health = assess(
             before,
             self.settings,

@@ -39,7 +39,11 @@ FEATURES = {"virtual-ips": "true", "virtual-ips-term-gateway": "true", FORMAT: F
 
 
 class FirstWrite(NamedTuple):
-    """A call of a method. @ivar problem: the beginning of the log line if it fails."""
+    """
+    A call of a method.
+
+    @ivar problem: the beginning of the log line if it fails.
+    """
 
     method: str
     request: Record

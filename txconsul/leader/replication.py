@@ -23,6 +23,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.door.long_reads import Steps, in_steps
+from txconsul.door.method_registry import Method, call_method
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
@@ -50,20 +51,33 @@ Change = tuple[Command, Any]
 Report = Callable[[int, TxconsulError | None], object]
 
 
-async def ask_datacenter(server: ServerContext, method: str, request: Any, token: str = "") -> Any:
-    """Send a request to the datacenter that it names, by default with the replication token."""
-    answer = server.ask(method, request, Context(token=token or server.acl.replication_token()))
-    return await answer if isinstance(answer, Deferred) else answer
+def replication_context(server: ServerContext, token: str = "") -> Context:
+    """The context for requests to another datacenter, by default with the replication token."""
+    return Context(token=token or server.acl.replication_token())
+
+
+async def ask_datacenter(server: ServerContext, method: str, request: object) -> Any:
+    """Send a request to the datacenter that it names, for a method that is known only by its name."""
+    response = server.ask(method, request, replication_context(server))
+    return await response if isinstance(response, Deferred) else response
 
 
 def is_anonymous(server: ServerContext, token: str = "") -> bool:
-    """Whether L{ask_datacenter} uses the anonymous token. Its lists do not say whether something is hidden."""
+    """Whether L{replication_context} has the anonymous token. Its lists do not say whether something is hidden."""
     return (token or server.acl.replication_token()) in ("", ANONYMOUS_SECRET)
 
 
-async def may_read(server: ServerContext, method: str, requests: Sequence[Any], token: str = "") -> list[bool]:
-    """Send up to L{REQUESTS_AT_ONCE} requests with L{ask_datacenter}. @return: for each, whether it was permitted."""
-    calls = [Deferred.fromCoroutine(ask_datacenter(server, method, request, token)) for request in requests]
+async def may_read(
+    server: ServerContext, method: Method[T, object], requests: Sequence[T], token: str = ""
+) -> list[bool]:
+    """
+    Send up to L{REQUESTS_AT_ONCE} requests to another datacenter.
+
+    @return: for each, whether it was permitted.
+    """
+    calls: list[Deferred[Any]] = [
+        call_method(server.ask, method, request, replication_context(server, token)) for request in requests
+    ]
     results = await DeferredList(calls, consumeErrors=True)
     for succeeded, result in results:
         if not succeeded and not result.check(PermissionDenied):
@@ -198,7 +212,7 @@ class Replication(Service, ABC):
             await deferLater(self._server.clock, pause)
 
     def _warn(self, problem: str) -> None:
-        """Log a problem when it begins, and its end."""
+        """Log a problem when it starts, and its end."""
         if problem == self._problem:
             return
         facts = {"name": self._name, "datacenter": self._source}
@@ -227,27 +241,24 @@ class Replicator(Replication):
         yield Gauge(f"{metric}.index", self.index if runs else nan)
 
     def is_ready(self) -> bool:
-        """See L{Replication}."""
         return bool(self._server.acl.replication_token()) or not self._copied.needs_token
 
     def report(self, error: TxconsulError | None) -> None:
-        """See L{Replication}."""
         self._report(self.index, error)
 
     async def copy(self, seen: int) -> int:
-        """See L{Replication}."""
         server, copied = self._server, self._copied
         request = copied.request(server.primary, QueryOptions(allow_stale=True, min_query_index=seen))
         try:
-            answer = await ask_datacenter(server, copied.method, request)
+            response = await ask_datacenter(server, copied.method, request)
         except TxconsulError as error:
             raise TxconsulError(f"failed to retrieve remote {copied.name}: {error}") from None
-        gone, changed = await run_steps(server, self._differences(answer.value))
+        gone, changed = await run_steps(server, self._differences(response.value))
         self.lack = ""
-        if answer.hidden or is_anonymous(server):
+        if response.hidden or is_anonymous(server):
             gone = await self._certainly_deleted(gone)
         await self._carry_out(await copied.changes(gone, changed))
-        return int(answer.index)
+        return int(response.index)
 
     def _differences(self, listed: Sequence[Any]) -> Steps[tuple[list[Any], list[Any]]]:
         """

@@ -63,7 +63,11 @@ class StateWatcher(Service, ABC):
             self._wait = None
 
     def _try_again(self, reason: Failure, problem: str) -> None:
-        """Check again soon after a failed write. @param problem: the beginning of the log line."""
+        """
+        Check again soon after a failed write.
+
+        @param problem: the beginning of the log line.
+        """
         if self.running:
             self._log.warn("{problem}: {error}", problem=problem, error=reason.getErrorMessage())
         self._check_in(RETRY_SECONDS)

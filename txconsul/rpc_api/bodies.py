@@ -120,7 +120,7 @@ class RawReply(msgspec.Struct, frozen=True):
 class ReplyForm(Protocol):
     """The encoding of a method's replies."""
 
-    def encode(self, answer: Any, request: Any) -> Body:
+    def encode(self, response: Any, request: Any) -> Body:
         """Encode an endpoint's response. A long body is returned in pieces."""
 
     def decode(self, body: bytes, request: Any) -> Any:
@@ -140,12 +140,16 @@ class LongReplyForm(ReplyForm, Protocol):
 
 
 class EmptyReply:
-    """A reply without data. @param value: the endpoint's response for it."""
+    """
+    A reply without data.
+
+    @param value: the endpoint's response for it.
+    """
 
     def __init__(self, value: Any = None) -> None:
         self._value = value
 
-    def encode(self, answer: Any, request: Any) -> bytes:
+    def encode(self, response: Any, request: Any) -> bytes:
         """An empty map."""
         return EMPTY
 
@@ -168,9 +172,9 @@ class ValueReply:
     ) -> None:
         self._outward, self._inward, self._answers = outward, inward, answers
 
-    def encode(self, answer: Any, request: Any) -> bytes:
+    def encode(self, response: Any, request: Any) -> bytes:
         """Only the value."""
-        return pack(self._outward(answer.value if type(answer) is Answer else answer, request))
+        return pack(self._outward(response.value if type(response) is Answer else response, request))
 
     def decode(self, body: bytes, request: Any) -> Any:
         """The value, with an unknown index."""
@@ -200,28 +204,27 @@ class RecordReply:
     def _read(self) -> Callable[[Any], Any]:
         return from_wire(self._record)
 
-    def encode(self, answer: Any, request: Any) -> Body:
+    def encode(self, response: Any, request: Any) -> Body:
         """Only the record."""
-        if type(answer) is not Answer:
-            return encode_record(answer)
-        value = answer.value
+        if type(response) is not Answer:
+            return encode_record(response)
+        value = response.value
         if self._knows:
             value = msgspec.structs.replace(
                 value,
-                index=answer.index,
-                last_contact=int(answer.last_contact * SECOND),
-                known_leader=answer.known_leader,
+                index=response.index,
+                last_contact=int(response.last_contact * SECOND),
+                known_leader=response.known_leader,
             )
-            if answer.hidden and self._hides:
+            if response.hidden and self._hides:
                 value = msgspec.structs.replace(value, results_filtered_by_acls=True)
         return encode_record(value)
 
     def decode(self, body: bytes, request: Any) -> Any:
-        """The record, or an answer if it has metadata."""
+        """The record, or an L{Answer} if it has metadata."""
         return self._with_metadata(self._read(unpack(body)))
 
     def reading(self, body: bytes) -> Steps:
-        """See L{LongReplyForm}."""
         reader = StepReader(body)
         value = yield from reader.value(Shape(Kind.RECORD, self._record, False))
         reader.end()
@@ -234,7 +237,7 @@ class RecordReply:
         return Answer(value.index, value, value.last_contact / SECOND, value.known_leader, hidden=hidden)
 
 
-#: The metadata of an answer without any.
+#: The metadata of a response without any.
 _META: dict[str, Any] = {
     "Backend": 0,
     "ConsistencyLevel": "",
@@ -255,7 +258,7 @@ def _unchanged(value: Any) -> Any:
 
 class IndexedReply:
     """
-    A value with metadata: the maps whose Consul types begin with Indexed.
+    A value with metadata: the maps whose Consul types start with Indexed.
 
     @param field: the value's key.
     @param shape: of the value on the wire.
@@ -296,22 +299,22 @@ class IndexedReply:
     def _read(self) -> Callable[[Any], Any]:
         return decoder(self._shape)
 
-    def encode(self, answer: Answer, request: Any) -> Body:
+    def encode(self, response: Answer, request: Any) -> Body:
         """Encode the map. If the value is cached, its bytes are cached, too."""
-        view = answer.view
-        value = self._written(answer.value) if view is None else view.rendering(self, self._written)
+        view = response.view
+        value = self._written(response.value) if view is None else view.rendering(self, self._written)
         if isinstance(value, bytes):
-            return self._around(answer, value)
-        before, _, after = self._around(answer, _PLACE).partition(_PLACE)
+            return self._around(response, value)
+        before, _, after = self._around(response, _PLACE).partition(_PLACE)
         return chain((before,), value, (after,))
 
-    def _around(self, answer: Answer, value: bytes) -> bytes:
+    def _around(self, response: Answer, value: bytes) -> bytes:
         return self._layout % {
             b"value": value,
-            b"index": pack(answer.index),
-            b"known": _TRUE if answer.known_leader else _FALSE,
-            b"last": pack(int(answer.last_contact * SECOND)),
-            b"hidden": _TRUE if answer.hidden else _FALSE,
+            b"index": pack(response.index),
+            b"known": _TRUE if response.known_leader else _FALSE,
+            b"last": pack(int(response.last_contact * SECOND)),
+            b"hidden": _TRUE if response.hidden else _FALSE,
         }
 
     def _written(self, value: Any) -> Body:
@@ -319,7 +322,7 @@ class IndexedReply:
         return pack(self._write(value)) if weigh(value) <= PIECE_BYTES else pieces(self._shape, value)
 
     def decode(self, body: bytes, request: Any) -> Answer:
-        """Decode the answer with its metadata."""
+        """Decode the response with its metadata."""
         return _indexed(self, body) if len(body) <= _REMEMBERED_BYTES_MAX else self.read(body)
 
     def read(self, body: bytes) -> Answer:
@@ -328,7 +331,6 @@ class IndexedReply:
         return self._made(self._inward(self._read(fields.get(self._field))), fields)
 
     def reading(self, body: bytes) -> Steps:
-        """See L{LongReplyForm}."""
         reader = StepReader(body)
         fields, decoded = yield from reader.fields({self._field: self._reading_value})
         reader.end()

@@ -36,25 +36,23 @@ class _Change(RequestForm):
     """The encoding of requests that change an entry."""
 
     def encode(self, request: Any, token: str) -> bytes:
-        """See L{RequestForm.encode}."""
         return pack(request_content(replace(request, token=token or request.token)))
 
     def decode(self, body: bytes) -> tuple[Any, str]:
-        """See L{RequestForm.decode}."""
         request = read_request(unpack(body))
         return request, request.token
 
 
-def _known(answer: Answer) -> dict[str, Any]:
-    """Return the metadata of an answer."""
+def _known(response: Answer) -> dict[str, Any]:
+    """Return the metadata of a response."""
     return {
         "Backend": 0,
         "ConsistencyLevel": "",
-        "Index": answer.index,
-        "KnownLeader": answer.known_leader,
-        "LastContact": int(answer.last_contact * SECOND),
+        "Index": response.index,
+        "KnownLeader": response.known_leader,
+        "LastContact": int(response.last_contact * SECOND),
         "NotModified": False,
-        "ResultsFilteredByACLs": answer.hidden,
+        "ResultsFilteredByACLs": response.hidden,
     }
 
 
@@ -67,7 +65,11 @@ def _answer(value: Any, known: Any) -> Answer:
 
 
 def _reader(body: bytes) -> StepReader:
-    """The reader of the values in a string. @raise BadMessage: it is not a string."""
+    """
+    The reader of the values in a string.
+
+    @raise BadMessage: it is not a string.
+    """
     content = unpack(body)
     if type(content) is not bytes:
         raise BadMessage("expected packed configuration entries")
@@ -77,14 +79,12 @@ def _reader(body: bytes) -> StepReader:
 class _Entry:
     """One entry, or none."""
 
-    def encode(self, answer: Any, request: Any) -> bytes:
-        """See L{ReplyForm.encode}."""
-        entry: ConfigEntry | None = answer.value
+    def encode(self, response: Any, request: Any) -> bytes:
+        entry: ConfigEntry | None = response.value
         encoded = pack("") if entry is None else pack(entry.KIND) + _packed(entry, entry.KIND)
-        return pack(encoded + pack(_known(answer)))
+        return pack(encoded + pack(_known(response)))
 
     def decode(self, body: bytes, request: Any) -> Answer:
-        """See L{ReplyForm.decode}."""
         reader = _reader(body)
         kind = reader.plain()
         entry = None if kind == b"" else read_entry(kind, reader.plain())
@@ -122,15 +122,14 @@ def _packed(entry: ConfigEntry, kind: str) -> bytes:
 class _Entries:
     """All entries of one kind. Another server cannot read a list with several kinds, as in Consul."""
 
-    def encode(self, answer: Any, request: Any) -> Body:
-        """See L{ReplyForm.encode}."""
-        return _in_string(self._parts(answer), len(answer.value))
+    def encode(self, response: Any, request: Any) -> Body:
+        return _in_string(self._parts(response), len(response.value))
 
-    def _parts(self, answer: Answer) -> Iterator[bytes]:
-        entries: list[ConfigEntry] = answer.value
+    def _parts(self, response: Answer) -> Iterator[bytes]:
+        entries: list[ConfigEntry] = response.value
         kinds = {entry.KIND for entry in entries}
         kind = kinds.pop() if len(kinds) == 1 else ""
-        fields = {"Entries": None, "Kind": kind, **_known(answer)}
+        fields = {"Entries": None, "Kind": kind, **_known(response)}
         yield pack(len(entries)) + pack(kind) + map_header(len(fields))
         for name, value in sorted(fields.items()):
             if name == "Entries":
@@ -140,12 +139,10 @@ class _Entries:
                 yield pack(name) + pack(value)
 
     def decode(self, body: bytes, request: Any) -> Answer:
-        """See L{ReplyForm.decode}."""
-        answer: Answer = finish(self.reading(body))
-        return answer
+        response: Answer = finish(self.reading(body))
+        return response
 
     def reading(self, body: bytes) -> Steps:
-        """See L{LongReplyForm}."""
         reader = _reader(body)
         _, kind = reader.plain(), reader.plain()
 
@@ -163,19 +160,16 @@ class _Entries:
 class _AllEntries:
     """Entries of several kinds."""
 
-    def encode(self, answer: Any, request: Any) -> Body:
-        """See L{ReplyForm.encode}."""
-        count = len(answer.value)
-        entries = (pack(entry.KIND) + _packed(entry, entry.KIND) for entry in answer.value)
-        return _in_string(chain([pack(count)], entries, [pack(_known(answer))]), count)
+    def encode(self, response: Any, request: Any) -> Body:
+        count = len(response.value)
+        entries = (pack(entry.KIND) + _packed(entry, entry.KIND) for entry in response.value)
+        return _in_string(chain([pack(count)], entries, [pack(_known(response))]), count)
 
     def decode(self, body: bytes, request: Any) -> Answer:
-        """See L{ReplyForm.decode}."""
-        answer: Answer = finish(self.reading(body))
-        return answer
+        response: Answer = finish(self.reading(body))
+        return response
 
     def reading(self, body: bytes) -> Steps:
-        """See L{LongReplyForm}."""
         reader = _reader(body)
         count = reader.plain()
         if type(count) is not int:
@@ -192,13 +186,11 @@ class _Resolved:
 
     _form = RecordReply(ServiceConfigResponse)
 
-    def encode(self, answer: Any, request: Any) -> bytes:
-        """See L{ReplyForm.encode}."""
-        body = self._form.encode(answer, request)
+    def encode(self, response: Any, request: Any) -> bytes:
+        body = self._form.encode(response, request)
         return pack(body if isinstance(body, bytes) else b"".join(body))
 
     def decode(self, body: bytes, request: Any) -> Any:
-        """See L{ReplyForm.decode}."""
         packed = unpack(body)
         if type(packed) is not bytes:
             raise BadMessage("expected a packed record")

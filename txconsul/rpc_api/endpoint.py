@@ -50,16 +50,16 @@ class RPCEndpoint:
         except BadMessage as error:
             raise BadRequest(str(error)) from None
         context = Relayed(token=token, source=source, method=method, body=body)
-        answer: Any = self._door.call(row.name, request, context)
-        if type(answer) is Deferred:
-            return answer.addCallback(_written, row, request)
-        return _written(answer, row, request)
+        response: Any = self._door.call(row.name, request, context)
+        if type(response) is Deferred:
+            return response.addCallback(_written, row, request)
+        return _written(response, row, request)
 
 
-def _written(answer: Any, row: Method, request: Any) -> Body:
-    if type(answer) is not RawReply:
-        return row.reply.encode(answer, request)
-    body = answer.body
+def _written(response: Any, row: Method, request: Any) -> Body:
+    if type(response) is not RawReply:
+        return row.reply.encode(response, request)
+    body = response.body
     if len(body) <= _RELAYED_BYTES:
         return body
     return (bytes(body[start : start + _RELAYED_BYTES]) for start in range(0, len(body), _RELAYED_BYTES))

@@ -127,16 +127,16 @@ class Forwarder:
             name, body = context.method, context.body
         else:
             name, body = row.wire_name, row.request.encode(request, context.token)
-        answer: Deferred[Any] = self._calls.call(peer, name, body, self._timeout(request))
-        answer.addCallbacks(
+        response: Deferred[Any] = self._calls.call(peer, name, body, self._timeout(request))
+        response.addCallbacks(
             _relayed if type(context) is Relayed else self._answered,
             self._failed,
             callbackArgs=(row, request),
             errbackArgs=(server,),
         )
         if context.token in ("", ANONYMOUS_SECRET):
-            answer.addCallback(_without_filtered_flag)
-        return answer
+            response.addCallback(_without_filtered_flag)
+        return response
 
     def ask(self, server: Any, method: str, request: Any, token: str = "") -> Deferred[Any]:
         """
@@ -147,8 +147,8 @@ class Forwarder:
         """
         row = ASKED[method]
         body = row.request.encode(request, token)
-        answer: Deferred[Any] = self._calls.call(self._peer_of(server), row.wire_name, body, self.call_timeout)
-        return answer.addCallback(self._answered, row, request)
+        response: Deferred[Any] = self._calls.call(self._peer_of(server), row.wire_name, body, self.call_timeout)
+        return response.addCallback(self._answered, row, request)
 
     def _answered(self, body: bytes, row: Method, request: Any) -> Any:
         """Decode a reply. This returns a Deferred if it takes long."""

@@ -45,7 +45,11 @@ Consumers: 1 Peers *
 
 
 class _Row(NamedTuple):
-    """The endpoint for one gRPC method. @ivar write: encodes the response."""
+    """
+    The endpoint for one gRPC method.
+
+    @ivar write: encodes the response.
+    """
 
     method: str
     request: type[Record]
@@ -56,9 +60,9 @@ def _message(name: str, **fields: Any) -> bytes:
     return _MESSAGES[name](**fields).SerializeToString()
 
 
-def _peerings(found: list[Peering]) -> bytes:
+def _peerings(peerings: list[Peering]) -> bytes:
     """Responses with one and with several peerings have the same encoding."""
-    return _message("Encoded", Items=[coder(Peering).encode(peering) for peering in found])
+    return _message("Encoded", Items=[coder(Peering).encode(peering) for peering in peerings])
 
 
 _write_exported = writer(_MESSAGES["ResolvedExportedService"], ResolvedExportedService)
@@ -82,14 +86,17 @@ _READERS = {row.request: Coder(_MESSAGES[row.request.__name__], row.request) for
 
 
 class GRPCMethods:
-    """These methods on one server. @param door: handles the requests."""
+    """
+    These methods on one server.
+
+    @param door: handles the requests.
+    """
 
     def __init__(self, door: ICaller) -> None:
         self._door = door
 
     @property
     def methods(self) -> dict[str, Serve]:
-        """See L{txconsul.grpc.server.GRPCServer}."""
         return {path: partial(self._serve, row) for path, row in _ROWS.items()}
 
     def _serve(self, row: _Row, body: bytes, stream: Stream) -> UnaryAnswer:
@@ -100,14 +107,14 @@ class GRPCMethods:
         if hasattr(request, "options"):
             request = replace(request, options=_options(stream.metadata))
         context = Context(token=stream.metadata.get("x-consul-token", ""), source="gRPC")
-        answer = maybeDeferred(self._door.call, row.method, request, context)
-        return UnaryAnswer(stream, answer.addCallback(self._encoded, row, stream))
+        response = maybeDeferred(self._door.call, row.method, request, context)
+        return UnaryAnswer(stream, response.addCallback(self._encoded, row, stream))
 
-    def _encoded(self, answer: Any, row: _Row, stream: Stream) -> bytes:
-        if isinstance(answer, Answer):
-            stream.headers += _known(answer)
-            answer = answer.value
-        return row.write(answer)
+    def _encoded(self, response: Any, row: _Row, stream: Stream) -> bytes:
+        if isinstance(response, Answer):
+            stream.headers += _known(response)
+            response = response.value
+        return row.write(response)
 
 
 def _options(metadata: dict[str, str]) -> QueryOptions:
@@ -122,27 +129,27 @@ def _options(metadata: dict[str, str]) -> QueryOptions:
         raise BadRequest(str(error)) from None
 
 
-def _known(answer: Answer) -> list[tuple[str, str]]:
-    """Return the metadata of an answer as headers."""
+def _known(response: Answer) -> list[tuple[str, str]]:
+    """Return the metadata of a response as headers."""
     return [
-        ("index", str(answer.index)),
-        ("knownleader", str(answer.known_leader).lower()),
-        ("lastcontact", format_duration(int(answer.last_contact * 1e9))),
+        ("index", str(response.index)),
+        ("knownleader", str(response.known_leader).lower()),
+        ("lastcontact", format_duration(int(response.last_contact * 1e9))),
         ("backend", "blocking-query"),
-        ("resultsfilteredbyacls", str(answer.hidden).lower()),
+        ("resultsfilteredbyacls", str(response.hidden).lower()),
     ]
 
 
 class UnaryAnswer:
     """A call with one response; see L{txconsul.grpc.server.Answers}."""
 
-    def __init__(self, stream: Stream, answer: Deferred[bytes]) -> None:
-        """@param answer: the response. It is cancelled when the call ends."""
+    def __init__(self, stream: Stream, response: Deferred[bytes]) -> None:
+        """@param response: cancelled when the call ends."""
         self._stream = stream
-        self._answer = answer
+        self._answer = response
         self._message: bytes | None = None
         self._is_told = False
-        answer.addCallbacks(self._answered, self._failed)
+        response.addCallbacks(self._answered, self._failed)
 
     def _answered(self, message: bytes) -> None:
         self._message = message
@@ -152,7 +159,6 @@ class UnaryAnswer:
         self._stream.fail(reason.value or Unavailable())
 
     def next(self) -> bytes | None:
-        """See L{txconsul.grpc.server.Answers}."""
         if self._is_told:
             self._stream.end_after_messages()
         message, self._message = self._message, None
@@ -160,5 +166,4 @@ class UnaryAnswer:
         return message
 
     def stop(self) -> None:
-        """See L{txconsul.grpc.server.Answers}."""
         self._answer.cancel()

@@ -59,7 +59,6 @@ class HealthSubscriptions:
 
     @property
     def methods(self) -> dict[str, Serve]:
-        """See L{txconsul.grpc.server.GRPCServer}."""
         return {"/subscribe.StateChangeSubscription/Subscribe": self.subscribe}
 
     def subscribe(self, body: bytes, stream: Stream) -> _Subscriber:
@@ -137,31 +136,31 @@ class _Followed:
             options = QueryOptions(allow_stale=True, min_query_index=self.index)
             question = msgspec.structs.replace(request, options=options)
             try:
-                answer = self._door.call("Health.ServiceNodes", question, Context(token=token, source="subscription"))
+                response = self._door.call("Health.ServiceNodes", question, Context(token=token, source="subscription"))
             except Exception as error:
                 self._fail(error)
                 return
-            if isinstance(answer, Deferred):
-                self._waiting = answer
-                answer.addCallbacks(self._answered, self._failed)
-            elif answer.index == self.index:  # the query returned without waiting
+            if isinstance(response, Deferred):
+                self._waiting = response
+                response.addCallbacks(self._answered, self._failed)
+            elif response.index == self.index:  # the query returned without waiting
                 self._fail(Unavailable("the server stops"))
                 return
-            elif not self._take(answer):
+            elif not self._take(response):
                 return
 
-    def _answered(self, answer: Answer) -> None:
+    def _answered(self, response: Answer) -> None:
         self._waiting = None
-        if self._take(answer):
+        if self._take(response):
             self.ask()
 
-    def _take(self, answer: Answer) -> bool:
+    def _take(self, response: Answer) -> bool:
         """Handle a response. Return false if this service has no more subscribers."""
-        if answer.index < self.index:
+        if response.index < self.index:
             self._fail(Reset())
             return False
-        rows = {_key(row): row for row in answer.value}
-        self.index = answer.index
+        rows = {_key(row): row for row in response.value}
+        self.index = response.index
         if rows != self.rows:
             self.rows = rows
             self._difference = (None, [])
@@ -197,7 +196,6 @@ class _Subscriber:
         followed.subscribers.add(self)
 
     def next(self) -> bytes | None:
-        """See L{txconsul.grpc.server.Answers}."""
         message = next(self._messages, None)
         rows = self._followed.rows
         if message is None and rows is not None and self._sent is not rows:
@@ -207,7 +205,6 @@ class _Subscriber:
         return message
 
     def stop(self) -> None:
-        """See L{txconsul.grpc.server.Answers}."""
         self._followed.leave(self)
 
     def _news(self, rows: Rows) -> Iterator[bytes]:

@@ -133,10 +133,10 @@ def _by_wire(rows: Iterable[Method]) -> dict[str, Method]:
 
 def _by_name(rows: Iterable[Method]) -> dict[str, Method]:
     """Of several rows of one name, the first is used to call others."""
-    found: dict[str, Method] = {}
+    by_name: dict[str, Method] = {}
     for row in rows:
-        found.setdefault(row.name, row)
-    return found
+        by_name.setdefault(row.name, row)
+    return by_name
 
 
 #: What is served, by the name on the wire.

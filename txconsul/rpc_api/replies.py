@@ -1,5 +1,5 @@
 """
-Replies: what the door answers, method by method, as it stands in a body.
+Encode and decode the RPC response body of each method.
 
 Source: docs/internals/wire/rpc.md, section 6.
 """
@@ -122,7 +122,11 @@ SESSION_WRITTEN = ValueReply(
 
 
 def rows(field: str, record: type[Any], none_is_nil: bool = False, **beside: Any) -> IndexedReply:
-    """A list of records. @param none_is_nil: encode an empty list as nil, as Consul does in some replies."""
+    """
+    A list of records.
+
+    @param none_is_nil: encode an empty list as nil, as Consul does in some replies.
+    """
     outward = (lambda rows: rows or None) if none_is_nil else _as_it_is
     return IndexedReply(field, _list_of(record), outward, _present, beside, by_items=True)
 
@@ -196,9 +200,8 @@ class _UIServices(RecordReply):
     """All instances that another server returned, as rows of the UI."""
 
     def decode(self, body: bytes, request: Any) -> Answer:
-        """See L{RecordReply}."""
-        answer: Answer = finish(self.reading(body))
-        return answer
+        response: Answer = finish(self.reading(body))
+        return response
 
     def reading(self, body: bytes) -> Steps:
         """The instances are added up as they are decoded, so that they are never all in memory."""
@@ -213,8 +216,8 @@ class _UIServices(RecordReply):
             {b"Nodes": lambda reader: reader.items(_list_of(CheckServiceNode), add_up)}
         )
         reader.end()
-        answer = self._with_metadata(self._read(fields))
-        return replace(answer, value=(yield from summaries.rows(answer.value.gateways or ())))
+        response = self._with_metadata(self._read(fields))
+        return replace(response, value=(yield from summaries.rows(response.value.gateways or ())))
 
 
 SERVICE_DUMP = RecordReply(InstanceDump)
@@ -308,21 +311,19 @@ class TxnRead:
 
     _whole = RecordReply(TxnReadResponse)
 
-    def encode(self, answer: Any, request: Any) -> Body:
+    def encode(self, result: Any, request: Any) -> Body:
         """Of operations that could not be taken, nothing is known."""
-        response, carried_out = answer.value
+        response, carried_out = result.value
         value = TxnReadResponse(errors=response.errors, results=response.results)
-        return self._whole.encode(replace(answer, value=value) if carried_out else value, request)
+        return self._whole.encode(replace(result, value=value) if carried_out else value, request)
 
     def decode(self, body: bytes, request: Any) -> Any:
-        """See L{ReplyForm.decode}."""
         return self._result(self._whole.decode(body, request))
 
     def reading(self, body: bytes) -> Steps:
-        """See L{LongReplyForm}."""
         return self._result((yield from self._whole.reading(body)))
 
-    def _result(self, answer: Answer) -> Answer:
+    def _result(self, result: Answer) -> Answer:
         """A response always has an index, unless nothing was read."""
-        response = TxnResponse(errors=answer.value.errors, results=answer.value.results)
-        return replace(answer, index=answer.index or 1, value=(response, answer.index > 0))
+        response = TxnResponse(errors=result.value.errors, results=result.value.results)
+        return replace(result, index=result.index or 1, value=(response, result.index > 0))

@@ -1,5 +1,5 @@
 """
-Requests: what the door is asked, as it stands in a body.
+Encode and decode RPC request bodies.
 
 Source: docs/internals/wire/rpc.md, section 6.
 """

@@ -80,7 +80,11 @@ def shown_address(upstream: Upstream) -> str:
 
 
 def upstream_address(upstream: Upstream) -> dict[str, Any]:
-    """Envoy's C{Address} of an upstream's listener. @raise ValueError: the path or mode of its socket is invalid."""
+    """
+    Envoy's C{Address} of an upstream's listener.
+
+    @raise ValueError: the path or mode of its socket is invalid.
+    """
     path = upstream.local_bind_socket_path
     if not path:
         return address(upstream.local_bind_address or "127.0.0.1", upstream.local_bind_port)

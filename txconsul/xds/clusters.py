@@ -219,18 +219,18 @@ def balanced(balancer: LoadBalancer | None) -> dict[str, Any]:
     """The load balancing policy."""
     if balancer is None or balancer.policy not in _POLICIES:
         return {}
-    found: dict[str, Any] = {"lb_policy": _POLICIES[balancer.policy]}
+    fields: dict[str, Any] = {"lb_policy": _POLICIES[balancer.policy]}
     if balancer.least_request_config is not None:
         choices = min(max(balancer.least_request_config.choice_count, _CHOICES_MIN), UINT32_MAX)
-        found["least_request_lb_config"] = {"choice_count": {"value": choices}}
+        fields["least_request_lb_config"] = {"choice_count": {"value": choices}}
     ring = balancer.ring_hash_config
     if ring is not None:
         maximum = min(ring.maximum_ring_size or _RING_MAX, _RING_MAX)
-        found["ring_hash_lb_config"] = {
+        fields["ring_hash_lb_config"] = {
             "minimum_ring_size": {"value": min(ring.minimum_ring_size or _RING_DEFAULT, maximum)},
             "maximum_ring_size": {"value": maximum},
         }
-    return found
+    return fields
 
 
 # ---- endpoints ----

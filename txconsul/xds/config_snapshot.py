@@ -36,8 +36,8 @@ class PeeredService(Record, frozen=True):
         """The peer's metadata of the service; None while it is not exported, or there are no gateways."""
         if not self.trust.root_pems:
             return None
-        found = [instance.service.connect.peer_meta for instance in self.instances if instance.service is not None]
-        return next((meta for meta in found if meta is not None), None)
+        metadata = [instance.service.connect.peer_meta for instance in self.instances if instance.service is not None]
+        return next((meta for meta in metadata if meta is not None), None)
 
 
 class UpstreamTarget(Record, frozen=True):
@@ -55,7 +55,6 @@ class UpstreamTarget(Record, frozen=True):
 
     @property
     def name(self) -> str:
-        """See L{upstream_name}."""
         return upstream_name(self.upstream)
 
     @property

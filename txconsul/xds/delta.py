@@ -70,7 +70,7 @@ class _Kind:
         self.is_answered = False
 
     def subscribe(self, names: Iterable[str]) -> None:
-        """Each of them must be answered, even if Envoy has it already."""
+        """Each of them must be sent, even if Envoy has it already."""
         self.names.update(names)
         self.forget(names)
 
@@ -104,7 +104,11 @@ class Deltas:
         self._nonce = 0
 
     def change(self, resources: Resources, authorizing: Collection[str] = ()) -> None:
-        """Set its present configuration. @param authorizing: the names of the listeners that apply intentions."""
+        """
+        Set its present configuration.
+
+        @param authorizing: the names of the listeners that apply intentions.
+        """
         self._authorizing = authorizing
         self._there = {
             url: {name: _Piece(hashlib.blake2b(data, digest_size=8).hexdigest(), data) for name, data in some.items()}
@@ -164,7 +168,7 @@ class Deltas:
                 kind.refused.add(name)
 
     def next(self) -> bytes | None:
-        """The next C{DeltaDiscoveryResponse}; None if Envoy is up to date, or has to answer first."""
+        """The next C{DeltaDiscoveryResponse}; None if Envoy is up to date, or has to respond first."""
         for url in _ORDER if self._there else ():
             if url == LISTENER and (self._awaits(CLUSTER) or self._awaits(ENDPOINT)):
                 return self._changes(LISTENER, removing=True, urgent=True)
@@ -199,7 +203,7 @@ class Deltas:
         if urgent:
             due = [*gone, *(name for name in changed if name in self._authorizing and name in kind.known)]
         due = kind.next_batch(due)
-        # It also waits for the first answer to a wildcard, even if there are no resources.
+        # It also waits for the first response to a wildcard, even if there are no resources.
         if not due and (urgent or kind.is_answered or not takes_all):
             return None
         gone = [name for name in due if name not in changed]

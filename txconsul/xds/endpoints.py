@@ -33,13 +33,21 @@ ADS = {"ads": {}, "resource_api_version": "V3"}
 
 
 def nanoseconds(time: int) -> dict[str, int]:
-    """Convert a duration. @param time: in ns; negative values become 0."""
+    """
+    Convert a duration.
+
+    @param time: in ns; negative values become 0.
+    """
     seconds, nanos = divmod(min(max(time, 0), DURATION_MAX), SECOND)
     return {"seconds": seconds, "nanos": nanos}
 
 
 def waits(time: int = 0) -> dict[str, int]:
-    """The connect timeout. @param time: in ns; 0 or less for Consul's default."""
+    """
+    The connect timeout.
+
+    @param time: in ns; 0 or less for Consul's default.
+    """
     return nanoseconds(time if time > 0 else _CONNECT_SECONDS * SECOND)
 
 

@@ -20,7 +20,7 @@ class AdminPage(NamedTuple):
     A page of the admin interface that others may read at an address of its own. They see nothing else there.
 
     @ivar name: of the listener's metrics.
-    @ivar match: the requests that it answers.
+    @ivar match: the requests that it handles.
     @ivar path: the page.
     """
 
@@ -49,7 +49,11 @@ def _typed(type: str, **fields: Any) -> dict[str, Any]:
 
 
 def page_listener(page: AdminPage, address: Mapping[str, Any]) -> dict[str, Any]:
-    """The listener for a page. @param address: Envoy's C{Address}."""
+    """
+    The listener for a page.
+
+    @param address: Envoy's C{Address}.
+    """
     routes = [
         {"match": page.match, "route": {"cluster": _ADMIN, "prefix_rewrite": page.path}},
         {"match": {"prefix": "/"}, "direct_response": {"status": 404}},
@@ -65,7 +69,11 @@ def page_listener(page: AdminPage, address: Mapping[str, Any]) -> dict[str, Any]
 
 
 def admin_cluster(address: Mapping[str, Any]) -> dict[str, Any]:
-    """The cluster to which the listeners of L{page_listener} lead. @param address: of the admin interface."""
+    """
+    The cluster to which the listeners of L{page_listener} lead.
+
+    @param address: of the admin interface.
+    """
     ends = [{"lb_endpoints": [{"endpoint": {"address": address}}]}]
     return {
         "name": _ADMIN,
@@ -76,7 +84,11 @@ def admin_cluster(address: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def sink(setting: str, address: Mapping[str, Any]) -> dict[str, Any]:
-    """A receiver of metrics. @param setting: its name in L{SINKS}."""
+    """
+    A receiver of metrics.
+
+    @param setting: its name in L{SINKS}.
+    """
     name, type = SINKS[setting]
     return {"name": name, "typed_config": _typed(type, address=address)}
 
@@ -119,8 +131,8 @@ def labels(own: Iterable[str], known: Mapping[str, str]) -> list[dict[str, str]]
     for label in own:
         name, separator, value = label.partition("=")
         fixed[name.lower()] = value if separator else "1"
-    found = [{"tag_name": name, "fixed_value": value} for name, value in fixed.items()]
-    return found + [{"tag_name": f"consul.{name}", "regex": regex} for name, regex in _in_names()]
+    tags = [{"tag_name": name, "fixed_value": value} for name, value in fixed.items()]
+    return tags + [{"tag_name": f"consul.{name}", "regex": regex} for name, regex in _in_names()]
 
 
 def _in_names() -> Iterator[tuple[str, str]]:

@@ -195,7 +195,11 @@ def typed(message: str, **fields: Any) -> dict[str, Any]:
 
 
 def read(message: str, data: bytes) -> Any:
-    """Decode a message. @raise BadRequest: it is malformed."""
+    """
+    Decode a message.
+
+    @raise BadRequest: it is malformed.
+    """
     try:
         return parsed(_MESSAGES[message], data)
     except BadMessage as error:

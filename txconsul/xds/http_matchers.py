@@ -13,14 +13,14 @@ _WAYS = ("exact", "regex", "prefix", "suffix", "contains")
 
 
 def matched_text(wanted: Any) -> dict[str, Any] | None:
-    """The matcher for a text, from a record with alternative conditions; None if it has none."""
+    """The matcher for a string, from a record with alternative conditions; None if it has none."""
     for way in _WAYS:
         value = getattr(wanted, way, "")
         if value:
-            found: dict[str, Any] = {"safe_regex": {"regex": value}} if way == "regex" else {way: value}
+            fields: dict[str, Any] = {"safe_regex": {"regex": value}} if way == "regex" else {way: value}
             if way != "regex" and getattr(wanted, "ignore_case", False):
-                found["ignore_case"] = True
-            return found
+                fields["ignore_case"] = True
+            return fields
     return None
 
 
@@ -36,9 +36,9 @@ def matched_path(wanted: Any) -> dict[str, Any] | None:
 def matched_header(wanted: Any) -> dict[str, Any]:
     """Envoy's C{HeaderMatcher}."""
     text = matched_text(wanted)
-    found: dict[str, Any] = {"name": wanted.name}
-    found |= {"present_match": True} if text is None else {"string_match": text}
-    return {**found, "invert_match": True} if wanted.invert else found
+    fields: dict[str, Any] = {"name": wanted.name}
+    fields |= {"present_match": True} if text is None else {"string_match": text}
+    return {**fields, "invert_match": True} if wanted.invert else fields
 
 
 def matched_methods(methods: Sequence[str] | None) -> list[dict[str, Any]]:

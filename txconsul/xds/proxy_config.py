@@ -56,8 +56,8 @@ class UpstreamSettings(NamedTuple):
 
 def settings(config: Mapping[str, Any] | None) -> dict[str, Any]:
     """The settings by their names in lower case. A name that is already in lower case has priority."""
-    found = {name.lower(): value for name, value in (config or {}).items()}
-    return {**found, **{name: value for name, value in (config or {}).items() if name in found}}
+    by_lower_name = {name.lower(): value for name, value in (config or {}).items()}
+    return {**by_lower_name, **{name: value for name, value in (config or {}).items() if name in by_lower_name}}
 
 
 def proxy_settings(config: Mapping[str, Any] | None) -> ProxySettings:
@@ -112,7 +112,11 @@ class _Reader:
         self._prefix = prefix
 
     def read(self, name: str, convert: Callable[[Any], T]) -> T | None:
-        """Return a setting; None if it is not set, or invalid. @param convert: raises L{ValueError}."""
+        """
+        Return a setting; None if it is not set, or invalid.
+
+        @param convert: raises L{ValueError}.
+        """
         value = self._values.get(name.replace("_", "") if self._prefix else name)
         if value is None or value == "":
             return None
@@ -145,7 +149,7 @@ def read_map(value: Any) -> dict[str, Any]:
 
 
 def read_boolean(value: Any) -> bool:
-    """Return a boolean, which may be given as text or as a number."""
+    """Return a boolean, which may be given as a string or as a number."""
     if value is None or isinstance(value, int | float):
         return bool(value)
     if isinstance(value, str) and value.lower() in ("1", "t", "true", "", "0", "f", "false"):
@@ -154,7 +158,7 @@ def read_boolean(value: Any) -> bool:
 
 
 def read_integer(value: Any) -> int:
-    """Return a whole number, which may be given as text."""
+    """Return a whole number, which may be given as a string."""
     try:
         return int(value)
     except (OverflowError, TypeError, ValueError):
@@ -177,7 +181,7 @@ def _milliseconds(value: Any) -> int:
 
 
 def _duration(value: Any) -> int:
-    """Return ns, from a number of them or a text such as C{10s}. Negative values become 0."""
+    """Return ns, from a number of them or a string such as C{10s}. Negative values become 0."""
     time = parse_duration(value) if isinstance(value, str) else read_integer(value)
     return min(max(time, 0), DURATION_MAX)
 

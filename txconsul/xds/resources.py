@@ -109,15 +109,15 @@ def _missing(inputs: ConfigSnapshot) -> list[str]:
         "EnvoyExtensions": bool(proxy.envoy_extensions),
         "AccessLogs": proxy.access_logs.enabled,
     }
-    found = [name for name, is_asked in asked.items() if is_asked]
-    found += [f"Config.{name}" for name in settings(proxy.config) if _is_piece(name)]
+    unsupported = [name for name, is_asked in asked.items() if is_asked]
+    unsupported += [f"Config.{name}" for name in settings(proxy.config) if _is_piece(name)]
     for upstream in proxy.upstreams or ():
         if not is_served(upstream):
-            found.append(f"upstream {upstream.destination_name}")
+            unsupported.append(f"upstream {upstream.destination_name}")
         else:
             names = [name for name in settings(upstream.config) if _is_piece(name)]
-            found += [f"upstream {upstream.destination_name}: {name}" for name in names]
-    return found + [f"service {name}, for which the token needs service:write" for name in inputs.refused]
+            unsupported += [f"upstream {upstream.destination_name}: {name}" for name in names]
+    return unsupported + [f"service {name}, for which the token needs service:write" for name in inputs.refused]
 
 
 def _invalid_values(inputs: ConfigSnapshot) -> Iterator[str]:

@@ -59,12 +59,12 @@ def routes_to(reached: UpstreamTarget) -> list[dict[str, Any]]:
 
 def _route(reached: UpstreamTarget, route: DiscoveryRoute, goes_to: DiscoveryGraphNode) -> dict[str, Any]:
     definition = route.definition
-    found = {"match": _match(definition.match if definition else None), "route": _action(reached, goes_to)}
+    fields = {"match": _match(definition.match if definition else None), "route": _action(reached, goes_to)}
     destination = definition and definition.destination
     if destination:
-        found["route"] |= _treated(destination)
-        found |= changed_headers(destination.request_headers, destination.response_headers)
-    return found
+        fields["route"] |= _treated(destination)
+        fields |= changed_headers(destination.request_headers, destination.response_headers)
+    return fields
 
 
 def _action(reached: UpstreamTarget, node: DiscoveryGraphNode) -> dict[str, Any]:
@@ -87,13 +87,13 @@ def _action(reached: UpstreamTarget, node: DiscoveryGraphNode) -> dict[str, Any]
 
 def _treated(destination: ServiceRouteDestination) -> dict[str, Any]:
     """Timeouts, retries and the rewriting of the path."""
-    found: dict[str, Any] = {}
+    fields: dict[str, Any] = {}
     if destination.prefix_rewrite:
-        found["prefix_rewrite"] = destination.prefix_rewrite
+        fields["prefix_rewrite"] = destination.prefix_rewrite
     if destination.request_timeout:
-        found["timeout"] = nanoseconds(destination.request_timeout)
+        fields["timeout"] = nanoseconds(destination.request_timeout)
     if destination.idle_timeout:
-        found["idle_timeout"] = nanoseconds(destination.idle_timeout)
+        fields["idle_timeout"] = nanoseconds(destination.idle_timeout)
     when = [*(destination.retry_on or ())]
     if destination.retry_on_connect_failure and "connect-failure" not in when:
         when.append("connect-failure")
@@ -104,34 +104,34 @@ def _treated(destination: ServiceRouteDestination) -> dict[str, Any]:
         policy["retriable_status_codes"] = destination.retry_on_status_codes or ()
         if destination.num_retries:
             policy["num_retries"] = {"value": destination.num_retries}
-        found["retry_policy"] = policy
-    return found
+        fields["retry_policy"] = policy
+    return fields
 
 
 def changed_headers(request: HTTPHeaderModifiers | None, response: HTTPHeaderModifiers | None) -> dict[str, Any]:
     """Header modifications, for the messages of Envoy that have them, without those that Envoy would reject."""
-    found: dict[str, Any] = {}
+    fields: dict[str, Any] = {}
     for what, changes in (("request", request), ("response", response)):
         if changes is None:
             continue
         given = {"APPEND_IF_EXISTS_OR_ADD": changes.add, "OVERWRITE_IF_EXISTS_OR_ADD": changes.set}
-        found[f"{what}_headers_to_add"] = [
+        fields[f"{what}_headers_to_add"] = [
             {"header": {"key": key, "value": value}, "append_action": action}
             for action, headers in given.items()
             for key, value in (headers or {}).items()
             if not changed_header_problem(key, value)
         ]
-        found[f"{what}_headers_to_remove"] = [
+        fields[f"{what}_headers_to_remove"] = [
             header for header in changes.remove or () if not changed_header_problem(header)
         ]
-    return found
+    return fields
 
 
 def _match(wanted: ServiceRouteMatch | None) -> dict[str, Any]:
     http = wanted and wanted.http
     if not http:
         return _ANYTHING
-    found: dict[str, Any] = (
+    fields: dict[str, Any] = (
         {"path": http.path_exact}
         if http.path_exact
         else {"safe_regex": {"regex": http.path_regex}}
@@ -139,16 +139,16 @@ def _match(wanted: ServiceRouteMatch | None) -> dict[str, Any]:
         else {"prefix": http.path_prefix or "/"}
     )
     if http.case_insensitive:
-        found["case_sensitive"] = {"value": False}
-    found["headers"] = [*map(matched_header, http.header or ()), *matched_methods(http.methods)]
-    found["query_parameters"] = [
+        fields["case_sensitive"] = {"value": False}
+    fields["headers"] = [*map(matched_header, http.header or ()), *matched_methods(http.methods)]
+    fields["query_parameters"] = [
         {"name": parameter.name, "present_match": True}
         if text is None
         else {"name": parameter.name, "string_match": text}
         for parameter in http.query_param or ()
         for text in (matched_text(parameter),)
     ]
-    return found
+    return fields
 
 
 def hashed(balancer: LoadBalancer | None) -> dict[str, Any]:

@@ -61,7 +61,11 @@ def _parameters(limits: MeshDirectionalTLSConfig | None) -> dict[str, Any] | Non
 
 
 def cipher_name(suite: str) -> str:
-    """Envoy's name of a cipher suite. @raise KeyError: it is unknown; config entries with one are refused."""
+    """
+    Envoy's name of a cipher suite.
+
+    @raise KeyError: it is unknown; config entries with one are refused.
+    """
     exchange, _, cipher = suite.partition("_WITH_")
     return _EXCHANGES[exchange] + _CIPHERS[cipher]
 

@@ -147,10 +147,10 @@ class AutoEncrypt(Service):
         request = CASignRequest(csr=csr, datacenter=datacenter)
         row = WITHOUT_CERTIFICATE[_SIGN]
         body = row.request.encode(request, self._subject.token)
-        answer = await one_shot_call(
+        response = await one_shot_call(
             self._dialer, self._clock, Peer(address, address, datacenter), _SIGN, body, ANSWER_SECONDS
         )
-        given: SignedResponse = row.reply.decode(answer, request)
+        given: SignedResponse = row.reply.decode(response, request)
         return given
 
     async def _new_request(self) -> tuple[str, str]:

@@ -51,13 +51,13 @@ class CertificateExpiry(PeriodicService):
         certificate = self._shown()
         if certificate is None or self._renewed:
             return
-        began, end = certificate.not_valid_before_utc.timestamp(), certificate.not_valid_after_utc.timestamp()
+        started, end = certificate.not_valid_before_utc.timestamp(), certificate.not_valid_after_utc.timestamp()
         left = end - self._now_utc()
         if left <= 0:
             self._log.error(
                 "This agent's TLS certificate has expired, and is refused: replace the file, and reload the agent"
             )
-        elif expires_soon(began, end, self._now_utc()):
+        elif expires_soon(started, end, self._now_utc()):
             self._log.warn(
                 "This agent's TLS certificate expires in {days} days, on {end}: replace the file, and reload the agent",
                 days=int(left / _DAY),

@@ -38,7 +38,11 @@ class ServerCertificate:
         self._signed_at = 0.0
 
     async def renew(self) -> bool:
-        """Get a new certificate if this one is old or the root has changed. @return: whether there is a new one."""
+        """
+        Get a new certificate if this one is old or the root has changed.
+
+        @return: whether there is a new one.
+        """
         tables, datacenter, now = self._server.store.tables, self._server.status.datacenter, self._now_utc()
         settings = tables.ca_config.rows.get("")
         root_id = next((root.id for root in tables.ca_roots.rows.values() if root.active), "")
@@ -53,7 +57,11 @@ class ServerCertificate:
 
 
 class ServerCertificateRenewal(StateWatcher):
-    """Keeps a L{ServerCertificate} valid. @param renewed: gets each new one."""
+    """
+    Keeps a L{ServerCertificate} valid.
+
+    @param renewed: gets each new one.
+    """
 
     def __init__(
         self, server: ServerContext, now_utc: Callable[[], float], renewed: Callable[[Identity], object]

@@ -142,20 +142,20 @@ class LeafCertificates(Service):
         self._roots = IndexedCARoots()
         self._watching: Deferred[None] | None = None
         self._ahead = self._time_of_day()
-        self._looking = LoopingCall(self._follow_time_of_day)
-        self._looking.clock = signing_context.clock
+        self._clock_check = LoopingCall(self._follow_time_of_day)
+        self._clock_check.clock = signing_context.clock
 
     def stopService(self) -> None:
         """Stop all requests, and respond to blocking queries with the current certificates."""
         super().stopService()
-        if self._looking.running:
-            self._looking.stop()
+        if self._clock_check.running:
+            self._clock_check.stop()
         cancel(self._watching)
         for held in self._held.values():
             held.driver.stop()
             for done in list(held.waiting):
                 if held.life.valid(self._clock.seconds()):
-                    self._give(held, done)
+                    self._respond(held, done)
                 else:
                     done.cancel()
 
@@ -186,7 +186,7 @@ class LeafCertificates(Service):
         """
         self._follow_time_of_day()
         now = self._clock.seconds()
-        held = self._holding(subject)
+        held = self._get_or_add(subject)
         self._held[subject] = self._held.pop(subject)  # move it to the end, as the most recently used
         held.asked_at = now
         valid = held.life.valid(now)
@@ -197,7 +197,7 @@ class LeafCertificates(Service):
             held.driver.schedule_drain()
             if held.issued is not None and held.life.good(now):
                 return _response(held.issued)
-        done: Deferred[Answer[IssuedCert]] = Deferred(partial(self._gone, held))
+        done: Deferred[Answer[IssuedCert]] = Deferred(partial(self._remove_waiter, held))
         timer = self._clock.callLater(seconds or self._wait, self._time_up, held, done)
         held.waiting[done] = (min_index, timer)
         return done
@@ -216,36 +216,36 @@ class LeafCertificates(Service):
 
         @param changed: called with each new certificate, and when the trusted roots have changed.
         """
-        held = self._holding(subject)
+        held = self._get_or_add(subject)
         held.changed = changed
-        self._take(held, issued)
+        self._store(held, issued)
 
-    def _gone(self, held: _Held, done: Deferred[Answer[IssuedCert]]) -> None:
+    def _remove_waiter(self, held: _Held, done: Deferred[Answer[IssuedCert]]) -> None:
         _, timer = held.waiting.pop(done)
         cancel(timer)
 
     def _time_up(self, held: _Held, done: Deferred[Answer[IssuedCert]]) -> None:
         self._follow_time_of_day()
         if held.life.valid(self._clock.seconds()):
-            self._give(held, done)
+            self._respond(held, done)
         else:
             held.waiting.pop(done)
             done.errback(TxconsulError("no certificate was issued in time"))
 
-    def _give(self, held: _Held, done: Deferred[Answer[IssuedCert]]) -> None:
+    def _respond(self, held: _Held, done: Deferred[Answer[IssuedCert]]) -> None:
         assert held.issued is not None
-        self._gone(held, done)
+        self._remove_waiter(held, done)
         done.callback(_response(held.issued))
 
     # ---- held certificates ----
 
-    def _holding(self, subject: Subject) -> _Held:
+    def _get_or_add(self, subject: Subject) -> _Held:
         held = self._held.get(subject)
         if held is None:
             held = self._held[subject] = _Held(Leaf(self._signing_context.rng))
             held.driver = Driver(held.life, self._clock, {RequestLeaf: lambda _: self._ask(subject, held)})
-            if not self._looking.running:
-                self._looking.start(CLOCK_LOOK_SECONDS, now=False)
+            if not self._clock_check.running:
+                self._clock_check.start(CLOCK_LOOK_SECONDS, now=False)
             if self._watching is None:
                 self._watching = in_background(self._watch(), self._log, "The query for the CA's roots stopped")
             if len(self._held) > HELD_MAX:
@@ -263,8 +263,8 @@ class LeafCertificates(Service):
         if held.idle and self._clock.seconds() - held.asked_at > KEPT_SECONDS:
             self._drop(subject)
             return
-        request = Deferred.fromCoroutine(self._sign(subject)).addCallback(partial(self._take, held))
-        request.addErrback(self._not_signed, subject, held)
+        request = Deferred.fromCoroutine(self._sign(subject)).addCallback(partial(self._store, held))
+        request.addErrback(self._signing_failed, subject, held)
 
     async def _sign(self, subject: Subject) -> IssuedCert:
         context = Context(token=subject.token)
@@ -279,7 +279,7 @@ class LeafCertificates(Service):
             issued = await call_method(self._cache.call, ca.sign, signing_request, context)
         return replace(issued, private_key_pem=pem)
 
-    def _take(self, held: _Held, issued: IssuedCert) -> None:
+    def _store(self, held: _Held, issued: IssuedCert) -> None:
         """Store a new certificate."""
         self._follow_time_of_day()
         clock = self._clock.seconds()
@@ -291,10 +291,10 @@ class LeafCertificates(Service):
         held.issued, held.issued_at = issued, clock
         for done, (min_index, _) in list(held.waiting.items()):
             if issued.modify_index > min_index:
-                self._give(held, done)
+                self._respond(held, done)
         self._notify(held)
 
-    def _not_signed(self, reason: Failure, subject: Subject, held: _Held) -> None:
+    def _signing_failed(self, reason: Failure, subject: Subject, held: _Held) -> None:
         """Report the error to waiting clients, unless the old certificate is still valid."""
         self._follow_time_of_day()
         now, error = self._clock.seconds(), reason.value
@@ -306,10 +306,10 @@ class LeafCertificates(Service):
             self._drop(subject)  # the next query requests it again, also if it comes from a client that gets this error
         for done, (min_index, _) in list(held.waiting.items()):
             if not valid:
-                self._gone(held, done)
+                self._remove_waiter(held, done)
                 done.errback(error)
             elif not min_index:
-                self._give(held, done)
+                self._respond(held, done)
 
     def _notify(self, held: _Held) -> None:
         if held.changed is not None and held.issued is not None and self._roots.roots:
@@ -343,7 +343,11 @@ class LeafCertificates(Service):
 
 
 def _key_and_request(id: SpiffeID, subject: Subject, entropy: Callable[[int], bytes]) -> tuple[str, str]:
-    """Create a private key. @return: the signing request for it, and the key, both as PEM."""
+    """
+    Create a private key.
+
+    @return: the signing request for it, and the key, both as PEM.
+    """
     key, pem = signing.new_key("ec", 256, entropy)
     return signing.new_request(id, key, subject.names, subject.addresses), pem
 

@@ -65,7 +65,6 @@ class XDSServer(Factory):
         self._metrics = _XDSMetrics(metrics, clock.seconds)
 
     def buildProtocol(self, addr: Any) -> Any:
-        """See L{Factory}."""
         return self.grpc.protocol(addr)
 
     def close(self) -> None:

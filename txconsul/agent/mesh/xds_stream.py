@@ -54,7 +54,11 @@ class UpdateRate:
         self._next_at = 0.0
 
     def reserve(self) -> float:
-        """Reserve an update. @return: the seconds until then, at least L{GATHER_SECONDS}."""
+        """
+        Reserve an update.
+
+        @return: the seconds until then, at least L{GATHER_SECONDS}.
+        """
         now: float = self._clock.seconds()
         at = max(now + GATHER_SECONDS, self._next_at)
         self._next_at = at + (1 / self.per_second if self.per_second else 0.0)
@@ -186,7 +190,7 @@ class XDSStream:
     def _configuring(self, authorizer: Authorizer) -> Steps[Configuration | None]:
         """Start missing queries, and return the configuration if the required data is there."""
         local = self._sources.local
-        # Envoy goes on listening after a deregistration, so it still needs the changes of its intentions.
+        # Envoy continues to listen after a deregistration, so it still needs the changes of its intentions.
         if (registered := local.services().get(self._id)) is not None:
             unmerged = local.unmerged(self._id)
             self._merge = unmerged is not None

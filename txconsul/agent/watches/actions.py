@@ -95,12 +95,12 @@ def _requesting(handler: HTTPHandler, network: INetwork) -> Handler:
             environment=os.environ,
         )
         try:
-            answer = await check.run()
+            result = await check.run()
         finally:
             check.stop()
-        well = answer.status == PASSING
+        well = result.status == PASSING
         log = _log.debug if well else _log.error
-        log("http watch handler: watch={url} {output}", url=handler.url, output=answer.output)
+        log("http watch handler: watch={url} {output}", url=handler.url, output=result.output)
         return well
 
     return request

@@ -53,8 +53,8 @@ class Cursors:
         if self._path is None:
             return {}
         try:
-            found = json.loads(self._path.read_bytes())
-            return {key: Cursor.read(item) for key, item in found.items()}
+            stored = json.loads(self._path.read_bytes())
+            return {key: Cursor.read(item) for key, item in stored.items()}
         except FileNotFoundError:
             return {}
         except (OSError, ValueError, AttributeError, RecursionError) as error:

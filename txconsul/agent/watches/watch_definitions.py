@@ -38,15 +38,15 @@ def configured_watches(values: Iterable[Mapping[str, Any]]) -> list[ConfiguredWa
 
     @raise BadWatch: one of them is invalid.
     """
-    found: list[ConfiguredWatch] = []
+    watches: list[ConfiguredWatch] = []
     keys: set[str] = set()
     for value in values:
         key = _key(value)
         while key in keys:  # an identical watch
             key += "+"
         keys.add(key)
-        found.append(_watch(key, value))
-    return found
+        watches.append(_watch(key, value))
+    return watches
 
 
 def _key(values: Mapping[str, Any]) -> str:

@@ -54,7 +54,7 @@ class _Kind(NamedTuple):
 
     @ivar index_field: the field of the replication status with its index.
     @ivar listed: C{(datacenter, options) -> request} for all; C{read}: C{(datacenter, ids, options) -> request}.
-    @ivar items: extracts the items from the answer to that.
+    @ivar items: extracts the items from the response to that.
     @ivar id: the attribute that identifies an item.
     @ivar is_same: C{(ours, listed) -> bool}. Equal hashes are not enough: they are of the fields joined without
         separators, and lack a token's secret and expiration time.
@@ -136,11 +136,11 @@ _ROLES = _Kind(
 )
 
 
-def _whole(answer: Any) -> Iterable[Any]:
+def _whole(response: Any) -> Iterable[Any]:
     """Return the tokens, with their secrets."""
-    if answer.redacted:
+    if response.redacted:
         raise TxconsulError("failed to retrieve unredacted tokens - replication token in use does not grant acl:write")
-    return answer.tokens or ()
+    return response.tokens or ()
 
 
 _TOKENS = _Kind(

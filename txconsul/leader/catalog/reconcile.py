@@ -92,7 +92,7 @@ class Reconcile(Service):
         metrics = metrics or Metrics()
         self._took = metrics.sample("leader.reconcile")
         self._took_for_member = metrics.sample("leader.reconcileMember")
-        #: When the current check of all members began.
+        #: When the current check of all members started.
         self._began: float | None = None
         #: Before this time, nodes that are not in the pool are not deregistered.
         self._forgets_from = 0.0
@@ -124,7 +124,11 @@ class Reconcile(Service):
     # ---- scheduling ----
 
     def member_changed(self, member: Member, *, reaped: bool = False) -> None:
-        """Gossip reports a change of a member. @param reaped: whether the member was forgotten."""
+        """
+        Gossip reports a change of a member.
+
+        @param reaped: whether the member was forgotten.
+        """
         if not self.running:
             return
         if reaped:
@@ -164,15 +168,15 @@ class Reconcile(Service):
     def _look_at_some(self) -> None:
         self._busy = True
         batch = [(name, self._waiting.pop(name)) for name in [*islice(self._waiting, MEMBERS_PER_TURN)]]
-        began = self._clock.seconds()
+        started = self._clock.seconds()
         looks = [
-            maybeDeferred(look).addErrback(self._not_done, name).addCallback(self._member_done, began)
+            maybeDeferred(look).addErrback(self._not_done, name).addCallback(self._member_done, started)
             for name, look in batch
         ]
         DeferredList(looks).addCallback(self._looked)
 
-    def _member_done(self, _: object, began: float) -> None:
-        self._took_for_member.add((self._clock.seconds() - began) * 1000)
+    def _member_done(self, _: object, started: float) -> None:
+        self._took_for_member.add((self._clock.seconds() - started) * 1000)
 
     def _looked(self, _: object) -> None:
         self._busy = False

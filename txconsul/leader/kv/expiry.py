@@ -33,7 +33,7 @@ LOOK_SECONDS = 0.5
 RETRY_SECONDS = 0.1
 #: Since this release, a server knows when keys expire. The release of Consul's own servers counts as zero.
 RELEASE = (0, 1, 0)
-#: Seconds for which the list of Consul's servers is kept.
+#: Seconds for which the list of Consul's servers is cached.
 KNOWN_SECONDS = 1.0
 _MILLISECOND = 1_000_000
 
@@ -69,7 +69,6 @@ class KeyExpiry(StateWatcher):
         super().startService()
 
     def other_servers(self) -> list[str]:
-        """See L{txconsul.door.leader_context.ExpirySupport}."""
         now = self._clock.seconds()
         if now >= self._known_until:
             known, servers = self._releases(), self._consensus.configuration.servers
@@ -124,15 +123,15 @@ class KeyExpiry(StateWatcher):
 
 def _writes(proposed: list[object]) -> dict[bytes, list[tuple[str, DirEntry]]]:
     """The operations on each key in commands that are not applied yet."""
-    found: dict[bytes, list[tuple[str, DirEntry]]] = {}
+    by_key: dict[bytes, list[tuple[str, DirEntry]]] = {}
     for record in proposed:
         if isinstance(record, KVSRequest):
-            found.setdefault(record.dir_ent.key, []).append((record.op, record.dir_ent))
+            by_key.setdefault(record.dir_ent.key, []).append((record.op, record.dir_ent))
         elif isinstance(record, TxnRequest):
             for op in record.ops or ():
                 if op.kv is not None:
-                    found.setdefault(op.kv.dir_ent.key, []).append((op.kv.verb, op.kv.dir_ent))
-    return found
+                    by_key.setdefault(op.kv.dir_ent.key, []).append((op.kv.verb, op.kv.dir_ent))
+    return by_key
 
 
 def _may_renew(entry: DirEntry, op: str, written: DirEntry) -> bool:

@@ -16,6 +16,10 @@ from twisted.internet.defer import DeferredList
 from twisted.internet.task import deferLater
 
 from txconsul.door import long_reads
+from txconsul.door.method_registry import call_method
+from txconsul.endpoints.kv import replication_status
+from txconsul.endpoints.kv.keys import get as get_entry
+from txconsul.endpoints.kv.keys import list_ as list_entries
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.language.duration import SECOND
 from txconsul.language.go.quote import quote
@@ -23,9 +27,9 @@ from txconsul.leader.replication import (
     PAUSE_SECONDS,
     REQUESTS_AT_ONCE,
     Replication,
-    ask_datacenter,
     is_anonymous,
     may_read,
+    replication_context,
     run_steps,
 )
 from txconsul.metrics.metrics import Gauge
@@ -80,7 +84,6 @@ class KeyReplicator(Replication):
         server.metrics.gauges(self._gauges)
 
     def startService(self) -> None:
-        """See L{Replication}."""
         self._behind_since = self._check_at = self._server.clock.seconds()
         self._last_success = NO_TIME
         super().startService()
@@ -116,11 +119,9 @@ class KeyReplicator(Replication):
     # ---- one round ----
 
     def pause(self) -> float:
-        """See L{Replication}."""
         return max(PAUSE_SECONDS, self._keys * PAUSE_SECONDS_PER_KEY)
 
     def report(self, error: TxconsulError | None) -> None:
-        """See L{Replication}."""
         if error is None and not self.lack:
             self._behind_since, self._last_success = None, self._wall()
         else:
@@ -141,9 +142,9 @@ class KeyReplicator(Replication):
             key=copied.prefix.encode(),
             options=QueryOptions(min_query_index=seen, max_query_time=round(WAIT_SECONDS * SECOND)),
         )
-        answer = await ask_datacenter(server, "KVS.List", request, copied.token)
-        index, hidden, rows = int(answer.index), answer.hidden, [*answer.value]
-        del answer  # others may have it, so only the copy of the list can be emptied
+        response = await call_method(server.ask, list_entries, request, replication_context(server, copied.token))
+        index, hidden, rows = int(response.index), response.hidden, [*response.value]
+        del response  # others may have it, so only the copy of the list can be emptied
         if index != seen:
             self._is_behind()
         self._keys = len(rows)
@@ -183,7 +184,7 @@ class KeyReplicator(Replication):
                 KeyRequest(datacenter=self._source, key=prefix + key[length:])
                 for key in keys[start : start + REQUESTS_AT_ONCE]
             ]
-            if not all(await may_read(self._server, "KVS.Get", requests, copied.token)):
+            if not all(await may_read(self._server, get_entry, requests, copied.token)):
                 return False
         return True
 
@@ -226,9 +227,8 @@ class KeyReplicator(Replication):
     async def _replications_of(self, datacenter: str) -> Sequence[KeyCopy]:
         """What a datacenter copies from others."""
         request = DCSpecificRequest(datacenter=datacenter)
-        answer = await ask_datacenter(self._server, "KVS.Replications", request, self._copied.token)
-        found: Sequence[KeyCopy] = answer.replications
-        return found
+        context = replication_context(self._server, self._copied.token)
+        return (await call_method(self._server.ask, replication_status.replications, request, context)).replications
 
 
 def differences(

@@ -114,10 +114,10 @@ class SessionTTL(Service):
         if self._store.sessions.get(session_id)[1] is None:
             return  # it was destroyed because its node or a check is gone
         request = SessionRequest(datacenter=self._datacenter, op="destroy", session=Session(id=session_id))
-        began = self._clock.seconds()
+        started = self._clock.seconds()
 
         def destroyed(_: object) -> None:
-            self._took.add((self._clock.seconds() - began) * 1000)
+            self._took.add((self._clock.seconds() - started) * 1000)
             self._log.debug("Session TTL expired: session={id}", id=session_id)
 
         done = call_method(self._door.call, sessions.apply, request, ITSELF)

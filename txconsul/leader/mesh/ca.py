@@ -227,7 +227,6 @@ class CertificateAuthority(Service):
         )
 
     def configure(self, wanted: CAConfiguration) -> Deferred[None]:
-        """See L{Authority<txconsul.door.server_context.Authority>}."""
         return self._changing.run(self._configure, wanted)
 
     async def _configure(self, wanted: CAConfiguration) -> None:
@@ -301,20 +300,22 @@ class CertificateAuthority(Service):
     # ---- signing ----
 
     async def _wait_until_initialized(self) -> None:
-        """Wait until the CA is initialized. @raise NotInitialized: that is not possible yet."""
+        """
+        Wait until the CA is initialized.
+
+        @raise NotInitialized: that is not possible yet.
+        """
         if self._active() is None:
             await self._changing.run(lambda: None)
             if self._active() is None:
                 raise NotInitialized()
 
     async def wanted(self, csr: str) -> LeafSubject:
-        """See L{Authority<txconsul.door.server_context.Authority>}."""
         await self._wait_until_initialized()
         async with self._parsing:
             return await self._worker.run(read_leaf_subject, csr, self._datacenter, self._domain, self._trust())
 
     async def sign(self, wanted: LeafSubject) -> IssuedCert:
-        """See L{Authority<txconsul.door.server_context.Authority>}."""
         await self._turn(AuthoritySettings.read(self._configured().config).csr_max_per_second)
         async with self._signing:
             return await self._sign(wanted)
@@ -349,7 +350,6 @@ class CertificateAuthority(Service):
             raise InvalidRequest(f"{whose} expired: certificate expired, expiration date: {format_time(until)}")
 
     async def sign_intermediate(self, csr: str) -> str:
-        """See L{Authority<txconsul.door.server_context.Authority>}."""
         await self._wait_until_initialized()
         request, names = read_intermediate_request(csr, self._trust())
         pem: str = await self._provider(self._configured()).sign_intermediate(request, names)

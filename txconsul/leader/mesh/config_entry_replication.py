@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from txconsul.connect.chain_config_entries import CHAIN_KINDS
 from txconsul.door.long_reads import Steps, in_steps
+from txconsul.endpoints.mesh import config_entries
 from txconsul.errors import InvalidRequest
 from txconsul.leader.replication import Change, may_read, run_steps
 from txconsul.records.command import Command
@@ -56,11 +57,9 @@ def _is_same(ours: Any, theirs: Any) -> bool:
 
 
 class ConfigEntries:
-    """See L{ReplicatedType<txconsul.leader.replication.ReplicatedType>}."""
-
     name = "config entries"
     metric = "config-entries"
-    method = "ConfigEntry.ListAll"
+    method = config_entries.list_all.name
     needs_token = False
     key = staticmethod(_key)
     is_same = staticmethod(_is_same)
@@ -83,14 +82,13 @@ class ConfigEntries:
             ConfigEntryQuery(datacenter=primary, kind=entry.KIND, name=entry.entry_name, options=options)
             for entry in records
         ]
-        return await may_read(self._server, "ConfigEntry.Get", requests)
+        return await may_read(self._server, config_entries.get, requests)
 
     async def changes(self, gone: Sequence[ConfigEntry], changed: Sequence[ConfigEntry]) -> list[Change]:
         """One command for each entry."""
         return self._commands([*map(_deletion, gone), *map(_write, changed)])
 
     async def recovery(self, refused: Sequence[Change]) -> list[Change]:
-        """See L{rebuild_plan}."""
         stored = [*self._server.store.tables.config_entries.rows.values()]
         plan = await run_steps(self._server, rebuild_plan(stored, [request for _, request in refused]))
         return self._commands(plan)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from txconsul.endpoints.mesh import federation
 from txconsul.leader.replication import Change
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
@@ -22,11 +23,9 @@ if TYPE_CHECKING:
 
 
 class FederationStates:
-    """See L{ReplicatedType<txconsul.leader.replication.ReplicatedType>}."""
-
     name = "federation states"
     metric = "federation-state"
-    method = "FederationState.List"
+    method = federation.list_.name
     needs_token = False
 
     def __init__(self, server: ServerContext) -> None:

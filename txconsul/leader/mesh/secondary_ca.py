@@ -183,7 +183,6 @@ class SecondaryAuthority(CertificateAuthority):
             await self._use(self._configured(), renew=True)
 
     async def sign(self, wanted: LeafSubject) -> IssuedCert:
-        """See L{Authority<txconsul.door.server_context.Authority>}."""
         pem = self._provider(self._configured()).intermediate()
         if pem:
             self._check_time("intermediate", pack_time(nanoseconds(read_certificate(pem).not_valid_after_utc)))

@@ -163,7 +163,7 @@ class Peers(StateWatcher):
             addresses = peering.manual_server_addresses or peering.peer_server_addresses
             address = addresses[turn % len(addresses)]
             turn += 1
-            began = self._clock.seconds()
+            started = self._clock.seconds()
             sent_on = True
             try:
                 await self._stream(address, peering, link)
@@ -175,7 +175,7 @@ class Peers(StateWatcher):
                     self._log.warn(
                         "Peer {name} at {address}: {error}", name=peering.name, address=address, error=str(error)
                     )
-            if self._clock.seconds() - began > RETRY_SECONDS_MAX:
+            if self._clock.seconds() - started > RETRY_SECONDS_MAX:
                 failures = 0
             await deferLater(self._clock, _pause(failures, sent_on))
             failures += 1
@@ -204,7 +204,7 @@ class Peers(StateWatcher):
 
     def accept(self, stream: Stream) -> _Caller:
         """
-        Accept a call. The caller must prove that it has the token of a peering.
+        Accept a call. The caller must present the token of a peering.
 
         @raise Misplaced: this server is not the leader.
         """

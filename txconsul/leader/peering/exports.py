@@ -99,14 +99,14 @@ def _bundle(store: Store) -> PeeringTrustBundle:
 
 def server_addresses(store: Store) -> tuple[str, ...]:
     """The addresses of this cluster's servers for peers, C{host:port}."""
-    found = []
+    addresses = []
     for node in store.catalog.service_nodes(_SERVERS)[1]:
         meta = node.service_meta or {}
         host = (node.tagged_addresses or {}).get("wan") or node.address
         port = meta.get("grpc_tls_port") or meta.get("grpc_port")
         if port:
-            found.append(f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
-    return tuple(found)
+            addresses.append(f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
+    return tuple(addresses)
 
 
 # ---- services ----

@@ -68,14 +68,18 @@ def of_service(store: Store, peer: str, name: str, instances: Iterable[CheckServ
 
 
 def _removals(catalog: Catalog, peer: str, gone: list[Instance], kept: Container[str] = ()) -> list[Change]:
-    """The changes that remove these instances, and nodes without other instances. @param kept: nodes that stay."""
+    """
+    The changes that remove these instances, and nodes without other instances.
+
+    @param kept: nodes that stay.
+    """
     changes: list[Change] = [
         (Command.DEREGISTER, DeregisterRequest(node=node, service_id=id, peer_name=peer)) for node, id in gone
     ]
     removed = set(gone)
     for node in sorted({node for node, _ in gone if node not in kept}):
-        found = catalog.node_services(node)[1]
-        if found is not None and all((node, id.lower()) in removed for id in found[1]):
+        node_services = catalog.node_services(node)[1]
+        if node_services is not None and all((node, id.lower()) in removed for id in node_services[1]):
             changes.append((Command.DEREGISTER, DeregisterRequest(node=node, peer_name=peer)))
     return changes
 

@@ -101,8 +101,6 @@ class PeerStatus:
 
 
 class PeerStream:
-    """See L{txconsul.grpc.framing.Conversation}."""
-
     message_bytes_max = MESSAGE_BYTES_MAX
     _log = Logger("txconsul.leader")
 
@@ -222,16 +220,16 @@ class PeerStream:
         store, name = self._store, self._peering.name
         if resource not in self._waits:
             self._waits[resource] = store.watches.wait(peer_exports.keys(resource), partial(self._changed, resource))
-        found = peer_exports.present_state(store, name, resource)
-        if self._sent.get(resource, ExportedService() if resource.way_to else None) == found:
+        state = peer_exports.present_state(store, name, resource)
+        if self._sent.get(resource, ExportedService() if resource.way_to else None) == state:
             return None
-        self._sent[resource] = found
-        value = encode(found)
+        self._sent[resource] = state
+        value = encode(state)
         if len(value) > MESSAGE_BYTES_MAX:
             self._log.error("Resource is too large to send peer={name} resource={id}", id=resource.id, name=name)
             return None
-        if isinstance(found, ExportedServiceList):
-            self._share(found.services)
+        if isinstance(state, ExportedServiceList):
+            self._share(state.services)
         self._nonce += 1
         self._link.status = replace(self._link.status, last_send=self._wall())
         response = Response(
@@ -349,22 +347,22 @@ class PeerStream:
             if not self._is_over:
                 await self._apply(command, record)
 
-    def _changes(self, id: str, found: Record) -> list[peer_imports.Change]:
+    def _changes(self, id: str, record: Record) -> list[peer_imports.Change]:
         store, name = self._store, self._peering.name
-        if isinstance(found, ExportedServiceList):
-            self._link.status = replace(self._link.status, imported_services=found.services)
-            return peer_imports.of_list(store, name, found.services)
-        if isinstance(found, ExportedService):
-            return peer_imports.of_service(store, name, id, found.nodes)
-        if isinstance(found, PeeringTrustBundle):
-            bundle = replace(found, peer_name=name, partition="")
+        if isinstance(record, ExportedServiceList):
+            self._link.status = replace(self._link.status, imported_services=record.services)
+            return peer_imports.of_list(store, name, record.services)
+        if isinstance(record, ExportedService):
+            return peer_imports.of_service(store, name, id, record.nodes)
+        if isinstance(record, PeeringTrustBundle):
+            bundle = replace(record, peer_name=name, partition="")
             present = store.peerings.trust_bundle(name)
             if present is not None and replace(present, create_index=0, modify_index=0) == bundle:
                 return []
             return [(Command.PEERING_TRUST_BUNDLE_WRITE, PeeringTrustBundleWriteRequest(peering_trust_bundle=bundle))]
-        assert isinstance(found, PeeringServerAddresses)
+        assert isinstance(record, PeeringServerAddresses)
         peering = store.peerings.get(self._peering.id)
-        if peering is None or not peering.is_active or peering.peer_server_addresses == found.addresses:
+        if peering is None or not peering.is_active or peering.peer_server_addresses == record.addresses:
             return []
-        changed = replace(peering, peer_server_addresses=found.addresses)
+        changed = replace(peering, peer_server_addresses=record.addresses)
         return [(Command.PEERING_WRITE, PeeringWriteRequest(peering=changed))]

@@ -55,8 +55,6 @@ ESTABLISH_SECONDS, CALL_SECONDS, PAUSE_SECONDS = 3.0, 2.0, 0.15
 
 
 class PeeringTokens:
-    """See L{txconsul.door.server_context.PeeringDesk}."""
-
     def __init__(
         self,
         store: Store,
@@ -103,7 +101,6 @@ class PeeringTokens:
     # ---- creating a token ----
 
     def generate_token(self, request: PeeringGenerateTokenRequest) -> Deferred[str]:
-        """See L{txconsul.door.server_context.PeeringDesk}."""
         return self._one_by_one.run(lambda: Deferred.fromCoroutine(self._generate(request)))
 
     async def _generate(self, request: PeeringGenerateTokenRequest) -> str:
@@ -140,7 +137,6 @@ class PeeringTokens:
         )
 
     async def exchange_secret(self, request: ExchangeSecretRequest) -> str:
-        """See L{txconsul.door.server_context.PeeringDesk}."""
         secret = self._new_id()
         exchanged = ExchangeSecret(establishment_secret=request.establishment_secret, pending_stream_secret=secret)
         known = self._store.peerings.secrets(request.peer_id).establishment
@@ -153,7 +149,6 @@ class PeeringTokens:
     # ---- using a token ----
 
     async def establish(self, request: PeeringEstablishRequest) -> None:
-        """See L{txconsul.door.server_context.PeeringDesk}."""
         token = read_token(request.peering_token)
         if self._has_mesh and (await self._known_as())[0] == token.server_name:
             raise InvalidRequest(
@@ -187,7 +182,7 @@ class PeeringTokens:
         await self._write(PeeringWriteRequest(peering=replace(peering, state=ESTABLISHING), secrets_request=known))
 
     async def _exchanged(self, peering: Peering, secret: str) -> str:
-        """Exchange the token's secret with the first of the peer's servers that answers."""
+        """Exchange the token's secret with the first of the peer's servers that responds."""
         clock, problems, turn = self._clock, list[str](), 0
         addresses = peering.manual_server_addresses or peering.peer_server_addresses
         until = clock.seconds() + ESTABLISH_SECONDS
