@@ -517,12 +517,12 @@ class Agent(MultiService):
         return parts
 
     def _check_identities(self, configuration: Configuration) -> reloading.Change:
-        found = check_identity(configuration, self.tls.given)
-        return lambda: self._check_environment.tls.change(*found)
+        identity = check_identity(configuration, self.tls.given)
+        return lambda: self._check_environment.tls.change(*identity)
 
     def _configured_watches(self, configuration: Configuration) -> reloading.Change:
-        found = configured_watches(configuration.watches)
-        return lambda: self._watchers.change(found)
+        watches = configured_watches(configuration.watches)
+        return lambda: self._watchers.change(watches)
 
     def _change_node_meta(self, configuration: Configuration) -> None:
         if configuration.node_meta != self._configuration.node_meta:
@@ -538,11 +538,11 @@ class Agent(MultiService):
         ends the agent.
         """
         try:
-            self._begin()
+            self._start()
         except Exception:
             self._failed(Failure())
 
-    def _begin(self) -> None:
+    def _start(self) -> None:
         configuration = self._configuration
         self._network.divide(self._environment.begin())
         self._pid_file.write()

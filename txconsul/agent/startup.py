@@ -55,10 +55,10 @@ def syslog(configuration: Configuration) -> ILogObserver | None:
         return None
     from txconsul.agent.logs.syslog import SOCKETS, Syslog, known_facility
 
-    found = Syslog(known_facility(log.syslog_facility), json=log.json)
-    if not found.is_open:
+    observer = Syslog(known_facility(log.syslog_facility), json=log.json)
+    if not observer.is_open:
         _log.warn("enable_syslog: syslog does not run yet: sockets={sockets}", sockets=", ".join(SOCKETS))
-    return found
+    return observer
 
 
 def open_stores(configuration: Configuration, reactor: Any, new_id: Callable[[], str]) -> Stores:
@@ -153,8 +153,8 @@ def host_node_id(files: Sequence[str] = _ID_FILES) -> str | None:
     """
     for path in files:
         try:
-            found = str(UUID(Path(path).read_text(encoding="ascii").split("\n")[0].strip()))
+            node_id = str(UUID(Path(path).read_text(encoding="ascii").split("\n")[0].strip()))
         except (OSError, ValueError):
             continue
-        return str(UUID(bytes=sha512(found.encode()).digest()[:16]))
+        return str(UUID(bytes=sha512(node_id.encode()).digest()[:16]))
     return None

@@ -56,12 +56,12 @@ def approved(configuration: Configuration, reactor: Any, *, here: bool = True) -
     """Check a loaded configuration; see L{configured}. With C{here}, create the data directory."""
     configuration, network = check(configuration), ReactorNetwork(reactor)
     warnings = [*configuration.warnings]
-    vet(configuration, network, _RULES, warnings.append)
+    apply_rules(configuration, network, _RULES, warnings.append)
     if here and configuration.data_dir:  # other settings may name files in it
         with suppress(OSError):  # reported when the agent opens the directory
             Path(configuration.data_dir).mkdir(mode=0o700, parents=True, exist_ok=True)
     try:
-        vet(configuration, network, _MACHINE_RULES, warnings.append)
+        apply_rules(configuration, network, _MACHINE_RULES, warnings.append)
     except ConfigurationError as error:
         if here:
             raise
@@ -69,7 +69,7 @@ def approved(configuration: Configuration, reactor: Any, *, here: bool = True) -
     return msgspec.structs.replace(configuration, warnings=tuple(warnings))
 
 
-def vet(configuration: Configuration, network: INetwork, rules: Rules, warn: Callable[[str], object]) -> None:
+def apply_rules(configuration: Configuration, network: INetwork, rules: Rules, warn: Callable[[str], object]) -> None:
     """
     Apply rules, which do what the agent does at its start, but start nothing.
 

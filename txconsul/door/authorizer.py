@@ -121,10 +121,10 @@ class TokenAuthorizer(Authorizer):
         """See L{Authorizer}."""
         if self.reads_all:
             return rows
-        found = [row for row in rows if visible(self, row)]
-        if len(found) != len(rows):
+        readable = [row for row in rows if visible(self, row)]
+        if len(readable) != len(rows):
             self.filtered = True
-        return found
+        return readable
 
     def for_answer(self) -> Authorizer:
         """See L{Authorizer}."""

@@ -100,9 +100,9 @@ class BlockingQuery:
 
     def _park(self) -> None:
         store = self._server.store
-        self._handle = store.watches.wait(self._endpoint.watch_keys(store, self._request), self._touched)
+        self._handle = store.watches.wait(self._endpoint.watch_keys(store, self._request), self._on_change)
 
-    def _touched(self) -> None:
+    def _on_change(self) -> None:
         self._handle = None
         if self._server.closing or self._server.store.tables is not self._tables:
             self._finish()
@@ -127,17 +127,17 @@ class BlockingQuery:
         server = self._server
         try:
             authorizer = server.authorize(self._context, self._endpoint)
-            found: Any = server.views.read(self._endpoint, self._request, authorizer)
+            result: Any = server.views.read(self._endpoint, self._request, authorizer)
         except TokenUnresolved as error:
             error.known.addCallbacks(lambda _: self._read(anyway), self._fail)
             return
         except TxconsulError as error:
             self._fail(error)
             return
-        if type(found) is Deferred:
-            self._follow(found, anyway)
-        elif anyway or self._is_new(found):
-            self._give(found)
+        if type(result) is Deferred:
+            self._follow(result, anyway)
+        elif anyway or self._is_new(result):
+            self._respond(result)
         else:
             self._park()
 
@@ -146,14 +146,14 @@ class BlockingQuery:
         self._reading = reading
         if self._handle is None:
             self._park()
-        reading.addCallbacks(self._arrived, self._fail, callbackArgs=(anyway,))
+        reading.addCallbacks(self._on_result, self._fail, callbackArgs=(anyway,))
 
-    def _arrived(self, found: Found, anyway: bool) -> None:
+    def _on_result(self, found: Found, anyway: bool) -> None:
         self._reading = None
         if self.done.called:
             return
         if anyway or self._is_new(found):
-            self._give(found)
+            self._respond(found)
         elif self._handle is None:  # it changed during the read
             self._read(False)
 
@@ -174,7 +174,7 @@ class BlockingQuery:
         """Return the present answer."""
         self._read(True)
 
-    def _give(self, found: Found) -> None:
+    def _respond(self, found: Found) -> None:
         self._unpark()
         self._end()
         if not self.done.called:

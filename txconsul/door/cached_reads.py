@@ -165,22 +165,22 @@ class Views:
             keys.extend(endpoint.order_keys(request))
         view.wait = store.derived.wait(keys, lambda: self._drop(question))
         try:
-            found: Any = endpoint.function(store, request, authorizer)
-            if type(found) is GeneratorType:
-                found = work(found)
+            result: Any = endpoint.function(store, request, authorizer)
+            if type(result) is GeneratorType:
+                result = work(result)
         except Exception:
             if self._views.get(question) is view:
                 self._drop(question)
             raise
-        if type(found) is Deferred:
-            found.addCallbacks(
-                self._made, self._not_made, callbackArgs=(view, authorizer), errbackArgs=(view, question)
+        if type(result) is Deferred:
+            result.addCallbacks(
+                self._finish_view, self._not_made, callbackArgs=(view, authorizer), errbackArgs=(view, question)
             )
         else:
-            self._made(found, view, authorizer)
+            self._finish_view(result, view, authorizer)
         return view
 
-    def _made(self, found: tuple[int, Any], view: View, authorizer: Authorizer) -> None:
+    def _finish_view(self, found: tuple[int, Any], view: View, authorizer: Authorizer) -> None:
         view.index, view.value = found
         view.filtered = authorizer.filtered
         waiting, view.making = view.making, None

@@ -36,13 +36,13 @@ class MeasuredDoor(Door):
         try:
             answer = super().call(method, request, context)
         except Exception:
-            self._called(Failure(), method, context, began)
+            self._record_call(Failure(), method, context, began)
             raise
         if type(answer) is Deferred:
-            return answer.addBoth(self._called, method, context, began)
-        return self._called(answer, method, context, began)
+            return answer.addBoth(self._record_call, method, context, began)
+        return self._record_call(answer, method, context, began)
 
-    def _called(self, result: Any, method: str, context: Context, began: float) -> Any:
+    def _record_call(self, result: Any, method: str, context: Context, began: float) -> Any:
         if method in self._kinds:  # clients can send any other name
             failed = isinstance(result, Failure) and not result.check(CancelledError)
             key = method, failed, context is ITSELF, self.context.status.is_leader

@@ -160,7 +160,7 @@ class Door:
                     return self._write(endpoint, request, context, retry)
                 if isinstance(endpoint, Read) or endpoint.rule is _READ:
                     return self._read(endpoint, request, context, retry)
-                return self._timed(endpoint, request, self.context.authorize(context, endpoint))
+                return self._run_timed(endpoint, request, self.context.authorize(context, endpoint))
             except _NOT_YET:
                 return self._try_again(Failure(), endpoint, request, context, retry)
         return self._forward(endpoint, request, context, retry, where)
@@ -197,14 +197,14 @@ class Door:
         try:
             answer = forwarder.send(where, endpoint.name, request, context)
         except TxconsulError as error:
-            return self._not_answered(Failure(error), endpoint, request, context, retry, where, began)
-        return answer.addErrback(self._not_answered, endpoint, request, context, retry, where, began)
+            return self._forward_failed(Failure(error), endpoint, request, context, retry, where, began)
+        return answer.addErrback(self._forward_failed, endpoint, request, context, retry, where, began)
 
     def _is_local(self, secret: str) -> bool:
         token = self.context.store.tables.acl.tokens.rows.get(secret)
         return token is not None and token.local
 
-    def _not_answered(
+    def _forward_failed(
         self,
         failure: Failure,
         endpoint: Endpoint,
@@ -241,8 +241,8 @@ class Door:
             if type(answer) is not Answer or answer.last_contact <= at_most:
                 return answer
             fresh = replace(request, options=replace(options, allow_stale=False))
-            found = self._place(endpoint, fresh, context, None)
-            return found.addCallback(mark) if type(found) is Deferred else mark(found)
+            from_leader = self._place(endpoint, fresh, context, None)
+            return from_leader.addCallback(mark) if type(from_leader) is Deferred else mark(from_leader)
 
         answer = self._place(endpoint, replace(request, options=options), context, retry)
         return answer.addCallback(check) if type(answer) is Deferred else check(answer)
@@ -279,7 +279,7 @@ class Door:
         if failure is None:
             timer = clock.callLater(pause, led.cancel)
         else:
-            timer = clock.callLater(min(pause, retry.pause(server.rng)), self._paused, led)
+            timer = clock.callLater(min(pause, retry.pause(server.rng)), self._end_pause, led)
 
         def woken(_: object) -> Any:
             if timer.active():
@@ -303,7 +303,7 @@ class Door:
         obstacle = self._obstacle()
         return NoLeader(f"{NoLeader.text}: {obstacle}" if obstacle else None)
 
-    def _paused(self, led: Deferred[None]) -> None:
+    def _end_pause(self, led: Deferred[None]) -> None:
         self._waiting.remove(led)
         led.callback(None)
 
@@ -324,13 +324,13 @@ class Door:
             if waiting is None:
                 self.counts.consistent_reads.add((self._seconds() - began) * 1000)
             else:
-                waiting.addCallback(self._measured, self.counts.consistent_reads, began)
+                waiting.addCallback(self._record_duration, self.counts.consistent_reads, began)
                 waiting.addTimeout(self._server.hold_timeout, self._server.clock, _not_ready)
                 arguments = (endpoint, request, context, retry)
-                return waiting.addCallbacks(self._verified, self._not_verified, arguments, {}, arguments)
+                return waiting.addCallbacks(self._read_after_verify, self._verify_failed, arguments, {}, arguments)
         return self._evaluate(endpoint, request, context)
 
-    def _verified(
+    def _read_after_verify(
         self, _: object, endpoint: Read | ServerMethod, request: Any, context: Context, retry: Retry | None
     ) -> Any:
         try:
@@ -338,7 +338,7 @@ class Door:
         except _NOT_YET:
             return self._try_again(Failure(), endpoint, request, context, retry)
 
-    def _not_verified(
+    def _verify_failed(
         self, failure: Failure, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None
     ) -> Any:
         """Another server may be the leader."""
@@ -348,16 +348,16 @@ class Door:
     def _evaluate(self, endpoint: Read | ServerMethod, request: Any, context: Context) -> Any:
         authorizer = self._server.authorize(context, endpoint)
         if isinstance(endpoint, ServerMethod):
-            return self._timed(endpoint, request, authorizer)
+            return self._run_timed(endpoint, request, authorizer)
         server = self._server
         work = self._forwarded_slices.result if type(context) is Relayed else None
-        found: Any = server.views.read(endpoint, request, authorizer, work)
-        if type(found) is Deferred:
-            found.addCallback(self._counted, endpoint, request)
+        outcome: Any = server.views.read(endpoint, request, authorizer, work)
+        if type(outcome) is Deferred:
+            outcome.addCallback(self._count_query, endpoint, request)
             if request.options.min_query_index > 0 and not server.closing:
-                return BlockingQuery(server, endpoint, request, context, False, found).done
-            return found.addCallback(lambda result: server.answer(*result))
-        index, value, view, hidden = found
+                return BlockingQuery(server, endpoint, request, context, False, outcome).done
+            return outcome.addCallback(lambda result: server.answer(*result))
+        index, value, view, hidden = outcome
         if endpoint.counted_as:
             self._queries[endpoint.counted_as].count(request, value)
         if 0 < request.options.min_query_index >= index and not server.closing:
@@ -365,19 +365,19 @@ class Door:
             return BlockingQuery(server, endpoint, request, context, absent).done
         return server.answer(index, value, view, hidden)
 
-    def _counted(self, found: Found, endpoint: Read, request: Any) -> Found:
+    def _count_query(self, found: Found, endpoint: Read, request: Any) -> Found:
         if endpoint.counted_as:
             self._queries[endpoint.counted_as].count(request, found[1])
         return found
 
-    def _timed(self, endpoint: ServerMethod, request: Any, authorizer: Authorizer) -> Any:
+    def _run_timed(self, endpoint: ServerMethod, request: Any, authorizer: Authorizer) -> Any:
         """Run a server method, and measure it if it has a timer."""
         began = self._seconds()
         answer = endpoint.function(self.context, request, authorizer)
         timer = self._timers.get(endpoint.name)
         if type(answer) is Deferred:
-            return answer.addCallback(self._measured, timer, began)
-        return self._measured(answer, timer, began)
+            return answer.addCallback(self._record_duration, timer, began)
+        return self._record_duration(answer, timer, began)
 
     # ---- writing ----
 
@@ -411,8 +411,8 @@ class Door:
             shown = endpoint.visible
             done.addCallback(lambda value: self._slices(asked[2]).result(shown(value, authorizer)))
         done.addCallbacks(
-            self._measured,
-            self._not_written,
+            self._record_duration,
+            self._write_failed,
             callbackArgs=(self._timers.get(endpoint.name), began),
             errbackArgs=asked,
         )
@@ -426,7 +426,7 @@ class Door:
         proposals = [propose(encode_command(command, record), record) for command, record in commands]
         committed = gatherResults(proposals, consumeErrors=True)
         committed.addCallbacks(
-            lambda _: self._place(*asked), lambda failure: self._not_written(failure.value.subFailure, *asked)
+            lambda _: self._place(*asked), lambda failure: self._write_failed(failure.value.subFailure, *asked)
         )
         done: Deferred[Any] = Deferred()
         committed.chainDeferred(done)
@@ -450,12 +450,12 @@ class Door:
     def _slices(self, context: Context) -> TimeSlicer:
         return self._forwarded_slices if type(context) is Relayed else self._server.slices
 
-    def _measured(self, result: Any, timer: Sample | None, began: float) -> Any:
+    def _record_duration(self, result: Any, timer: Sample | None, began: float) -> Any:
         if timer is not None:
             timer.add((self._seconds() - began) * 1000)
         return result
 
-    def _not_written(
+    def _write_failed(
         self, failure: Failure, endpoint: Write, request: Any, context: Context, retry: Retry | None
     ) -> Any:
         if failure.check(NoLeader):  # it was not proposed, so it is safe to repeat

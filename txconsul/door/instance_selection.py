@@ -49,31 +49,33 @@ class Selections:
 
 def select(service: ServiceQuery, instances: Iterable[CheckServiceNode]) -> Instances:
     """The instances that a query selects, in their order."""
-    found = [*instances]
+    candidates = [*instances]
     if not service.include_all:
-        found = [
+        candidates = [
             instance
-            for instance in found
+            for instance in candidates
             if not _is_unfit(instance, service.only_passing, service.ignore_check_ids or ())
         ]
     if service.node_meta:
         wanted = service.node_meta.items()
-        found = [
-            instance for instance in found if instance.node is not None and wanted <= (instance.node.meta or {}).items()
+        candidates = [
+            instance
+            for instance in candidates
+            if instance.node is not None and wanted <= (instance.node.meta or {}).items()
         ]
     if service.service_meta:
         wanted = service.service_meta.items()
-        found = [
+        candidates = [
             instance
-            for instance in found
+            for instance in candidates
             if instance.service is not None and wanted <= (instance.service.meta or {}).items()
         ]
     if service.tags:
         tags = [tag.lower() for tag in service.tags]
         unwanted = {tag[1:] for tag in tags if tag.startswith("!")}
         needed = {tag for tag in tags if not tag.startswith("!")}
-        found = [instance for instance in found if needed <= (own := _tags(instance)) and not unwanted & own]
-    return found
+        candidates = [instance for instance in candidates if needed <= (own := _tags(instance)) and not unwanted & own]
+    return candidates
 
 
 def _is_unfit(instance: CheckServiceNode, only_passing: bool, ignored: tuple[str, ...]) -> bool:

@@ -57,11 +57,11 @@ def make(convert: Callable[[Any], R], rows: Iterable[Any]) -> Steps[list[R]]:
     """The result of a function for each row."""
     if isinstance(rows, list) and len(rows) <= STEP_ROWS:
         return [*map(convert, rows)]
-    found: list[R] = []
+    results: list[R] = []
     for some in in_steps(rows):
-        found += map(convert, some)
+        results += map(convert, some)
         yield
-    return found
+    return results
 
 
 def ordered(rows: list[R], key: Callable[[R], Any]) -> Steps[list[R]]:
@@ -89,22 +89,22 @@ def by_id(services: Range[NodeService]) -> Steps[dict[str, NodeService]]:
     """The services of a node by their ids."""
     if len(services) <= STEP_ROWS:
         return {row.id: row for row in services.rows()}
-    found: dict[str, NodeService] = {}
+    services_by_id: dict[str, NodeService] = {}
     for some in in_steps(services):
-        found.update([(service.id, service) for service in some])
+        services_by_id.update([(service.id, service) for service in some])
         yield
-    return found
+    return services_by_id
 
 
 def permitted(authorizer: Authorizer, rows: Any, visible: Callable[[Authorizer, Any], bool]) -> Steps[Any]:
     """The rows that may be read; see L{Authorizer.permitted}. The order stays."""
     if authorizer.reads_all:
         return rows
-    found: list[Any] = []
+    readable: list[Any] = []
     for some in in_steps(rows):
-        found += authorizer.permitted(some, visible)
+        readable += authorizer.permitted(some, visible)
         yield
-    return found
+    return readable
 
 
 def filter_of(request: Any, record: type[Record]) -> Filter | None:
@@ -123,22 +123,22 @@ def choose(chosen: Filter | None, rows: Iterable[R]) -> Steps[list[R]]:
         if isinstance(rows, list):
             return rows
         return rows.rows() if isinstance(rows, Range) else [*rows]
-    found: list[R] = []
+    matches: list[R] = []
     for some in chosen.selecting(in_steps(rows), lambda row: row):
-        found += some
+        matches += some
         yield
-    return found
+    return matches
 
 
 def choose_values(chosen: Filter | None, rows: dict[str, R]) -> Steps[dict[str, R]]:
     """The same for rows by their names."""
     if chosen is None:
         return rows
-    found: dict[str, R] = {}
+    matches: dict[str, R] = {}
     for some in chosen.selecting(in_steps(rows.items()), itemgetter(1)):
-        found.update(some)
+        matches.update(some)
         yield
-    return found
+    return matches
 
 
 def nearest(
@@ -147,9 +147,9 @@ def nearest(
     """
     The rows that a filter selects, the nearest to the request's C{source} first; see L{txconsul.door.rtt_sort}.
     """
-    found = yield from choose(chosen, rows)
+    matches = yield from choose(chosen, rows)
     distance = distance_of(store, request.source, request.datacenter) if request.source.node else None
-    return (yield from by_distance(distance, found, node))
+    return (yield from by_distance(distance, matches, node))
 
 
 def by_distance(distance: Callable[[str], float] | None, rows: list[R], node: Callable[[R], str]) -> Steps[list[R]]:

@@ -41,7 +41,7 @@ class NewTokens:
         else:
             self._waiting[secret] = [known]
             arrival = Deferred.fromCoroutine(self._wait(secret))
-            arrival.addTimeout(self._server.hold_timeout, self._server.clock).addBoth(self._answer, secret)
+            arrival.addTimeout(self._server.hold_timeout, self._server.clock).addBoth(self._notify_waiters, secret)
         return known
 
     async def _wait(self, secret: str) -> None:
@@ -59,6 +59,6 @@ class NewTokens:
         wait = watches.wait(_TOKENS, lambda: changed.callback(None))
         return changed
 
-    def _answer(self, result: object, secret: str) -> None:
+    def _notify_waiters(self, result: object, secret: str) -> None:
         for known in self._waiting.pop(secret):
             known.callback(result)  # type: ignore[arg-type]

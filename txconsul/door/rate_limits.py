@@ -199,9 +199,9 @@ class RateLimiter:
     def update(self) -> None:
         """Apply changed limits."""
         self._on = [limit.check for limit in self._limits if limit.on]
-        self.call = self._checked if self._on else self._door.call
+        self.call = self._call_within_limits if self._on else self._door.call
 
-    def _checked(self, method: str, request: Any, context: Context) -> Any:
+    def _call_within_limits(self, method: str, request: Any, context: Context) -> Any:
         for check in self._on:
             check(method, context)
         return self._door.call(method, request, context)

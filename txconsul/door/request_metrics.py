@@ -31,9 +31,9 @@ def measured(read: Read, timer: Sample, seconds: Callable[[], float]) -> Read:
 
     def function(store: Store, request: Any, authorizer: Authorizer) -> Rows:
         began = seconds()
-        found: tuple[int, Any] = yield from read.function(store, request, authorizer)
+        result: tuple[int, Any] = yield from read.function(store, request, authorizer)
         timer.add((seconds() - began) * 1000)
-        return found
+        return result
 
     return replace(read, function=function)
 

@@ -41,8 +41,8 @@ class _Distances(dict[str, float]):
     def __missing__(self, node: str) -> float:
         here, there = closest_segment(self._source, self._coordinates.positions(node))
         known = here is not None and there is not None and compatible(here, there)
-        self[node] = found = distance(here, there) if known else inf  # type: ignore[arg-type]
-        return found
+        self[node] = rtt = distance(here, there) if known else inf  # type: ignore[arg-type]
+        return rtt
 
 
 class _Kept:
@@ -60,16 +60,16 @@ class _Kept:
         if self._index != coordinates.index:
             kept.clear()
             self._index = coordinates.index
-        found = kept.pop(node, None)
-        if found is None:
+        from_node = kept.pop(node, None)
+        if from_node is None:
             source = coordinates.positions(node)
             if not source:
                 return None
             if len(kept) >= SOURCES_KEPT:
                 del kept[next(iter(kept))]
-            found = _Distances(coordinates, source)
-        kept[node] = found  # at the end: the least recently used is dropped first
-        return found
+            from_node = _Distances(coordinates, source)
+        kept[node] = from_node  # at the end: the least recently used is dropped first
+        return from_node
 
 
 #: By the store's coordinates: a restore replaces them, and drops their distances.

@@ -131,7 +131,7 @@ def trusted(store: Store, request: DCSpecificRequest, authorizer: Authorizer) ->
     bundles, shared = store.tables.trust_bundles.rows, exported(store)
     if not authorizer.for_imported().may("read", "service"):
         bundles = {}
-    found = [
+    bundles_by_peer = [
         PeerTrust(
             name=bundle.peer_name,
             trust_domain=bundle.trust_domain,
@@ -145,18 +145,18 @@ def trusted(store: Store, request: DCSpecificRequest, authorizer: Authorizer) ->
         for _, bundle in sorted(bundles.items())
     ]
     index = store.tables.index("peering-trust-bundles")
-    return max(index, store.config_entries.index, store.catalog.services_index()), found
+    return max(index, store.config_entries.index, store.catalog.services_index()), bundles_by_peer
 
 
 @server("Peering.List", PeeringQuery, Rule.WRITE, changes=False, reply=Rows("Peerings", Peering))
 def list_(server: ServerContext, request: PeeringQuery, authorizer: Authorizer) -> Answer | Deferred[Answer]:
     """One peering, or all, with what goes on at the moment, which only the leader knows. Nobody is woken by that."""
     authorizer.require("read", "peering")
-    found: Any = server.ask("Peering.Stored", request, ITSELF)
-    if isinstance(found, Deferred):
-        return found.addCallback(_shown, server)
-    return _shown(found, server)
+    response: Any = server.ask("Peering.Stored", request, ITSELF)
+    if isinstance(response, Deferred):
+        return response.addCallback(_with_stream_status, server)
+    return _with_stream_status(response, server)
 
 
-def _shown(answer: Answer, server: ServerContext) -> Answer:
+def _with_stream_status(answer: Answer, server: ServerContext) -> Answer:
     return replace(answer, value=[server.peering.shown(peering) for peering in answer.value])

@@ -179,7 +179,7 @@ class _Seen:
         return (result for result in self._results if acl_filters.result(self._authorizer, result))
 
 
-def _seen(response: TxnResponse, authorizer: Authorizer) -> long_reads.Steps[TxnResponse]:
+def _readable_response(response: TxnResponse, authorizer: Authorizer) -> long_reads.Steps[TxnResponse]:
     """The part of the reply that the token may read. Long results are read twice instead of being copied."""
     results = response.results
     if results is None or authorizer.reads_all:
@@ -190,11 +190,11 @@ def _seen(response: TxnResponse, authorizer: Authorizer) -> long_reads.Steps[Txn
     for some in long_reads.in_steps(results):
         count += len(authorizer.permitted(some, acl_filters.result))
         yield
-    found: Any = _Seen(results, authorizer, count)
-    return TxnResponse(results=found)
+    readable: Any = _Seen(results, authorizer, count)
+    return TxnResponse(results=readable)
 
 
-@write("Txn.Apply", TxnRequest, Command.TXN, visible=_seen, timer="txn.apply", reply=TxnResponse)
+@write("Txn.Apply", TxnRequest, Command.TXN, visible=_readable_response, timer="txn.apply", reply=TxnResponse)
 def apply(store: Store, request: TxnRequest, authorizer: Authorizer, leader: LeaderContext) -> TxnRequest | NoCommit:
     """Apply operations together; returns a L{TxnResponse}."""
     ops, errors = _prepare_all(store, request.ops or (), authorizer, leader)
@@ -213,4 +213,4 @@ def read_all(store: Store, request: TxnReadRequest, authorizer: Authorizer) -> l
     ops, errors = _prepare_all(store, request.ops or (), authorizer, None)
     if errors:
         return 0, (TxnResponse(errors=errors), False)
-    return 0, ((yield from _seen(store.read_txn(ops), authorizer)), True)
+    return 0, ((yield from _readable_response(store.read_txn(ops), authorizer)), True)

@@ -69,8 +69,8 @@ def _kept_filtered(store: Store, request: DCSpecificRequest) -> int:
 
 def node_rows(nodes: Iterable[NodeInfo]) -> list[Row]:
     """The rows of nodes that another server returned."""
-    found = {info.node: info for info in nodes}
-    return [Row(name, found.get) for name in found]
+    by_name = {info.node: info for info in nodes}
+    return [Row(name, by_name.get) for name in by_name]
 
 
 class ServiceRows(Summaries):
@@ -118,9 +118,9 @@ def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> l
     index, rows = store.catalog.everything_index(), store.listings.nodes.rows()
     if not authorizer.reads_all:
         records = [row.record for row in rows if row.record is not None]
-        found = yield from long_reads.permitted(authorizer, records, acl_filters.node)
+        readable = yield from long_reads.permitted(authorizer, records, acl_filters.node)
         rows = []
-        for info in found:
+        for info in readable:
             rows += node_rows([(yield from _visible_part(authorizer, info))])
     if selecting is not None:
         chosen = yield from long_reads.choose_values(selecting, {row.name: row.record for row in rows})
@@ -131,13 +131,11 @@ def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> l
 @read("UI.Node", NodeSpecificRequest, lambda request: (node_key(request.node),), of_peer=True)
 def node(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
     """One node with its services and checks; None if there is none."""
-    found = yield from store.listings.node(request.node)
+    info = yield from store.listings.node(request.node)
     index = store.catalog.everything_index()
-    if found is not None and not authorizer.reads_all:
-        found = (
-            (yield from _visible_part(authorizer, found)) if authorizer.permitted([found], acl_filters.node) else None
-        )
-    return index, found
+    if info is not None and not authorizer.reads_all:
+        info = (yield from _visible_part(authorizer, info)) if authorizer.permitted([info], acl_filters.node) else None
+    return index, info
 
 
 @read("UI.Services", DCSpecificRequest, _everything, view_index=_kept_filtered, of_peer=True)
@@ -149,9 +147,9 @@ def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -
         return store.catalog.everything_index(), store.listings.services.rows()
     instances = yield from store.listings.instances()
     index, behind = store.catalog.everything_index(), _behind_gateways(store, authorizer)
-    found = yield from long_reads.permitted(authorizer, instances, acl_filters.instance)
+    readable = yield from long_reads.permitted(authorizer, instances, acl_filters.instance)
     summaries = ServiceRows()
-    yield from summaries.adding((yield from long_reads.choose(chosen, found)))
+    yield from summaries.adding((yield from long_reads.choose(chosen, readable)))
     return index, (yield from summaries.rows(behind))
 
 
@@ -161,13 +159,13 @@ def _topology_kept(store: Store, request: ServiceSpecificRequest) -> int:
 
 def _neighbours(store: Store, request: ServiceSpecificRequest, authorizer: Authorizer) -> ServiceNeighbours:
     authorizer.require("read", "service", request.service_name)
-    found = service_neighbours(store, request.service_name, request.service_kind, authorizer.default)
+    neighbours = service_neighbours(store, request.service_name, request.service_kind, authorizer.default)
     if authorizer.reads_all:
-        return found
+        return neighbours
     return replace(
-        found,
-        upstreams=tuple(authorizer.permitted([*(found.upstreams or ())], acl_filters.instance)),
-        downstreams=tuple(authorizer.permitted([*(found.downstreams or ())], acl_filters.instance)),
+        neighbours,
+        upstreams=tuple(authorizer.permitted([*(neighbours.upstreams or ())], acl_filters.instance)),
+        downstreams=tuple(authorizer.permitted([*(neighbours.downstreams or ())], acl_filters.instance)),
     )
 
 
@@ -207,8 +205,8 @@ def service_dump(store: Store, request: ServiceDumpBody, authorizer: Authorizer)
             for instance in instances
             if instance.service is not None and instance.service.kind == request.service_kind
         ]
-    found = yield from long_reads.permitted(authorizer, instances, acl_filters.instance)
-    nodes = tuple((yield from long_reads.choose(chosen, found)))
+    readable = yield from long_reads.permitted(authorizer, instances, acl_filters.instance)
+    nodes = tuple((yield from long_reads.choose(chosen, readable)))
     if request.nodes_only or request.peer_name:
         return index, InstanceDump(nodes=nodes)
     return max(index, entries_index), InstanceDump(nodes=nodes, gateways=behind or None)
@@ -224,18 +222,18 @@ def gateway_service_dump(
     authorizer.require("read", "service", request.service_name)
     catalog = store.catalog
     index, behind = catalog.gateway_services(request.service_name)
-    found = []
+    rows = []
     for gateway_service in behind:
         instances = catalog.check_service_nodes(gateway_service.service.name)[1]
-        found += [
+        rows += [
             ServiceInfo(
                 checks=instance.checks, gateway_service=gateway_service, node=instance.node, service=instance.service
             )
             for instance in instances
         ]
         if not instances:
-            found.append(ServiceInfo(gateway_service=gateway_service))
-    return max(index, catalog.everything_index()), authorizer.permitted(found, acl_filters.behind_gateway)
+            rows.append(ServiceInfo(gateway_service=gateway_service))
+    return max(index, catalog.everything_index()), authorizer.permitted(rows, acl_filters.behind_gateway)
 
 
 def behind_gateway(infos: Iterable[ServiceInfo], datacenter: str, domains: Sequence[str]) -> list[ServiceSummary]:

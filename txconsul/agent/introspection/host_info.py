@@ -90,24 +90,24 @@ def memory(text: str | None = None) -> dict[str, Any]:
         number, *unit = rest.split()
         lines[name] = int(number) * (_KIB if unit else 1)
     lines["MemTotal"]  # otherwise the file has another format
-    found: dict[str, Any] = {name: lines.get(theirs, 0) for name, theirs in _MEMORY.items()}
-    found["used"] = found["total"] - found["free"] - found["buffers"] - found["cached"]
-    found["usedPercent"] = 100 * found["used"] / found["total"]
-    found |= {"wired": 0, "laundry": 0}
-    found |= {f"hugePages{which}": lines.get(f"HugePages_{which}", 0) for which in ("Total", "Free", "Rsvd", "Surp")}
-    return found
+    sizes: dict[str, Any] = {name: lines.get(theirs, 0) for name, theirs in _MEMORY.items()}
+    sizes["used"] = sizes["total"] - sizes["free"] - sizes["buffers"] - sizes["cached"]
+    sizes["usedPercent"] = 100 * sizes["used"] / sizes["total"]
+    sizes |= {"wired": 0, "laundry": 0}
+    sizes |= {f"hugePages{which}": lines.get(f"HugePages_{which}", 0) for which in ("Total", "Free", "Rsvd", "Surp")}
+    return sizes
 
 
 def processors(text: str | None = None) -> list[dict[str, Any]]:
     """@param text: the content of /proc/cpuinfo, which is read by default."""
-    found = []
+    cpus = []
     for block in (Path("/proc/cpuinfo").read_text() if text is None else text).split("\n\n"):
         fields = {
             name.strip(): value.strip() for name, _, value in (line.partition(":") for line in block.splitlines())
         }
         if "processor" not in fields:
             continue
-        found.append(
+        cpus.append(
             {
                 "cpu": int(fields["processor"]),
                 "vendorId": fields.get("vendor_id", ""),
@@ -124,7 +124,7 @@ def processors(text: str | None = None) -> list[dict[str, Any]]:
                 "microcode": fields.get("microcode", ""),
             }
         )
-    return found
+    return cpus
 
 
 def system() -> dict[str, Any]:
@@ -181,13 +181,13 @@ def file_system(path: str, mounts: str) -> str:
 
     @param mounts: the content of /proc/self/mounts.
     """
-    found, kind = "", ""
+    mount_point, kind = "", ""
     for line in mounts.splitlines():
         _, place, its_kind, *_ = line.split(" ")
-        if len(place) >= len(found) and Path(path).is_relative_to(
+        if len(place) >= len(mount_point) and Path(path).is_relative_to(
             place
         ):  # of the longest matching mount points, the last one hides the others
-            found, kind = place, its_kind
+            mount_point, kind = place, its_kind
     return "ext2/ext3" if kind in ("ext2", "ext3", "ext4") else kind
 
 

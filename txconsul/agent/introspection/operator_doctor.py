@@ -133,7 +133,7 @@ class Examiner:
             disk_total=space["total"],
             certificates=tuple([_life(name, one) for name, one in self._certificates()] + self._authority()),
             closed=tuple(closed),
-            unanswered=self._unanswered(),
+            unanswered=self._silent_members(),
             refused=dict(islice(self._refused.items(), _REFUSED_MAX)),
         )
 
@@ -142,15 +142,15 @@ class Examiner:
         context = self._context
         return _active_root(context.store.tables.ca_roots.rows.values()) if context.status.is_leader else []
 
-    def _unanswered(self) -> dict[str, int]:
+    def _silent_members(self) -> dict[str, int]:
         """Living members that do not answer pings by UDP."""
         pool = self._pools.lan.core.swim
-        found = {}
+        silent = {}
         for name, pings in pool.unanswered.items():
             member = pool.members.get(name)
             if member is not None and member.state is State.ALIVE:
-                found[name] = pings
-        return found
+                silent[name] = pings
+        return silent
 
     async def _closed_ports(self) -> list[ClosedPort]:
         tried = []
@@ -181,7 +181,7 @@ class Examiner:
                 return None
             return ClosedPort(node=server.short_name, address=address, purpose=purpose, error=_words(reason, address))
 
-        connecting.addTimeout(CONNECT_SECONDS, self._network.clock, _no_answer(CONNECT_SECONDS))
+        connecting.addTimeout(CONNECT_SECONDS, self._network.clock, _timeout_error(CONNECT_SECONDS))
         return connecting.addCallbacks(lambda _: None, failed)
 
     def _servers(self) -> list[ServerParts]:
@@ -226,7 +226,7 @@ class Examiner:
             asking = Deferred.fromCoroutine(self._ask_consul(server, token))
         else:
             asking = forwarder.ask(server, "Operator.AgentReport", request, token).addCallback(answered)
-        return asking.addTimeout(REPORT_SECONDS, clock, _no_answer(REPORT_SECONDS)).addErrback(failed)
+        return asking.addTimeout(REPORT_SECONDS, clock, _timeout_error(REPORT_SECONDS)).addErrback(failed)
 
     async def _ask_consul(self, server: ServerParts, token: str) -> AgentReport:
         """Consul's own servers have no such report, but other methods have a part of it."""
@@ -269,7 +269,7 @@ def _life(name: str, certificate: Certificate) -> CertificateLife:
     )
 
 
-def _no_answer(seconds: float) -> Callable[[Any, float], Any]:
+def _timeout_error(seconds: float) -> Callable[[Any, float], Any]:
     """For C{Deferred.addTimeout}: the error says how long the other side was silent."""
 
     def expired(_: Any, __: float) -> Failure:

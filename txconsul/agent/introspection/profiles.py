@@ -69,7 +69,7 @@ class _CPUTimes:
         self._look(None)  # the earlier CPU time does not count
         self.found.clear()
         try:
-            signal.signal(signal.SIGPROF, self._timed)
+            signal.signal(signal.SIGPROF, self._on_timer)
         except ValueError:
             raise NotProfiled("CPU time is counted in the main thread only") from None
         signal.setitimer(signal.ITIMER_PROF, PERIOD_SECONDS, PERIOD_SECONDS)
@@ -79,7 +79,7 @@ class _CPUTimes:
         signal.setitimer(signal.ITIMER_PROF, 0)
         self._ended = True
 
-    def _timed(self, number: int, frame: FrameType | None) -> None:
+    def _on_timer(self, number: int, frame: FrameType | None) -> None:
         if not self._ended:
             self._look(frame)
 
@@ -185,7 +185,7 @@ class Profiles:
         samples = {tuple([_frame(*place) for place in stack]): tuple(counted) for stack, counted in times.found.items()}
         period = (_CPU[1], int(PERIOD_SECONDS * 1e9))
         duration = self._now_ns() - began
-        return _encoded("cpu", _CPU, samples, as_text, began_ns=began, duration_ns=duration, period=period)
+        return _encode("cpu", _CPU, samples, as_text, began_ns=began, duration_ns=duration, period=period)
 
     async def _memory(self, seconds: int, as_text: bool) -> bytes:
         """If tracemalloc is already running (C{PYTHONTRACEMALLOC}), the result is available immediately."""
@@ -195,7 +195,7 @@ class Profiles:
         try:
             if not always:
                 await deferLater(self._clock, seconds)
-            found = tracemalloc.take_snapshot().statistics("traceback")
+            statistics = tracemalloc.take_snapshot().statistics("traceback")
         finally:
             if not always:
                 tracemalloc.stop()
@@ -209,9 +209,9 @@ class Profiles:
                 trace.count,
                 trace.size,
             )
-            for trace in found
+            for trace in statistics
         }
-        return _encoded("heap", _MEMORY, samples, as_text, began_ns=began, duration_ns=self._now_ns() - began)
+        return _encode("heap", _MEMORY, samples, as_text, began_ns=began, duration_ns=self._now_ns() - began)
 
     def _threads(self, as_text: bool) -> bytes:
         samples: dict[tuple[Frame, ...], list[int]] = defaultdict(lambda: [0])
@@ -224,10 +224,10 @@ class Profiles:
             code = getattr(getattr(function, "__func__", function), "__code__", None)
             what = Frame(type(function).__qualname__) if code is None else _frame(code, code.co_firstlineno)
             samples[(what, Frame("waits for its time"))][0] += 1
-        return _encoded("goroutine", _THREADS, samples, as_text, began_ns=self._now_ns())
+        return _encode("goroutine", _THREADS, samples, as_text, began_ns=self._now_ns())
 
 
-def _encoded(name: str, measures: Sequence[Measure], samples: Any, as_text: bool, **options: Any) -> bytes:
+def _encode(name: str, measures: Sequence[Measure], samples: Any, as_text: bool, **options: Any) -> bytes:
     """The profile as a text, or with the C{options} of L{encode_profile}."""
     if as_text:
         return profile_text(name, measures, samples).encode("utf-8", "backslashreplace")

@@ -119,17 +119,17 @@ class AgentCache:
             return self._door.call(method, request, context)
         options = request.options
         token = context.token if kind.by_token else ""
-        found = self._core.ask(
+        cached = self._core.ask(
             self._key(method, request, token),
             kind,
             (method, request, Context(token=context.token, source=_SOURCE)),
             _cache_options(options),
             self._clock.seconds(),
         )
-        if type(found) is CachedAnswer:
-            return _answer(found)
-        assert isinstance(found, Waiter)
-        waiting = self._wait(found, options)
+        if type(cached) is CachedAnswer:
+            return _cached_response(cached)
+        assert isinstance(cached, Waiter)
+        waiting = self._wait(cached, options)
         self._driver.drain()
         return waiting
 
@@ -202,11 +202,11 @@ class AgentCache:
         cancel(waiter.asker[1])
 
     def _time_up(self, waiter: Waiter) -> None:
-        found = self._core.time_up(waiter, self._clock.seconds())
-        if found is None:
+        cached = self._core.time_up(waiter, self._clock.seconds())
+        if cached is None:
             waiter.asker[0].errback(NothingKept())
         else:
-            waiter.asker[0].callback(_answer(found))
+            waiter.asker[0].callback(_cached_response(cached))
 
     # ---- what the core wishes ----
 
@@ -268,7 +268,7 @@ class AgentCache:
         cancel(self._fetches.pop(forget.number, None))
 
     def _give(self, give: Deliver) -> None:
-        answer = _answer(give.found)
+        answer = _cached_response(give.found)
         for waiter in give.waiters:
             done, timer = waiter.asker
             cancel(timer)
@@ -323,7 +323,7 @@ def _cache_options(options: QueryOptions) -> CacheOptions:
     )
 
 
-def _answer(found: CachedAnswer) -> Answer:
+def _cached_response(found: CachedAnswer) -> Answer:
     """A cached value as an answer."""
     answer: Answer = found.value
     return msgspec.structs.replace(answer, cached=CacheStatus(found.hit, found.age), from_leader=False)

@@ -108,7 +108,7 @@ class QueryCoalescer:
             self._failed(Failure(), ask)
             return
         self._calls[ask] = call
-        call.addCallbacks(self._answered, self._failed, callbackArgs=(ask,), errbackArgs=(ask,))
+        call.addCallbacks(self._on_response, self._failed, callbackArgs=(ask,), errbackArgs=(ask,))
 
     def _give_up(self, wish: CancelQuery) -> None:
         cancel(self._calls.pop(wish.ask, None))
@@ -136,7 +136,7 @@ class QueryCoalescer:
 
         self._slices.result(steps())
 
-    def _answered(self, answer: Answer, ask: SendQuery) -> None:
+    def _on_response(self, answer: Answer, ask: SendQuery) -> None:
         self._calls.pop(ask, None)
         self._core.answered(ask, answer.index, answer)
         self._driver.drain()

@@ -168,13 +168,13 @@ class RemoteTokenResolver:
         else:
             self._waiting[token] = [known]
             finding = Deferred.fromCoroutine(self._find(token))
-            finding.addErrback(self._not_found, token).addBoth(self._answer, token, now)
+            finding.addErrback(self._not_found, token).addBoth(self._notify_waiters, token, now)
         if held is not None and self._settings.down_policy == "async-cache":
             known.addErrback(lambda _: None)
             return held.authorizer
         raise TokenUnresolved(known)
 
-    def _answer(self, result: Failure | None, token: str, began: float) -> None:
+    def _notify_waiters(self, result: Failure | None, token: str, began: float) -> None:
         self._resolved.add((self._seconds() - began) * 1000)
         for known in self._waiting.pop(token):
             known.callback(result)  # type: ignore[arg-type]

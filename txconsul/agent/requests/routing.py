@@ -151,8 +151,8 @@ class Routing(Service):
 
         known = [server_of(member) for member in node.members if member.status is not Status.LEFT]
         own = self._configuration.datacenter
-        found = by_distance([server for server in known if server is not None], own, seconds_to)
-        return [name for name in found if name != own]
+        nearest = by_distance([server for server in known if server is not None], own, seconds_to)
+        return [name for name in nearest if name != own]
 
     def _on_event(self, pool: GossipPool, event: Event) -> None:
         """A member joined, changed, or left."""

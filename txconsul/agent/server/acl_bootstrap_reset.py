@@ -34,16 +34,16 @@ class BootstrapReset:
         if self._path is None:
             return 0
         try:
-            found = _NUMBER.match(await self._worker.run(self._path.read_text, "utf-8", "replace"))
+            match = _NUMBER.match(await self._worker.run(self._path.read_text, "utf-8", "replace"))
         except FileNotFoundError:
             return 0
         except OSError as error:
             self._log.error("Cannot read {path}: {error}", path=str(self._path), error=error)
             return 0
-        if found is None:
+        if match is None:
             self._log.error("There is no index in {path}", path=str(self._path))
             return 0
-        return int(found[1])
+        return int(match[1])
 
     async def forget(self) -> None:
         """Delete the file."""

@@ -42,16 +42,20 @@ class Verdict(NamedTuple):
 
 def judge(expect: int, datacenter: str, servers: Iterable[ServerParts]) -> Verdict:
     """Whether the servers in the pool can form a group."""
-    found = [server for server in servers if server.datacenter == datacenter and server.status is not Status.LEFT]
-    for server in found:
+    local_servers = [
+        server for server in servers if server.datacenter == datacenter and server.status is not Status.LEFT
+    ]
+    for server in local_servers:
         if server.expect and server.expect != expect:
             problem = f"{server.short_name} expects {server.expect} servers (bootstrap_expect), and this one {expect}"
-            return Verdict(tuple(found), problem)
+            return Verdict(tuple(local_servers), problem)
         if server.bootstrap:
-            return Verdict(tuple(found), f"{server.short_name} is in bootstrap mode: it begins a group of its own")
-    if sum(not server.read_replica for server in found) < expect:
+            return Verdict(
+                tuple(local_servers), f"{server.short_name} is in bootstrap mode: it begins a group of its own"
+            )
+    if sum(not server.read_replica for server in local_servers) < expect:
         return Verdict()
-    return Verdict(tuple(found))
+    return Verdict(tuple(local_servers))
 
 
 class BootstrapExpect(Service):
@@ -94,13 +98,13 @@ class BootstrapExpect(Service):
         verdict = judge(self._expect, self._datacenter, self._servers())
         if verdict.servers and not (verdict.problem and verdict.problem == self._told):
             self._told = verdict.problem
-            self._asking = in_background(self._begin(*verdict), self._log, "The servers cannot be asked")
+            self._asking = in_background(self._bootstrap(*verdict), self._log, "The servers cannot be asked")
             self._asking.addBoth(self._asked)
 
     def _asked(self, _: object) -> None:
         self._asking = None
 
-    async def _begin(self, servers: tuple[ServerParts, ...], problem: str) -> None:
+    async def _bootstrap(self, servers: tuple[ServerParts, ...], problem: str) -> None:
         for server in servers:
             if await self._group_of(server):
                 self._log.info("{server} belongs to a group already, which will take this one in", server=server.name)

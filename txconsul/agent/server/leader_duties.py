@@ -92,7 +92,7 @@ class LeaderDuties(MultiService):
         ):
             duty.setServiceParent(self)
 
-    def begin_again(self) -> None:
+    def restart(self) -> None:
         """
         The state was replaced: its sessions need timers, its nodes may be others, and what the first leader writes may
         be missing. The leader is still the same, so there is no event about it. After that event, agents would remove

@@ -130,5 +130,5 @@ def wanted(raft: Path) -> PeersFile | None:
     with DiskErrors(str(info)):
         if not info.exists():
             replace_text(info, INFO)
-    found = PeersFile(raft)
-    return found if found.path.exists() else None
+    peers_file = PeersFile(raft)
+    return peers_file if peers_file.path.exists() else None

@@ -313,7 +313,7 @@ class Server(MultiService, Observer):
     def _restored(self) -> None:
         """An operator has replaced the state."""
         if self.duties.running:
-            self.duties.begin_again()
+            self.duties.restart()
 
     def _is_ready(self) -> None:
         """There is a leader."""

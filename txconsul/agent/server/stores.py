@@ -87,9 +87,9 @@ def volatile(reactor: Any, node_id: str, *, kv_events: bool = False, disk: Memor
     audit_thread = DiskThread(reactor, "audit")
 
     async def close() -> None:
-        await _ended(archives_thread, reactor)
-        await _ended(configuration_thread, reactor)
-        await _ended(audit_thread, reactor)
+        await _close_thread(archives_thread, reactor)
+        await _close_thread(configuration_thread, reactor)
+        await _close_thread(audit_thread, reactor)
         await files_thread.close()
         await signing_thread.close()
 
@@ -169,9 +169,9 @@ def on_disk(
 
     async def close() -> None:
         try:
-            await _ended(archives_thread, reactor)
-            await _ended(configuration_thread, reactor)
-            await _ended(audit_thread, reactor)
+            await _close_thread(archives_thread, reactor)
+            await _close_thread(configuration_thread, reactor)
+            await _close_thread(audit_thread, reactor)
             await files_thread.close()
             await vote_thread.close()
             await log.close()
@@ -217,7 +217,7 @@ def _stored_node_id(directory: DataDirectory, *, is_configured: bool) -> str | N
         return None
 
 
-def _ended(thread: DiskThread, reactor: Any) -> Deferred[Any]:
+def _close_thread(thread: DiskThread, reactor: Any) -> Deferred[Any]:
     """
     Close a thread whose work need not be finished. A remote storage may not respond, so the time is limited.
 

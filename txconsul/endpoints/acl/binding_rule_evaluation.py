@@ -61,7 +61,7 @@ def check_rule(rule: ACLBindingRule, empty: Identity) -> None:
     fake = dict.fromkeys(empty.variables, "fake")
     try:
         if rule.bind_type == TEMPLATED_POLICY:
-            _templated(rule, fake)
+            _templated_policy(rule, fake)
         elif rule.bind_type in _VALID:
             _name(rule, fake, _VALID[rule.bind_type])
         else:
@@ -74,13 +74,13 @@ class _Unbound(InvalidRequest):
     """A rule binds something that is not valid."""
 
 
-def _filled(text: str, variables: Mapping[str, str]) -> str:
+def _interpolate(text: str, variables: Mapping[str, str]) -> str:
     return interpolated(text, {name: value.lower() for name, value in variables.items()})
 
 
 def _name(rule: ACLBindingRule, variables: Mapping[str, str], is_valid: Callable[[str], bool]) -> str:
     try:
-        name = _filled(rule.bind_name, variables)
+        name = _interpolate(rule.bind_name, variables)
     except InvalidRequest as error:
         raise _Unbound(f"error interpreting template: {error}") from None
     if not is_valid(name):
@@ -88,7 +88,7 @@ def _name(rule: ACLBindingRule, variables: Mapping[str, str], is_valid: Callable
     return name
 
 
-def _templated(rule: ACLBindingRule, variables: Mapping[str, str]) -> ACLTemplatedPolicy:
+def _templated_policy(rule: ACLBindingRule, variables: Mapping[str, str]) -> ACLTemplatedPolicy:
     template = TEMPLATES.get(rule.bind_name)
     if template is None:
         raise _Unbound(
@@ -97,7 +97,7 @@ def _templated(rule: ACLBindingRule, variables: Mapping[str, str]) -> ACLTemplat
     given = None
     if rule.bind_vars is not None:
         try:
-            given = ACLTemplatedPolicyVariables(name=_filled(rule.bind_vars.name, variables))
+            given = ACLTemplatedPolicyVariables(name=_interpolate(rule.bind_vars.name, variables))
         except InvalidRequest as error:
             raise _Unbound(f"failed to interpret templated policy variables: {error}") from None
     policy = ACLTemplatedPolicy(template_id=template.id, template_name=rule.bind_name, template_variables=given)
@@ -132,7 +132,7 @@ def bound(store: Store, method: str, who: Identity, datacenter: str) -> ACLToken
             continue
         kind = rule.bind_type
         if kind == TEMPLATED_POLICY:
-            given[kind].append(_templated(rule, who.variables))
+            given[kind].append(_templated_policy(rule, who.variables))
         elif kind in (SERVICE, NODE):
             name = _name(rule, who.variables, is_identity)
             identity = ACLNodeIdentity(node_name=name, datacenter=datacenter)

@@ -185,8 +185,8 @@ def _declare(kind: ACLObject) -> None:
     def read_all(store: Store, request: Any, authorizer: Authorizer) -> long_reads.Rows:
         """All, or those that the request selects."""
         authorizer.require("read", "acl")
-        index, found = kind.rows(store, request)
-        listed = found if kind.stub is None else map(partial(stub_of, kind.stub), found)
+        index, records = kind.rows(store, request)
+        listed = records if kind.stub is None else map(partial(stub_of, kind.stub), records)
         return index, (yield from long_reads.gather(listed))
 
     @write(
@@ -204,11 +204,11 @@ def _declare(kind: ACLObject) -> None:
         """Delete one. With an auth method go its binding rules, and the tokens that it gave."""
         authorizer.require("write", "acl")
         key = getattr(request, kind.key)
-        found = kind.find(store, key)[1]
-        if found is None:
+        record = kind.find(store, key)[1]
+        if record is None:
             raise ACLNotFound(f"{kind.words} does not exist: ACL not found")
-        kind.check_delete(found)
-        return kind.command[1](**{f"{kind.key}s": (found.id if kind.is_global else key,)})
+        kind.check_delete(record)
+        return kind.command[1](**{f"{kind.key}s": (record.id if kind.is_global else key,)})
 
     if kind.batch is not None:
 
@@ -221,8 +221,8 @@ def _declare(kind: ACLObject) -> None:
         )
         def read_several(store: Store, request: Any, authorizer: Authorizer) -> tuple[int, list[Any]]:
             """Several, by their ids; those that do not exist are left out."""
-            found = [kind.find(store, id)[1] for id in getattr(request, f"{kind.key}s") or ()]
-            seen = [record for record in found if record is not None and authorizer.may("read", "acl")]
+            records = [kind.find(store, id)[1] for id in getattr(request, f"{kind.key}s") or ()]
+            seen = [record for record in records if record is not None and authorizer.may("read", "acl")]
             return store.tables.index(kind.tables[0]) or 1, seen
 
 

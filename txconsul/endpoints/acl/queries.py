@@ -56,23 +56,23 @@ def resolve_policies(server: ServerContext, request: ACLPolicyBatchGetRequest, a
     """
     acl = server.store.tables.acl
     token = _bearer(server.store, request.token)
-    found: dict[str, ACLPolicy | None] = {link.id: None for link in token.policies or ()}
+    policies: dict[str, ACLPolicy | None] = {link.id: None for link in token.policies or ()}
     given = policies_of(
         token,
         lambda id: acl.roles.rows.get(digits(id)),
         lambda id: acl.policies.rows.get(digits(id)),
         datacenter="",
     )
-    found |= {policy.id: policy for policy in given}
-    return server.answer(1, _chosen(found, request.policy_ids))
+    policies |= {policy.id: policy for policy in given}
+    return server.answer(1, _chosen(policies, request.policy_ids))
 
 
 @server("ACL.RoleResolve", ACLRoleBatchGetRequest, Rule.READ, redirect=at_tokens, reply=Rows("Roles", ACLRole, True))
 def resolve_roles(server: ServerContext, request: ACLRoleBatchGetRequest, authorizer: Authorizer) -> Answer:
     """The requested ones of a token's roles."""
     roles = _bearer(server.store, request.token).roles or ()
-    found = {link.id: server.store.acl_policies.role(link.id)[1] for link in roles}
-    return server.answer(1, _chosen(found, request.role_ids))
+    roles_by_id = {link.id: server.store.acl_policies.role(link.id)[1] for link in roles}
+    return server.answer(1, _chosen(roles_by_id, request.role_ids))
 
 
 def _chosen(

@@ -72,7 +72,7 @@ def issued(
             if from_login
             else "AuthMethod field is disallowed outside of login"
         )
-    return _written(token, store, from_login)
+    return _set_command(token, store, from_login)
 
 
 def _end(token: ACLToken, now: int) -> bytes | None:
@@ -129,10 +129,10 @@ def changed(token: ACLToken, store: Store, leader: LeaderContext) -> ACLTokenBat
         expiration_time=ends,
         create_time=present.create_time,
     )
-    return _written(token, store, from_login=False)
+    return _set_command(token, store, from_login=False)
 
 
-def _written(token: ACLToken, store: Store, from_login: bool) -> ACLTokenBatchSetRequest:
+def _set_command(token: ACLToken, store: Store, from_login: bool) -> ACLTokenBatchSetRequest:
     acl = store.acl_policies
     roles = linked(token.roles, "role", acl.role_by_name, acl.role)
     policies = linked(token.policies, "policy", acl.policy_by_name, acl.policy)

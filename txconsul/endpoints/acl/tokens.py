@@ -125,7 +125,7 @@ async def bootstrap(
 # ---- reading ----
 
 
-def _seen(token: ACLToken, authorizer: Authorizer) -> ACLToken:
+def _redact_secret(token: ACLToken, authorizer: Authorizer) -> ACLToken:
     """The token, without its secret for those who may not write tokens."""
     return token if authorizer.may("write", "acl") else replace(token, secret_id=HIDDEN)
 
@@ -135,34 +135,34 @@ def token(server: ServerContext, request: ACLTokenGetRequest, authorizer: Author
     """One token: by its accessor ID for those who may read tokens, by its secret for anyone who has that."""
     if request.token_id_type == BY_ACCESSOR:
         authorizer.require("read", "acl")
-        index, found = server.store.acl_tokens.of(request.token_id)
+        index, stored = server.store.acl_tokens.of(request.token_id)
     else:
-        index, found = server.store.acl_tokens.with_secret(request.token_id)
-    if found is None:
+        index, stored = server.store.acl_tokens.with_secret(request.token_id)
+    if stored is None:
         raise ACLNotFound("token does not exist: ACL not found")
-    if has_ended(found, server.leader):
+    if has_ended(stored, server.leader):
         raise ACLNotFound("token has expired: ACL not found")
-    seen = _seen(found, authorizer) if request.token_id_type == BY_ACCESSOR else found
+    seen = _redact_secret(stored, authorizer) if request.token_id_type == BY_ACCESSOR else stored
     answer = ACLTokenResponse(
         token=seen, redacted=seen.secret_id == HIDDEN, source_datacenter=request.datacenter or server.status.datacenter
     )
-    return server.answer(index, _expanded(server, found, answer) if request.expanded else answer)
+    return server.answer(index, _expand(server, stored, answer) if request.expanded else answer)
 
 
-def _expanded(server: ServerContext, token: ACLToken, answer: ACLTokenResponse) -> ACLTokenResponse:
+def _expand(server: ServerContext, token: ACLToken, answer: ACLTokenResponse) -> ACLTokenResponse:
     """The answer with the policies and roles of the token."""
     acl = server.store.acl_policies
     roles = [role for role in [acl.role(link.id)[1] for link in token.roles or ()] if role is not None]
     holders: list[ACLToken | ACLRole] = [token, *roles]
     ids = dict.fromkeys([link.id for holder in holders for link in holder.policies or ()])
-    found: list[ACLPolicy | None] = [acl.policy(id)[1] for id in ids]
+    linked_policies: list[ACLPolicy | None] = [acl.policy(id)[1] for id in ids]
     given = {policy.id: policy for policy in map(synthetic, templated(holders)) if policy is not None}
-    found += [replace(policy, hash=policy_hash(policy)) for policy in given.values()]
+    linked_policies += [replace(policy, hash=policy_hash(policy)) for policy in given.values()]
     return replace(
         answer,
         agent_acl_default_policy=server.acl.default_policy,
         agent_acl_down_policy=server.acl.down_policy,
-        expanded_policies=tuple([policy for policy in found if policy is not None]) or None,
+        expanded_policies=tuple([policy for policy in linked_policies if policy is not None]) or None,
         expanded_roles=tuple(roles) or None,
         resolved_by_agent=server.own_name,
     )
@@ -177,9 +177,9 @@ def _expanded(server: ServerContext, token: ACLToken, answer: ACLTokenResponse) 
 )
 def tokens(store: Store, request: ACLTokenBatchGetRequest, authorizer: Authorizer) -> tuple[int, ACLTokenBatchResponse]:
     """Several tokens, expired ones included: secondary datacenters copy them with this."""
-    found = [store.acl_tokens.of(accessor)[1] for accessor in request.accessor_ids or ()]
-    known = [token for token in found if token is not None]
-    seen = [_seen(token, authorizer) for token in known] if authorizer.may("read", "acl") else []
+    stored = [store.acl_tokens.of(accessor)[1] for accessor in request.accessor_ids or ()]
+    known = [token for token in stored if token is not None]
+    seen = [_redact_secret(token, authorizer) for token in known] if authorizer.may("read", "acl") else []
     response = ACLTokenBatchResponse(
         tokens=tuple(seen),
         removed=len(seen) < len(known),
@@ -188,7 +188,7 @@ def tokens(store: Store, request: ACLTokenBatchGetRequest, authorizer: Authorize
     return store.tables.index("acl-tokens") or 1, response
 
 
-def _listed(request: Any, server: ServerContext) -> Any:
+def _redirect_list(request: Any, server: ServerContext) -> Any:
     """A datacenter without tokens lists the global ones of the primary."""
     directed = at_tokens(request, server)
     return directed if directed is request else replace(directed, include_local=False, include_global=True)
@@ -198,14 +198,16 @@ def _listed(request: Any, server: ServerContext) -> Any:
     "ACL.TokenList",
     ACLTokenListRequest,
     lambda request: _TOKENS,
-    redirect=_listed,
+    redirect=_redirect_list,
     reply=Rows("Tokens", ACLTokenListStub, True),
 )
 def list_tokens(store: Store, request: ACLTokenListRequest, authorizer: Authorizer) -> long_reads.Rows:
     """All tokens, or those that the request selects, sorted by accessor ID."""
     authorizer.require("read", "acl")
-    index, found = store.acl_tokens.list(request)
-    listed = yield from long_reads.gather(stub_of(ACLTokenListStub, _seen(token, authorizer)) for token in found)
+    index, stored = store.acl_tokens.list(request)
+    listed = yield from long_reads.gather(
+        stub_of(ACLTokenListStub, _redact_secret(token, authorizer)) for token in stored
+    )
     return index, (yield from long_reads.ordered(listed, lambda stub: digits(stub.accessor_id)))
 
 
@@ -246,17 +248,17 @@ def set_token(
 async def clone_token(server: ServerContext, request: ACLTokenSetRequest, authorizer: Authorizer) -> Any:
     """Create a copy of the token whose accessor ID C{request.acl_token} has."""
     authorizer.require("write", "acl")
-    found = server.store.acl_tokens.of(request.acl_token.accessor_id)[1]
-    if server.primary and (found is None or not found.local):  # a new global token may not be replicated yet
+    original = server.store.acl_tokens.of(request.acl_token.accessor_id)[1]
+    if server.primary and (original is None or not original.local):  # a new global token may not be replicated yet
         return await in_primary(server, "ACL.TokenClone", request)
-    if found is None:
+    if original is None:
         raise ACLNotFound("token does not exist: ACL not found")
-    if has_ended(found, server.leader):
+    if has_ended(original, server.leader):
         raise ACLNotFound("token is expired: ACL not found")
-    if found.auth_method:
+    if original.auth_method:
         raise InvalidRequest("Cannot clone a token created from an auth method")
-    description = request.acl_token.description or found.description
-    like = replace(found, accessor_id="", secret_id="", description=description)
+    description = request.acl_token.description or original.description
+    like = replace(original, accessor_id="", secret_id="", description=description)
     command = issued(like, server.store, server.leader)
     written: tuple[ACLToken, ...] = await propose(server, Command.ACL_TOKEN_SET, command, "token write")
     return written[0]
@@ -277,12 +279,12 @@ async def delete_token(server: ServerContext, request: ACLTokenDeleteRequest, au
         raise InvalidRequest("Token ID is missing or an invalid UUID")
     if accessor == ANONYMOUS:
         raise InvalidRequest("Delete operation not permitted on the anonymous token")
-    found = server.store.acl_tokens.of(accessor)[1]
-    if found is not None and same_secret(found.secret_id, request.token):
+    stored = server.store.acl_tokens.of(accessor)[1]
+    if stored is not None and same_secret(stored.secret_id, request.token):
         raise InvalidRequest("Deletion of the request's authorization token is not permitted")
-    if server.primary and (found is None or not found.local):
+    if server.primary and (stored is None or not stored.local):
         return await in_primary(server, "ACL.TokenDelete", request)
-    if found is None:
+    if stored is None:
         raise ACLNotFound("token does not exist: ACL not found")
     command = ACLTokenBatchDeleteRequest(token_ids=(accessor,))
     await propose(server, Command.ACL_TOKEN_DELETE, command, "token delete")

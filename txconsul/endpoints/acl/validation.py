@@ -64,18 +64,18 @@ def linked(links: Links, kind: str, by_name: Find, by_id: Find | None = None) ->
     @param by_id: given if links by ID are checked now, and not when they are applied.
     @raise InvalidRequest: the target does not exist.
     """
-    found: dict[str, ACLLink] = {}
+    unique: dict[str, ACLLink] = {}
     for link in links or ():
         id = link.id
         if not id:
-            id = _found(by_name, link.name, kind, "name").id
+            id = _find_record(by_name, link.name, kind, "name").id
         elif by_id is not None:
-            _found(by_id, id, kind, "ID")
-        found.setdefault(id, ACLLink(id=id))
-    return tuple(found.values()) or None
+            _find_record(by_id, id, kind, "ID")
+        unique.setdefault(id, ACLLink(id=id))
+    return tuple(unique.values()) or None
 
 
-def _found(find: Find, value: str, kind: str, how: str) -> ACLPolicy | ACLRole:
+def _find_record(find: Find, value: str, kind: str, how: str) -> ACLPolicy | ACLRole:
     try:
         record = find(value)[1]
     except InvalidRequest as error:
@@ -90,12 +90,12 @@ def _found(find: Find, value: str, kind: str, how: str) -> ACLPolicy | ACLRole:
 
 def _services(identities: Iterable[ACLServiceIdentity]) -> tuple[ACLServiceIdentity, ...] | None:
     """Each service once, with the datacenters of all its entries."""
-    found: dict[str, ACLServiceIdentity] = {}
+    unique: dict[str, ACLServiceIdentity] = {}
     for identity in identities:
-        known = found.get(identity.service_name)
+        known = unique.get(identity.service_name)
         both = {*(identity.datacenters or ()), *((known and known.datacenters) or ())}
-        found[identity.service_name] = replace(identity, datacenters=tuple(sorted(both)) or None)
-    return tuple(found.values()) or None
+        unique[identity.service_name] = replace(identity, datacenters=tuple(sorted(both)) or None)
+    return tuple(unique.values()) or None
 
 
 def _nodes(identities: Iterable[ACLNodeIdentity], holder: str) -> tuple[ACLNodeIdentity, ...] | None:
@@ -110,11 +110,11 @@ def _nodes(identities: Iterable[ACLNodeIdentity], holder: str) -> tuple[ACLNodeI
 
 def templated(policies: Iterable[ACLTemplatedPolicy]) -> tuple[ACLTemplatedPolicy, ...] | None:
     """Each templated policy once, by template and variables. Variables count only if the template has any."""
-    found: dict[object, ACLTemplatedPolicy] = {}
+    unique: dict[object, ACLTemplatedPolicy] = {}
     for policy in policies:
         variables = policy.template_variables if TEMPLATES[policy.template_name].named else None
-        found.setdefault((policy.template_name, variables), policy)
-    return tuple(found.values()) or None
+        unique.setdefault((policy.template_name, variables), policy)
+    return tuple(unique.values()) or None
 
 
 def checked_role(role: ACLRole) -> ACLRole:

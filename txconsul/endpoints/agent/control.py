@@ -83,10 +83,10 @@ def profile(server: DoorContext, request: ProfileRequest, authorizer: Authorizer
 @server("Agent.Members", MembersRequest, Rule.AGENT)
 def members(server: DoorContext, request: MembersRequest, authorizer: Authorizer) -> Any:
     """The members of a gossip pool, as this agent knows them."""
-    found = server.introspection.members(request.wan)
-    if found is None:
+    pool_members = server.introspection.members(request.wan)
+    if pool_members is None:
         return LocalAnswer(None)
-    return server.slices.result(_selected_members(found, request, authorizer.for_answer()))
+    return server.slices.result(_selected_members(pool_members, request, authorizer.for_answer()))
 
 
 def _selected_members(

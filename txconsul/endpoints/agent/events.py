@@ -150,7 +150,7 @@ def event_index(id: str) -> int:
     return (whole >> 64) ^ (whole & (1 << 64) - 1)
 
 
-def _listed(server: DoorContext, request: EventListRequest, authorizer: Authorizer) -> Answer:
+def _readable_events(server: DoorContext, request: EventListRequest, authorizer: Authorizer) -> Answer:
     """The events that the token may read; without any, the index is 1."""
     authorizer = authorizer.for_answer()
     events = authorizer.permitted(
@@ -166,13 +166,13 @@ def list_(server: DoorContext, request: EventListRequest, authorizer: Authorizer
 
     @return: an L{Answer} of a list; or a Deferred of one, if its index would be that of the request.
     """
-    answer, seen = _listed(server, request, authorizer), request.options.min_query_index
+    answer, seen = _readable_events(server, request, authorizer), request.options.min_query_index
     if not seen or answer.index != seen or server.closing:
         return answer
     return AgentQuery(
         server,
         bounded_seconds(request.options.max_query_time, LIST_SECONDS_MAX, LIST_SECONDS_MAX),
         _events(server).watch,
-        lambda: _listed(server, request, authorizer),
+        lambda: _readable_events(server, request, authorizer),
         lambda answer: answer.index != seen,
     ).done

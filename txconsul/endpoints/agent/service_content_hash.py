@@ -69,7 +69,7 @@ def _proxy(proxy: AgentProxy) -> GoStruct:
         LocalServicePort=proxy.local_service_port,
         LocalServiceSocketPath=proxy.local_service_socket_path,
         Mode=proxy.mode,
-        TransparentProxy=_given(
+        TransparentProxy=_unless_empty(
             caught,
             GoStruct(
                 "TransparentProxyConfig",
@@ -77,13 +77,13 @@ def _proxy(proxy: AgentProxy) -> GoStruct:
                 DialedDirectly=caught.dialed_directly,
             ),
         ),
-        Config=_decoded(proxy.config or {}),
+        Config=_with_floats(proxy.config or {}),
         Upstreams=[_upstream(upstream) for upstream in proxy.upstreams or ()],
         MeshGateway=_gateway(proxy.mesh_gateway),
         Expose=GoStruct(
             "ExposeConfig", Checks=proxy.expose.checks, Paths=[_path(path) for path in proxy.expose.paths or ()]
         ),
-        AccessLogs=_given(
+        AccessLogs=_unless_empty(
             logs,
             GoStruct(
                 "AccessLogsConfig",
@@ -98,7 +98,7 @@ def _proxy(proxy: AgentProxy) -> GoStruct:
     )
 
 
-def _given(record: Record, structure: GoStruct) -> GoStruct | None:
+def _unless_empty(record: Record, structure: GoStruct) -> GoStruct | None:
     """None for an empty record."""
     return None if record == type(record)() else structure
 
@@ -120,7 +120,7 @@ def _upstream(upstream: AgentUpstream) -> GoStruct:
         LocalBindPort=upstream.local_bind_port,
         LocalBindSocketPath=upstream.local_bind_socket_path,
         LocalBindSocketMode=upstream.local_bind_socket_mode,
-        Config=_decoded(upstream.config or {}),
+        Config=_with_floats(upstream.config or {}),
         MeshGateway=_gateway(upstream.mesh_gateway),
         CentrallyConfigured=False,
     )
@@ -137,10 +137,10 @@ def _path(path: AgentExposePath) -> GoStruct:
     )
 
 
-def _decoded(value: Any) -> Any:
+def _with_floats(value: Any) -> Any:
     """What Go reads from JSON without a declared type: every number is a float."""
     if isinstance(value, dict):
-        return {name: _decoded(item) for name, item in value.items()}
+        return {name: _with_floats(item) for name, item in value.items()}
     if isinstance(value, list):
-        return [_decoded(item) for item in value]
+        return [_with_floats(item) for item in value]
     return float(value) if type(value) is int else value

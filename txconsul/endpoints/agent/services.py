@@ -79,18 +79,18 @@ def shown_service(service: NodeService, datacenter: str) -> AgentService:
 
 
 def _shown_proxy(proxy: ConnectProxyConfig) -> AgentProxy:
-    expose = _shown(AgentExpose, proxy.expose, paths=_all_shown(AgentExposePath, proxy.expose.paths))
-    return _shown(AgentProxy, proxy, upstreams=_all_shown(AgentUpstream, proxy.upstreams), expose=expose)
+    expose = _convert(AgentExpose, proxy.expose, paths=_all_shown(AgentExposePath, proxy.expose.paths))
+    return _convert(AgentProxy, proxy, upstreams=_all_shown(AgentUpstream, proxy.upstreams), expose=expose)
 
 
-def _shown(kind: type[R], record: Record, **changed: Any) -> R:
+def _convert(kind: type[R], record: Record, **changed: Any) -> R:
     """A record in the agent's own form, with the same values except those that are given."""
     values = {name: getattr(record, name) for name in record.__struct_fields__}
     return kind(**{**values, **changed})
 
 
 def _all_shown(kind: type[R], records: tuple[Record, ...] | None) -> tuple[R, ...] | None:
-    return None if records is None else tuple([_shown(kind, record) for record in records])
+    return None if records is None else tuple([_convert(kind, record) for record in records])
 
 
 @server("Agent.Services", LocalRequest, Rule.AGENT)
@@ -101,19 +101,19 @@ def services(server: DoorContext, request: LocalRequest, authorizer: Authorizer)
         [*_local(server).services().items()],
         lambda authorizer, pair: acl_filters.service_name(authorizer, pair[1].service),
     )
-    found = {id: shown_service(service, server.status.datacenter) for id, service in seen}
+    by_id = {id: shown_service(service, server.status.datacenter) for id, service in seen}
     expression = request.options.filter
-    found = filter_for(expression, AgentService).select_values(found) if expression else found
-    return LocalAnswer(found, authorizer.hidden)
+    by_id = filter_for(expression, AgentService).select_values(by_id) if expression else by_id
+    return LocalAnswer(by_id, authorizer.hidden)
 
 
 @server("Agent.Checks", LocalRequest, Rule.AGENT)
 def checks(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> LocalAnswer:
     """All checks of the agent, by ID."""
     authorizer = authorizer.for_answer()
-    found = dict(authorizer.permitted([*_local(server).checks().items()], _may_see_check))
+    by_id = dict(authorizer.permitted([*_local(server).checks().items()], _may_see_check))
     expression = request.options.filter
-    return LocalAnswer(select_seen(expression, HealthCheck, found) if expression else found, authorizer.hidden)
+    return LocalAnswer(select_seen(expression, HealthCheck, by_id) if expression else by_id, authorizer.hidden)
 
 
 def _may_see_check(authorizer: Authorizer, pair: tuple[str, HealthCheck]) -> bool:
@@ -124,19 +124,19 @@ def _may_see_check(authorizer: Authorizer, pair: tuple[str, HealthCheck]) -> boo
     return authorizer.may("read", "node", check.node)
 
 
-def _hashed(server: DoorContext, id: str, authorizer: Authorizer) -> AgentService:
-    found = _local(server).services().get(id)
-    if found is None:
+def _service_with_hash(server: DoorContext, id: str, authorizer: Authorizer) -> AgentService:
+    registered = _local(server).services().get(id)
+    if registered is None:
         raise NotFound(f"unknown service ID: {id}")
-    authorizer.require("read", "service", found.service)
-    shown = shown_service(found, server.status.datacenter)
+    authorizer.require("read", "service", registered.service)
+    shown = shown_service(registered, server.status.datacenter)
     return msgspec.structs.replace(shown, content_hash=content_hash(shown))
 
 
 @server("Agent.Service", LocalRequest, Rule.AGENT)
 def service(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Any:
     """One service. With a hash, the call returns when the service no longer has that hash, or when the time is up."""
-    found = _hashed(server, request.id, authorizer)
+    found = _service_with_hash(server, request.id, authorizer)
     if not request.hash or request.hash != found.content_hash or server.closing:
         return found
 
@@ -147,7 +147,7 @@ def service(server: DoorContext, request: LocalRequest, authorizer: Authorizer) 
             authorizer = server.authorizer(authorizer.secret)
         except TokenUnresolved as error:  # until then, the last rights hold
             error.known.addErrback(lambda _: None)
-        return _hashed(server, request.id, authorizer)
+        return _service_with_hash(server, request.id, authorizer)
 
     return AgentQuery(
         server,
@@ -184,16 +184,16 @@ def aggregated(checks: list[HealthCheck]) -> str:
 
 def _health(local: LocalServices, datacenter: str, wanted: list[NodeService]) -> list[ServiceHealth]:
     all_checks = local.checks().values()
-    found = []
+    results = []
     for service in wanted:
         own = [check for check in all_checks if check.service_id in ("", service.id)]
         own.sort(key=lambda check: check.service_id == "")
-        found.append(
+        results.append(
             ServiceHealth(
                 aggregated_status=aggregated(own), checks=tuple(own), service=shown_service(service, datacenter)
             )
         )
-    return found
+    return results
 
 
 @server("Agent.ServiceHealth", LocalRequest, Rule.AGENT)
@@ -228,7 +228,7 @@ def services_health(server: DoorContext, request: LocalRequest, authorizer: Auth
 # ---- changing ----
 
 
-def _acknowledged(server: DoorContext, stored: Stored) -> Stored:
+def _wait_for_sync(server: DoorContext, stored: Stored) -> Stored:
     """As in Consul, the response to a change is sent when the data directory and the catalog have it."""
     if stored is None:
         return server.agent.synced()
@@ -240,7 +240,7 @@ def register_service(server: DoorContext, request: RegisterServiceRequest, autho
     """Register a service."""
     local, definition, replace_checks = _local(server), request.definition, request.replace_existing_checks
     local.permissions.register_service(definition, replace_checks, authorizer, server.authorizer)
-    return _acknowledged(server, local.register_service(definition, request.token, replace_checks))
+    return _wait_for_sync(server, local.register_service(definition, request.token, replace_checks))
 
 
 @server("Agent.DeregisterService", LocalRequest, Rule.AGENT)
@@ -248,7 +248,7 @@ def deregister_service(server: DoorContext, request: LocalRequest, authorizer: A
     """Deregister a service."""
     local = _local(server)
     local.permissions.deregister_service(request.id, authorizer)
-    return _acknowledged(server, local.deregister_service(request.id))
+    return _wait_for_sync(server, local.deregister_service(request.id))
 
 
 @server("Agent.RegisterCheck", RegisterCheckRequest, Rule.AGENT)
@@ -256,7 +256,7 @@ def register_check(server: DoorContext, request: RegisterCheckRequest, authorize
     """Register a check."""
     local = _local(server)
     local.permissions.register_check(request.definition, authorizer)
-    return _acknowledged(server, local.register_check(request.definition, request.token))
+    return _wait_for_sync(server, local.register_check(request.definition, request.token))
 
 
 @server("Agent.DeregisterCheck", LocalRequest, Rule.AGENT)
@@ -264,7 +264,7 @@ def deregister_check(server: DoorContext, request: LocalRequest, authorizer: Aut
     """Deregister a check."""
     local = _local(server)
     local.permissions.change_check(request.id, authorizer)
-    return _acknowledged(server, local.deregister_check(request.id))
+    return _wait_for_sync(server, local.deregister_check(request.id))
 
 
 @server("Agent.UpdateCheck", UpdateCheckRequest, Rule.AGENT)
@@ -272,7 +272,7 @@ def update_check(server: DoorContext, request: UpdateCheckRequest, authorizer: A
     """Set the status of a TTL check."""
     local = _local(server)
     local.permissions.change_check(request.check_id, authorizer)
-    return _acknowledged(server, local.update_check(request.check_id, request.status, request.output))
+    return _wait_for_sync(server, local.update_check(request.check_id, request.status, request.output))
 
 
 @server("Agent.Maintenance", MaintenanceRequest, Rule.AGENT)
@@ -284,7 +284,7 @@ def maintenance(server: DoorContext, request: MaintenanceRequest, authorizer: Au
         stored = local.set_service_maintenance(request.service_id, request.enable, request.reason, request.token)
     else:
         stored = local.set_node_maintenance(request.enable, request.reason, request.token)
-    return _acknowledged(server, stored)
+    return _wait_for_sync(server, stored)
 
 
 @server("Agent.Reload", LocalRequest, Rule.AGENT)

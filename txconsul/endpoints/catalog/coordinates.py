@@ -58,8 +58,8 @@ def datacenters(server: ServerContext, request: DCSpecificRequest, authorizer: A
 )
 def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> tuple[int, list[Coordinate]]:
     """The network coordinates of all nodes that have any."""
-    index, found = store.coordinates.all()
-    return index, authorizer.permitted(found, acl_filters.node)
+    index, coordinates = store.coordinates.all()
+    return index, authorizer.permitted(coordinates, acl_filters.node)
 
 
 @read(
@@ -71,5 +71,5 @@ def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> t
 def node(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> tuple[int, list[Coordinate]]:
     """The network coordinates of one node, one for each segment that it is in, under the name that was asked for."""
     authorizer.require("read", "node", request.node)
-    index, found = store.coordinates.of_node(request.node)
-    return index, [msgspec.structs.replace(entry, node=request.node) for entry in found]
+    index, coordinates = store.coordinates.of_node(request.node)
+    return index, [msgspec.structs.replace(entry, node=request.node) for entry in coordinates]

@@ -44,7 +44,7 @@ class QueryNotFound(NotFound):
 # ---- writing ----
 
 
-def _written(request: PreparedQueryRequest, result: Any, leader: LeaderContext) -> str:
+def _query_id(request: PreparedQueryRequest, result: Any, leader: LeaderContext) -> str:
     return request.query.id if request.query is not None else ""
 
 
@@ -52,7 +52,7 @@ def _written(request: PreparedQueryRequest, result: Any, leader: LeaderContext) 
     "PreparedQuery.Apply",
     PreparedQueryRequest,
     Command.PREPARED_QUERY,
-    after=_written,
+    after=_query_id,
     refusal="raft apply failed",
     timer="prepared-query.apply",
     reply=str,
@@ -145,7 +145,7 @@ def get(store: Store, request: PreparedQuerySpecificRequest, authorizer: Authori
         raise QueryNotFound()
     if query.name or query.template.type:
         return index, [visible(query, authorizer)]
-    return index, [_redacted(query, authorizer)]
+    return index, [_redact_token(query, authorizer)]
 
 
 @read(
@@ -156,11 +156,11 @@ def get(store: Store, request: PreparedQuerySpecificRequest, authorizer: Authori
 )
 def list_(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> tuple[int, list[PreparedQuery]]:
     """All queries."""
-    index, found = store.prepared_queries.list()
+    index, queries = store.prepared_queries.list()
     if authorizer.may("write", "acl"):
-        return index, found
-    named = [query for query in found if query.name or query.template.type]
-    return index, [_redacted(query, authorizer) for query in authorizer.permitted(named, _may_see)]
+        return index, queries
+    named = [query for query in queries if query.name or query.template.type]
+    return index, [_redact_token(query, authorizer) for query in authorizer.permitted(named, _may_see)]
 
 
 def visible(query: PreparedQuery, authorizer: Authorizer) -> PreparedQuery:
@@ -172,13 +172,13 @@ def visible(query: PreparedQuery, authorizer: Authorizer) -> PreparedQuery:
     named = query.name or query.template.type
     if not authorizer.may("write", "acl") and not (named and _may_see(authorizer, query)):
         raise PermissionDenied()
-    return _redacted(query, authorizer)
+    return _redact_token(query, authorizer)
 
 
 def _may_see(authorizer: Authorizer, query: PreparedQuery) -> bool:
     return authorizer.may("read", "query", query.name)
 
 
-def _redacted(query: PreparedQuery, authorizer: Authorizer) -> PreparedQuery:
+def _redact_token(query: PreparedQuery, authorizer: Authorizer) -> PreparedQuery:
     """The query; its token is visible only to management tokens."""
     return replace(query, token=REDACTED) if query.token and not authorizer.may("write", "acl") else query

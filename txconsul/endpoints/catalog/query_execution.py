@@ -71,7 +71,7 @@ def explain(server: ServerContext, request: PreparedQueryExecuteRequest, authori
     "PreparedQuery.Execute",
     PreparedQueryExecuteRequest,
     Rule.READ,
-    lambda server, request: _watched(server, request),
+    lambda server, request: _watch_keys(server, request),
     timer="prepared-query.execute",
     cached_as=CachedType("prepared-query", refreshes=False, blocks=False),
     reply=PreparedQueryExecuteResponse,
@@ -119,7 +119,7 @@ def execute_remote(
     return _run(server, request.query, request.connect, request.limit, NOWHERE, authorizer)
 
 
-def _watched(server: DoorContext, request: PreparedQueryExecuteRequest) -> tuple[Key, ...] | None:
+def _watch_keys(server: DoorContext, request: PreparedQueryExecuteRequest) -> tuple[Key, ...] | None:
     """What the result here depends on; None if it also depends on the client."""
     queries = table("prepared-queries")
     query = server.store.prepared_queries.resolve(request.query_id_or_name, request.agent.segment)
@@ -141,7 +141,7 @@ def _resolve(server: ServerContext, request: PreparedQueryExecuteRequest) -> Pre
     return query
 
 
-def _answer(server: ServerContext, query: PreparedQuery, found: Instances, hidden: bool) -> Answer:
+def _response(server: ServerContext, query: PreparedQuery, found: Instances, hidden: bool) -> Answer:
     peer = query.service.peer
     response = PreparedQueryExecuteResponse(
         service=query.service.service,
@@ -195,7 +195,7 @@ def _run(
             yield from long_reads.shuffle(instances, server.rng)
         if source.node:
             instances = yield from _nearest_first(server, source, instances, is_local=not service.peer)
-        return _answer(server, query, instances[:limit] if limit > 0 else instances, hidden and reports_filtered)
+        return _response(server, query, instances[:limit] if limit > 0 else instances, hidden and reports_filtered)
 
     endpoint = cast(Read, METHODS["Health.ServiceNodes"])
     health = server.views.read(endpoint, request, ALLOW_ALL if request.connect else authorizer)

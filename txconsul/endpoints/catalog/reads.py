@@ -106,13 +106,13 @@ def _entry_keys_of_service(store: Store, request: ServiceSpecificRequest) -> Ite
     if not request.merge_central_config:
         return ()
     catalog, name = store.catalog, request.service_name
-    _, found = catalog.mesh_instances(name) if request.connect else catalog.check_service_nodes(name)
-    return entry_keys(store, [instance.service for instance in found])
+    _, instances = catalog.mesh_instances(name) if request.connect else catalog.check_service_nodes(name)
+    return entry_keys(store, [instance.service for instance in instances])
 
 
 def _entry_keys_of_node(store: Store, request: NodeSpecificRequest) -> Iterable[Key]:
-    _, found = store.catalog.node_services(request.node) if request.merge_central_config else (0, None)
-    return () if found is None else entry_keys(store, found[1].values())
+    _, placed = store.catalog.node_services(request.node) if request.merge_central_config else (0, None)
+    return () if placed is None else entry_keys(store, placed[1].values())
 
 
 def _state_watched(request: ChecksInStateRequest) -> tuple[Key]:
@@ -142,12 +142,12 @@ def datacenters(server: ServerContext, request: DCSpecificRequest, authorizer: A
 def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
     """All nodes, or those with certain metadata."""
     chosen = long_reads.filter_of(request, Node)
-    index, found = store.catalog.nodes()
+    index, rows = store.catalog.nodes()
     wanted = request.node_meta_filters
     if wanted:
-        found = [node for node in found if _has_meta(node.meta, wanted)]
-    found = yield from long_reads.permitted(authorizer, found, acl_filters.node)
-    return index, (yield from long_reads.nearest(store, request, chosen, found, node_name))
+        rows = [node for node in rows if _has_meta(node.meta, wanted)]
+    rows = yield from long_reads.permitted(authorizer, rows, acl_filters.node)
+    return index, (yield from long_reads.nearest(store, request, chosen, rows, node_name))
 
 
 def _has_meta(meta: dict[str, str] | None, wanted: dict[str, str]) -> bool:
@@ -166,15 +166,15 @@ def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -
     """The names of all services, with the tags of all instances; with a filter, of the instances that it selects."""
     chosen = long_reads.filter_of(request, ServiceNode)
     yield from store.catalog.making_services()
-    index, found = store.catalog.services()
+    index, rows = store.catalog.services()
     wanted = request.node_meta_filters
     if wanted:
         index = max(index, store.catalog.nodes_index())
     if chosen is not None or not authorizer.reads_all:
         return index, (yield from _services_that_pass(store, request, authorizer, chosen))
     if wanted:
-        found = _services_of_nodes(store, wanted)
-    return index, found
+        rows = _services_of_nodes(store, wanted)
+    return index, rows
 
 
 def _services_that_pass(
@@ -202,8 +202,8 @@ def _services_of_nodes(store: Store, wanted: dict[str, str]) -> dict[str, list[s
     tags: dict[str, set[str]] = {}
     for node in store.catalog.nodes()[1]:
         if _has_meta(node.meta, wanted):
-            _, found = store.catalog.node_services(node.node)
-            for service in (found[1] if found else {}).values():
+            _, placed = store.catalog.node_services(node.node)
+            for service in (placed[1] if placed else {}).values():
                 tags.setdefault(service.service, set()).update(service.tags or ())
     return {name: sorted(given) for name, given in tags.items()}
 
@@ -228,15 +228,15 @@ def node_services(store: Store, request: NodeSpecificRequest, authorizer: Author
     """C{(node, services)}, or None if there is no such node."""
     chosen = long_reads.filter_of(request, NodeService)
     index, placed = store.catalog.services_on(request.node)
-    found = None if placed is None else (placed[0], (yield from long_reads.by_id(placed[1])))
-    if found is not None and request.merge_central_config:
-        index, services = running(store, index, list(found[1].values()))
-        found = (found[0], dict(zip(found[1], services, strict=True)))
-    if found is not None and not authorizer.reads_all:
-        found = yield from _node_as_seen(found, authorizer)
-    if chosen is None or found is None:
-        return index, found
-    return index, (found[0], (yield from long_reads.choose_values(chosen, found[1])))
+    result = None if placed is None else (placed[0], (yield from long_reads.by_id(placed[1])))
+    if result is not None and request.merge_central_config:
+        index, services = running(store, index, list(result[1].values()))
+        result = (result[0], dict(zip(result[1], services, strict=True)))
+    if result is not None and not authorizer.reads_all:
+        result = yield from _node_as_seen(result, authorizer)
+    if chosen is None or result is None:
+        return index, result
+    return index, (result[0], (yield from long_reads.choose_values(chosen, result[1])))
 
 
 def _node_as_seen(
@@ -275,22 +275,22 @@ def service_nodes(store: Store, request: ServiceSpecificRequest, authorizer: Aut
         return 0, []
     if request.connect:  # tags do not count: a proxy need not have those of its service
         index, rows = store.catalog.mesh_rows(request.service_name)
-        found = yield from long_reads.make(with_node, rows)
+        instances = yield from long_reads.make(with_node, rows)
     elif request.service_address:
-        index, found = (
+        index, instances = (
             0,
             store.catalog.with_address(request.service_address),
         )  # there is no index for these, as in Consul
     else:
         index, rows = store.catalog.service_rows(request.service_name, request.service_tags)
-        found = yield from long_reads.make(with_node, rows)
+        instances = yield from long_reads.make(with_node, rows)
     if request.merge_central_config:
-        index, found = running(store, index, found)
+        index, instances = running(store, index, instances)
     wanted = request.node_meta_filters
     if wanted:
-        found = [row for row in found if _has_meta(row.node_meta, wanted)]
-    found = yield from long_reads.permitted(authorizer, found, acl_filters.service_node)
-    return index, (yield from long_reads.nearest(store, request, chosen, found, service_node))
+        instances = [row for row in instances if _has_meta(row.node_meta, wanted)]
+    instances = yield from long_reads.permitted(authorizer, instances, acl_filters.service_node)
+    return index, (yield from long_reads.nearest(store, request, chosen, instances, service_node))
 
 
 @read(
@@ -303,9 +303,9 @@ def service_nodes(store: Store, request: ServiceSpecificRequest, authorizer: Aut
 def node_checks(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
     """The checks of a node and of its services."""
     chosen = long_reads.filter_of(request, HealthCheck)
-    index, found = store.catalog.node_checks(request.node)
-    found = yield from long_reads.permitted(authorizer, found, acl_filters.check)
-    return index, (yield from long_reads.choose(chosen, found))
+    index, checks = store.catalog.node_checks(request.node)
+    checks = yield from long_reads.permitted(authorizer, checks, acl_filters.check)
+    return index, (yield from long_reads.choose(chosen, checks))
 
 
 @read(
@@ -318,11 +318,11 @@ def node_checks(store: Store, request: NodeSpecificRequest, authorizer: Authoriz
 def service_checks(store: Store, request: ServiceSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
     """The checks of a service's instances."""
     chosen = long_reads.filter_of(request, HealthCheck)
-    index, found = store.catalog.service_checks(request.service_name)
-    found = yield from long_reads.permitted(
-        authorizer, _on_nodes(store, found, request.node_meta_filters), acl_filters.check
+    index, checks = store.catalog.service_checks(request.service_name)
+    checks = yield from long_reads.permitted(
+        authorizer, _on_nodes(store, checks, request.node_meta_filters), acl_filters.check
     )
-    return index, (yield from long_reads.nearest(store, request, chosen, found, check_node))
+    return index, (yield from long_reads.nearest(store, request, chosen, checks, check_node))
 
 
 @read(
@@ -331,11 +331,11 @@ def service_checks(store: Store, request: ServiceSpecificRequest, authorizer: Au
 def checks_in_state(store: Store, request: ChecksInStateRequest, authorizer: Authorizer) -> long_reads.Rows:
     """All checks of one status, or of any."""
     chosen = long_reads.filter_of(request, HealthCheck)
-    index, found = store.catalog.checks_in_state(request.state)
-    found = yield from long_reads.permitted(
-        authorizer, _on_nodes(store, found, request.node_meta_filters), acl_filters.check
+    index, checks = store.catalog.checks_in_state(request.state)
+    checks = yield from long_reads.permitted(
+        authorizer, _on_nodes(store, checks, request.node_meta_filters), acl_filters.check
     )
-    return index, (yield from long_reads.nearest(store, request, chosen, found, check_node))
+    return index, (yield from long_reads.nearest(store, request, chosen, checks, check_node))
 
 
 @read(
@@ -357,19 +357,25 @@ def health_service_nodes(store: Store, request: ServiceSpecificRequest, authoriz
     chosen = long_reads.filter_of(request, CheckServiceNode)
     yield from store.catalog.gathering_service(request.service_name, request.connect)
     if request.connect:
-        index, found = store.catalog.mesh_instances(request.service_name)
+        index, instances = store.catalog.mesh_instances(request.service_name)
     elif _asks_gateways(request):
-        index, found = store.catalog.gateway_instances("ingress-gateway", request.service_name)
+        index, instances = store.catalog.gateway_instances("ingress-gateway", request.service_name)
     else:
-        index, found = store.catalog.check_service_nodes(request.service_name, request.service_tags)
+        index, instances = store.catalog.check_service_nodes(request.service_name, request.service_tags)
     if request.merge_central_config:
-        index, found = running(store, index, found)
+        index, instances = running(store, index, instances)
     if request.node_meta_filters:
         wanted = request.node_meta_filters
-        found = [instance for instance in found if instance.node is not None and _has_meta(instance.node.meta, wanted)]
-    found = yield from long_reads.permitted(authorizer, found, acl_filters.instance)
+        instances = [
+            instance for instance in instances if instance.node is not None and _has_meta(instance.node.meta, wanted)
+        ]
+    instances = yield from long_reads.permitted(authorizer, instances, acl_filters.instance)
     if request.must_be_passing:
-        found = [instance for instance in found if all(check.status == PASSING for check in instance.checks or ())]
+        instances = [
+            instance for instance in instances if all(check.status == PASSING for check in instance.checks or ())
+        ]
     elif request.exclude_critical:
-        found = [instance for instance in found if all(check.status != CRITICAL for check in instance.checks or ())]
-    return index, (yield from long_reads.nearest(store, request, chosen, found, instance_node))
+        instances = [
+            instance for instance in instances if all(check.status != CRITICAL for check in instance.checks or ())
+        ]
+    return index, (yield from long_reads.nearest(store, request, chosen, instances, instance_node))

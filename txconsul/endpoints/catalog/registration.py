@@ -114,7 +114,7 @@ def register(store: Store, request: RegisterRequest, authorizer: Authorizer, lea
     given = request.checks or ()
     if request.check is not None:
         given = (*given, request.check)
-    checks = tuple([_typed(prepare_check(check, request.node)) for check in given if check is not None])
+    checks = tuple([_with_type(prepare_check(check, request.node)) for check in given if check is not None])
     permissions = WritePermissions(store, leader.pending, authorizer)
     node = node_of(request)
     # a token that may write a service need not be able to write its node
@@ -128,7 +128,7 @@ def register(store: Store, request: RegisterRequest, authorizer: Authorizer, lea
     return msgspec.structs.replace(request, service=service, check=None, checks=checks or None, token="")
 
 
-def _typed(check: HealthCheck) -> HealthCheck:
+def _with_type(check: HealthCheck) -> HealthCheck:
     """The check with its type, if its definition shows it."""
     kind = "" if check.type else check_type(check.definition)
     return msgspec.structs.replace(check, type=kind) if kind else check

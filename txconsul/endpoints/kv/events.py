@@ -111,16 +111,16 @@ class _Poll:
 
     def _woken(self, group: Group) -> None:
         try:
-            found = self._read(group)
+            response = self._read(group)
         except TxconsulError as error:
             self._end()
             self.done.errback(error)
             return
-        if found is None:
+        if response is None:
             self._group = self._feed.wait(self._prefix, self._woken)
         else:
             self._end()
-            self.done.callback(found)
+            self.done.callback(response)
 
     def _read(self, group: Group) -> KVEvents | None:
         """Read what is new. @return: None if there is nothing for this token."""
@@ -134,12 +134,12 @@ class _Poll:
             error.known.addErrback(lambda _: None)
             return _nothing(self._after)
         authorizer.require_key_list(self._prefix)
-        found = group.shared.get(authorizer.decision)
-        if found is None:
-            found = self._feed.history.read(after, self._prefix, _readable(authorizer))
+        response = group.shared.get(authorizer.decision)
+        if response is None:
+            response = self._feed.history.read(after, self._prefix, _readable(authorizer))
             if group.first:
-                group.shared[authorizer.decision] = found
-        self._after, lines = found
+                group.shared[authorizer.decision] = response
+        self._after, lines = response
         if lines:
             return KVEvents(index=self._after, lines=lines)
         return _nothing(self._after) if self._after < last else None

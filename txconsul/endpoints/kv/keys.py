@@ -69,8 +69,8 @@ def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_rea
     authorizer.require_key_list(request.key)
     if not store.kv.is_settled:
         yield from store.kv.settling()
-    index, found = store.kv.list(request.key)
-    return index, (yield from long_reads.permitted(authorizer, found, acl_filters.entry))
+    index, entries = store.kv.list(request.key)
+    return index, (yield from long_reads.permitted(authorizer, entries, acl_filters.entry))
 
 
 @read(
@@ -98,11 +98,11 @@ def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> 
 
 def _cut(names: list[bytes], length: int, separator: bytes) -> long_reads.Steps[list[bytes]]:
     """Names cut after the first C{separator} behind their first C{length} bytes, each once."""
-    found: dict[bytes, None] = {}
+    unique: dict[bytes, None] = {}
     for some in long_reads.in_steps(names):
-        found |= cut(some, length, separator)
+        unique |= cut(some, length, separator)
         yield
-    return [*found]
+    return [*unique]
 
 
 def check_verb(op: str, entry: DirEntry, authorizer: Authorizer, leader: LeaderContext | None) -> bool:

@@ -47,10 +47,10 @@ def page(store: Store, request: KeyPageRequest, authorizer: Authorizer) -> long_
         raise BadRequest(f"limit: expected a number from 0 to {PAGE_KEYS_MAX}")
     if not store.kv.is_settled:
         yield from store.kv.settling()
-    index, found = store.kv.under(request.prefix)
+    index, rows = store.kv.under(request.prefix)
     spans = readable(authorizer, request.prefix)
-    count = len(found) if authorizer.reads_all else store.kv.count(spans)
-    if count < len(found):
+    count = len(rows) if authorizer.reads_all else store.kv.count(spans)
+    if count < len(rows):
         authorizer.filtered = True
     entries, more = _collect(store, request, spans)
     if not request.values:
@@ -60,7 +60,7 @@ def page(store: Store, request: KeyPageRequest, authorizer: Authorizer) -> long_
 
 def _collect(store: Store, request: KeyPageRequest, spans: tuple[_Span, ...]) -> tuple[list[DirEntry], bool]:
     """The entries of the page, and whether others follow."""
-    found: list[DirEntry] = []
+    collected: list[DirEntry] = []
     size = 0
     for lowest, above in reversed(spans) if request.reverse else spans:
         if request.after and request.reverse:
@@ -72,11 +72,11 @@ def _collect(store: Store, request: KeyPageRequest, spans: tuple[_Span, ...]) ->
         rows = store.kv.between(lowest, above)
         entries: Iterable[DirEntry] = reversed(rows) if request.reverse else rows
         for entry in entries:
-            if len(found) == request.limit or size >= PAGE_BYTES_MAX:
-                return found, True
-            found.append(entry)
+            if len(collected) == request.limit or size >= PAGE_BYTES_MAX:
+                return collected, True
+            collected.append(entry)
             size += len(entry.value or b"") if request.values else 0
-    return found, False
+    return collected, False
 
 
 def readable(authorizer: Authorizer, prefix: bytes) -> tuple[_Span, ...]:
@@ -89,16 +89,16 @@ def readable(authorizer: Authorizer, prefix: bytes) -> tuple[_Span, ...]:
 def _readable(decision: Decision, prefix: bytes) -> tuple[_Span, ...]:
     end, edges = after(prefix), _edges(decision)
     first, last = bisect_right(edges, prefix), len(edges) if end is None else bisect_left(edges, end)
-    found: list[_Span] = []
+    spans: list[_Span] = []
     places = [prefix, *edges[first:last]]
     for lowest, above in zip(places, [*places[1:], end], strict=True):
         if not decision.may("read", "key", lowest.decode("utf-8", "surrogateescape")):
             continue
-        if found and found[-1][1] == lowest:
-            found[-1] = found[-1][0], above
+        if spans and spans[-1][1] == lowest:
+            spans[-1] = spans[-1][0], above
         else:
-            found.append((lowest, above))
-    return tuple(found)
+            spans.append((lowest, above))
+    return tuple(spans)
 
 
 @lru_cache(256)

@@ -49,8 +49,8 @@ def get(store: Store, request: SessionSpecificRequest, authorizer: Authorizer) -
 @read("Session.List", SessionSpecificRequest, lambda request: (table("sessions"),), reply=Rows("Sessions", Session))
 def list_(store: Store, request: SessionSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
     """All sessions."""
-    index, found = store.sessions.list()
-    return index, (yield from long_reads.permitted(authorizer, found, acl_filters.session))
+    index, sessions = store.sessions.list()
+    return index, (yield from long_reads.permitted(authorizer, sessions, acl_filters.session))
 
 
 @read(
@@ -61,11 +61,11 @@ def list_(store: Store, request: SessionSpecificRequest, authorizer: Authorizer)
 )
 def node_sessions(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
     """The sessions of one node."""
-    index, found = store.sessions.of_node(request.node)
-    return index, (yield from long_reads.permitted(authorizer, found, acl_filters.session))
+    index, sessions = store.sessions.of_node(request.node)
+    return index, (yield from long_reads.permitted(authorizer, sessions, acl_filters.session))
 
 
-def _applied(request: SessionRequest, result: Any, leader: LeaderContext) -> str:
+def _session_id(request: SessionRequest, result: Any, leader: LeaderContext) -> str:
     if request.op == "create":
         leader.timers.renew(msgspec.structs.replace(request.session, id=result))
         return str(result)
@@ -73,7 +73,9 @@ def _applied(request: SessionRequest, result: Any, leader: LeaderContext) -> str
     return request.session.id
 
 
-@write("Session.Apply", SessionRequest, Command.SESSION, after=_applied, refusal="apply failed", timer="session.apply")
+@write(
+    "Session.Apply", SessionRequest, Command.SESSION, after=_session_id, refusal="apply failed", timer="session.apply"
+)
 def apply(
     store: Store, request: SessionRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> SessionRequest | NoCommit:

@@ -79,16 +79,16 @@ def roots(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> t
     configuration = tables.ca_config.rows.get("")
     if configuration is None or not tables.ca_roots.rows:
         raise NotYetWritten("CA has not finished initializing")
-    found = tuple(
+    public_roots = tuple(
         [
             replace(root, rotated_out_at=NO_TIME, signing_cert="", signing_key="")
             for _, root in sorted(tables.ca_roots.rows.items())
         ]
     )
-    active = next((root.id for root in found if root.active), "")
+    active = next((root.id for root in public_roots if root.active), "")
     index = max(tables.index(ROOTS), configuration.modify_index)
     return index, IndexedCARoots(
-        active_root_id=active, roots=found, trust_domain=trust_domain(configuration.cluster_id)
+        active_root_id=active, roots=public_roots, trust_domain=trust_domain(configuration.cluster_id)
     )
 
 
@@ -166,10 +166,10 @@ async def sign_first(server: DoorContext, request: CASignRequest, authorizer: Au
         )
     context = Context(token=request.token)
     roots_request = DCSpecificRequest(datacenter=request.datacenter)
-    found = await maybeDeferred(server.ask, "ConnectCA.Roots", roots_request, context)
+    roots_response = await maybeDeferred(server.ask, "ConnectCA.Roots", roots_request, context)
     issued = await maybeDeferred(server.ask, "ConnectCA.Sign", request, context)
     introduced = server.agent.introduction()
-    roots: IndexedCARoots = found.value
+    roots: IndexedCARoots = roots_response.value
     return SignedResponse(
         connect_ca_roots=roots,
         issued_cert=issued,

@@ -46,12 +46,14 @@ def asked_for(name: str, kind: str, proxy: ConnectProxyConfig) -> ServiceConfigR
         name=proxy.destination_service_name if kind == "connect-proxy" else name,
         mesh_gateway=proxy.mesh_gateway,
         mode=proxy.mode,
-        upstream_service_names=tuple([_named(upstream) for upstream in proxy.upstreams or () if _is_service(upstream)])
+        upstream_service_names=tuple(
+            [_upstream_name(upstream) for upstream in proxy.upstreams or () if _is_service(upstream)]
+        )
         or None,
     )
 
 
-def _named(upstream: Upstream) -> PeeredServiceName:
+def _upstream_name(upstream: Upstream) -> PeeredServiceName:
     return PeeredServiceName(peer=upstream.destination_peer, service_name=ServiceName(name=upstream.destination_name))
 
 
@@ -68,16 +70,16 @@ def merged_proxy(proxy: ConnectProxyConfig, defaults: ServiceConfigResponse) -> 
     config entries have.
     """
     upstreams = {config.upstream: config for config in defaults.upstream_configs or ()}
-    own = [_merged_upstream(upstream, upstreams.get(_named(upstream))) for upstream in proxy.upstreams or ()]
+    own = [_merged_upstream(upstream, upstreams.get(_upstream_name(upstream))) for upstream in proxy.upstreams or ()]
     mode = proxy.mode or defaults.mode
     if mode == "transparent":
-        present = {_named(upstream) for upstream in proxy.upstreams or () if _is_service(upstream)}
+        present = {_upstream_name(upstream) for upstream in proxy.upstreams or () if _is_service(upstream)}
         own += [_found_out(upstream) for name, upstream in upstreams.items() if name not in present]
     transparent = proxy.transparent_proxy
     return replace(
         proxy,
         access_logs=_filled_record(proxy.access_logs, defaults.access_logs),
-        config=_filled(proxy.config, defaults.proxy_config),
+        config=_with_defaults(proxy.config, defaults.proxy_config),
         envoy_extensions=tuple(
             [
                 EnvoyExtension(name=extension.name, required=extension.required, arguments=extension.arguments)
@@ -97,7 +99,7 @@ def merged_proxy(proxy: ConnectProxyConfig, defaults: ServiceConfigResponse) -> 
 def _merged_upstream(upstream: Upstream, defaults: OpaqueUpstreamConfig | None) -> Upstream:
     if defaults is None or not _is_service(upstream):
         return upstream
-    config = _filled(upstream.config, defaults.config, deep=False) or {}
+    config = _with_defaults(upstream.config, defaults.config, deep=False) or {}
     if upstream.destination_peer:  # only the peer knows its protocol
         spoken = (upstream.config or {}).get("protocol")
         config = {name: value for name, value in config.items() if name != "protocol"}
@@ -127,18 +129,20 @@ def _gateway(defaults: OpaqueUpstreamConfig) -> MeshGatewayConfig:
     return MeshGatewayConfig(mode=modes[0]) if modes and isinstance(modes[0], str) else MeshGatewayConfig()
 
 
-def _filled(own: dict[str, Any] | None, defaults: dict[str, Any] | None, deep: bool = True) -> dict[str, Any] | None:
+def _with_defaults(
+    own: dict[str, Any] | None, defaults: dict[str, Any] | None, deep: bool = True
+) -> dict[str, Any] | None:
     """A map, with its missing or empty values taken from another. @param deep: nested maps likewise."""
     if not defaults:
         return own
-    found = dict(own or {})
+    merged = dict(own or {})
     for name, value in defaults.items():
-        present = found.get(name)
+        present = merged.get(name)
         if deep and isinstance(present, dict) and present and isinstance(value, dict):
-            found[name] = _filled(present, value)
+            merged[name] = _with_defaults(present, value)
         elif not present and value is not None:
-            found[name] = value
-    return found
+            merged[name] = value
+    return merged
 
 
 def _filled_record(own: Any, defaults: Record) -> Any:
@@ -157,9 +161,9 @@ def running(store: Store, index: int, rows: list[R]) -> tuple[int, list[R]]:
     @param index: that of the rows. @return: the higher one of that and the config entries that were used, and the rows.
     """
     read = store.config_entries.get
-    found: list[Any] = [_running(row, read) for row in rows]
-    changed = any(new is not old for new, old in zip(found, rows, strict=True))
-    return max(index, store.config_entries.index) if changed else index, found
+    results: list[Any] = [_running(row, read) for row in rows]
+    changed = any(new is not old for new, old in zip(results, rows, strict=True))
+    return max(index, store.config_entries.index) if changed else index, results
 
 
 def merged_service(service: NodeService, entry: Read) -> NodeService:

@@ -53,7 +53,7 @@ _FIRST_KINDS = (
 # ---- writing ----
 
 
-def _changed(request: ConfigEntryRequest, result: Any, leader: LeaderContext) -> bool:
+def _apply_response(request: ConfigEntryRequest, result: Any, leader: LeaderContext) -> bool:
     return result is not False
 
 
@@ -61,7 +61,7 @@ def _changed(request: ConfigEntryRequest, result: Any, leader: LeaderContext) ->
     "ConfigEntry.Apply",
     ConfigEntryRequest,
     Command.CONFIG_ENTRY,
-    after=_changed,
+    after=_apply_response,
     rule=Rule.PRIMARY,
     timer="config_entry.apply",
 )
@@ -95,11 +95,11 @@ def _check_certificate(entry: ConfigEntry) -> None:
             raise InvalidRequest(str(error)) from None
 
 
-def _deleted(request: ConfigEntryRequest, result: Any, leader: LeaderContext) -> ConfigEntryDeleteResponse:
+def _delete_response(request: ConfigEntryRequest, result: Any, leader: LeaderContext) -> ConfigEntryDeleteResponse:
     return ConfigEntryDeleteResponse(deleted=result is not False)
 
 
-@write("ConfigEntry.Delete", ConfigEntryRequest, Command.CONFIG_ENTRY, after=_deleted, rule=Rule.PRIMARY)
+@write("ConfigEntry.Delete", ConfigEntryRequest, Command.CONFIG_ENTRY, after=_delete_response, rule=Rule.PRIMARY)
 def delete(
     store: Store, request: ConfigEntryRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> ConfigEntryRequest | NoCommit:
@@ -179,11 +179,11 @@ def exported_services(
     """The exported services, each with its consumers. Consul's own agents request this by gRPC."""
     authorizer.require("read", "mesh")
     peers = exported(store)
-    found = [
+    exports = [
         ResolvedExportedService(service=name, consumers=Consumers(peers=tuple(sorted(peers[name] - {""}))))
         for name in sorted(peers)
     ]
-    return max(store.config_entries.index, store.catalog.services_index()), found
+    return max(store.config_entries.index, store.catalog.services_index()), exports
 
 
 @read("ConfigEntry.ListAll", ConfigEntryListAllRequest, lambda request: (table("config-entries"),))

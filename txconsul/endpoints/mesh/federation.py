@@ -62,12 +62,12 @@ def mesh_gateways(
     store: Store, request: DCSpecificRequest, authorizer: Authorizer
 ) -> tuple[int, dict[str, list[CheckServiceNode]]]:
     """The mesh gateways of all datacenters that have any."""
-    found = {
+    by_datacenter = {
         state.datacenter: authorizer.permitted([*state.mesh_gateways], acl_filters.instance)
         for state in _all(store)
         if state.mesh_gateways
     }
-    return _index(store), found
+    return _index(store), by_datacenter
 
 
 def _index(store: Store) -> int:

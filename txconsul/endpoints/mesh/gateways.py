@@ -54,8 +54,8 @@ def gateway_services(
 ) -> tuple[int, list[GatewayService]]:
     """The services behind a terminating or ingress gateway."""
     authorizer.require("read", "service", request.service_name)
-    index, found = store.catalog.gateway_services(request.service_name)
-    return index, authorizer.permitted(found, acl_filters.gateway_service)
+    index, links = store.catalog.gateway_services(request.service_name)
+    return index, authorizer.permitted(links, acl_filters.gateway_service)
 
 
 @read(
@@ -75,8 +75,8 @@ def service_gateways(
     if not request.service_name:
         raise InvalidRequest("Must provide gateway name")
     authorizer.require("read", "service", request.service_name)
-    index, found = store.catalog.gateway_instances(request.service_kind, request.service_name)
-    return index, authorizer.permitted(found, acl_filters.instance)
+    index, instances = store.catalog.gateway_instances(request.service_kind, request.service_name)
+    return index, authorizer.permitted(instances, acl_filters.instance)
 
 
 @write(

@@ -65,7 +65,7 @@ class IntentionNotFound(NotFound):
 # ---- writing ----
 
 
-def _written(request: IntentionRequest, result: Any, leader: LeaderContext) -> str:
+def _intention_id(request: IntentionRequest, result: Any, leader: LeaderContext) -> str:
     """The ID of an intention that is written by ID."""
     change = request.mutation
     assert change is not None
@@ -76,7 +76,7 @@ def _written(request: IntentionRequest, result: Any, leader: LeaderContext) -> s
     "Intention.Apply",
     IntentionRequest,
     Command.INTENTION,
-    after=_written,
+    after=_intention_id,
     rule=Rule.PRIMARY,
     timer="intention.apply",
     reply=str,
@@ -96,13 +96,13 @@ def apply(
     change: IntentionMutation | None
     match request.op:
         case "create":
-            change = _created(wanted, permissions, leader)
+            change = _create_mutation(wanted, permissions, leader)
         case "update":
-            change = _updated(store, wanted, permissions, leader)
+            change = _update_mutation(store, wanted, permissions, leader)
         case "upsert":
-            change = yield from _upserted(store, wanted, permissions)
+            change = yield from _upsert_mutation(store, wanted, permissions)
         case "delete":
-            change = _deleted(store, wanted, permissions)
+            change = _delete_mutation(store, wanted, permissions)
         case unknown:
             raise InvalidRequest(f"Invalid Intention operation: {unknown}")
     if change is None:
@@ -120,7 +120,7 @@ def _require_write(wanted: Intention, permissions: WritePermissions) -> None:
         raise PermissionDenied() from None
 
 
-def _created(wanted: Intention, permissions: WritePermissions, leader: LeaderContext) -> IntentionMutation:
+def _create_mutation(wanted: Intention, permissions: WritePermissions, leader: LeaderContext) -> IntentionMutation:
     _require_write(wanted, permissions)
     if wanted.id:
         raise InvalidRequest("ID must be empty when creating a new intention")
@@ -128,7 +128,7 @@ def _created(wanted: Intention, permissions: WritePermissions, leader: LeaderCon
     return IntentionMutation(destination=ServiceName(name=wanted.destination_name), value=_with_id(wanted, leader))
 
 
-def _updated(
+def _update_mutation(
     store: Store, wanted: Intention, permissions: WritePermissions, leader: LeaderContext
 ) -> IntentionMutation:
     present = store.intentions.with_id(wanted.id)
@@ -140,7 +140,7 @@ def _updated(
     return IntentionMutation(id=wanted.id, value=_with_id(wanted, leader))
 
 
-def _upserted(store: Store, wanted: Intention, permissions: WritePermissions) -> Steps[IntentionMutation]:
+def _upsert_mutation(store: Store, wanted: Intention, permissions: WritePermissions) -> Steps[IntentionMutation]:
     if wanted.id:
         raise InvalidRequest("ID must not be specified")
     _require_write(wanted, permissions)
@@ -159,7 +159,7 @@ def _upserted(store: Store, wanted: Intention, permissions: WritePermissions) ->
     )
 
 
-def _deleted(store: Store, wanted: Intention, permissions: WritePermissions) -> IntentionMutation | None:
+def _delete_mutation(store: Store, wanted: Intention, permissions: WritePermissions) -> IntentionMutation | None:
     """@return: None if there is nothing to delete."""
     if wanted.id:
         present = store.intentions.with_id(wanted.id)
@@ -198,22 +198,22 @@ def _with_id(wanted: Intention, leader: LeaderContext) -> SourceIntention:
 
 
 def _problems(wanted: Intention) -> list[str]:
-    found = []
+    problems = []
     for field, name in (("SourceName", wanted.source_name), ("DestinationName", wanted.destination_name)):
         if not name:
-            found.append(f"{field} must be set")
+            problems.append(f"{field} must be set")
         elif name != ANY and ANY in name:
-            found.append(f"{field}: wildcard character '*' cannot be used with partial values")
+            problems.append(f"{field}: wildcard character '*' cannot be used with partial values")
     if len(wanted.description.encode("utf-8", "surrogateescape")) > _DESCRIPTION_BYTES_MAX:
-        found.append(f"Description exceeds maximum length {_DESCRIPTION_BYTES_MAX}")
-    found += check_meta(wanted.meta)
+        problems.append(f"Description exceeds maximum length {_DESCRIPTION_BYTES_MAX}")
+    problems += check_meta(wanted.meta)
     if wanted.action not in ("allow", "deny"):
-        found.append("Action must be set to 'allow' or 'deny'")
+        problems.append("Action must be set to 'allow' or 'deny'")
     if wanted.permissions:
-        found.append("Permissions must not be set when using the legacy APIs")
+        problems.append("Permissions must not be set when using the legacy APIs")
     if wanted.source_type != _CONSUL:
-        found.append("SourceType must be set to 'consul'")
-    return found
+        problems.append("SourceType must be set to 'consul'")
+    return problems
 
 
 # ---- reading ----
@@ -247,9 +247,9 @@ def _of_one(request: IntentionQueryRequest) -> Key:
 @read("Intention.Get", IntentionQueryRequest, lambda request: (_of_one(request),))
 def get(store: Store, request: IntentionQueryRequest, authorizer: Authorizer) -> tuple[int, list[Intention]]:
     """One intention, in a list."""
-    found, exact = None, request.exact
+    intention, exact = None, request.exact
     if request.intention_id:
-        found = store.intentions.with_id(request.intention_id)
+        intention = store.intentions.with_id(request.intention_id)
     elif exact is not None:
         _require_default("SourceNS", exact.source_ns)
         _require_default("DestinationNS", exact.destination_ns)
@@ -260,12 +260,12 @@ def get(store: Store, request: IntentionQueryRequest, authorizer: Authorizer) ->
         ]
         if missing:
             raise InvalidRequest(several(missing))
-        found = store.intentions.of(exact.source_name, exact.destination_name, exact.source_peer)
-    if found is None:
+        intention = store.intentions.of(exact.source_name, exact.destination_name, exact.source_peer)
+    if intention is None:
         raise IntentionNotFound()
-    if not seen_intentions([found], authorizer):
+    if not seen_intentions([intention], authorizer):
         raise PermissionDenied()
-    return store.config_entries.index, [found]
+    return store.config_entries.index, [intention]
 
 
 @read("Intention.List", IntentionListRequest, lambda request: (config_entries(KIND),))
@@ -347,14 +347,14 @@ def authorize(server: DoorContext, request: ConnectAuthorizeRequest, authorizer:
         options=QueryOptions(use_cache=True),
     )
     ask = server.ask if server.agent.cache is None else server.agent.cache.call
-    found: Deferred[Answer] = maybeDeferred(ask, "Intention.Match", wanted, Context(token=request.token))
-    return found.addCallback(_authorized, id, server, authorizer)
+    matching: Deferred[Answer] = maybeDeferred(ask, "Intention.Match", wanted, Context(token=request.token))
+    return matching.addCallback(_decide_connection, id, server, authorizer)
 
 
-def _authorized(answer: Answer, source: ServiceID, server: DoorContext, authorizer: Authorizer) -> Answer:
+def _decide_connection(answer: Answer, source: ServiceID, server: DoorContext, authorizer: Authorizer) -> Answer:
     # intentions are for the default namespace: a service with this name in another one does not match
     matches = answer.value[0] if source.namespace == DEFAULT else ()
-    found = next(
+    match = next(
         (
             intention
             for intention in matches
@@ -362,14 +362,14 @@ def _authorized(answer: Answer, source: ServiceID, server: DoorContext, authoriz
         ),
         None,
     )
-    if found is None:
+    if match is None:
         policy = server.agent.intention_policy
         verdict = ConnectAuthorization(
             authorized=policy == "allow" if policy else authorizer.default,
             reason="Default intention policy" if policy else "Default behavior configured by ACLs",
         )
     else:
-        layer = 7 if found.permissions else 4
-        allowed = found.action == "allow" and not found.permissions
-        verdict = ConnectAuthorization(authorized=allowed, reason=f"Matched L{layer} intention: {found}")
+        layer = 7 if match.permissions else 4
+        allowed = match.action == "allow" and not match.permissions
+        verdict = ConnectAuthorization(authorized=allowed, reason=f"Matched L{layer} intention: {match}")
     return replace(answer, value=verdict, view=None)

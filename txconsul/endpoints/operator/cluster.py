@@ -89,8 +89,8 @@ def remove_by_address(
     """
     authorizer.require("write", "operator")
     servers = server.consensus.configuration.servers
-    found = (member for member in servers if member.address == request.address)
-    return _remove(server, found, f"address {quote(request.address)}")
+    matches = (member for member in servers if member.address == request.address)
+    return _remove(server, matches, f"address {quote(request.address)}")
 
 
 @server("Operator.RaftRemovePeerByID", RaftRemovePeerRequest, Rule.WRITE)
@@ -99,8 +99,8 @@ def remove_by_id(
 ) -> Deferred[dict[str, Any]]:
     """Remove the server with an ID from the group; see L{remove_by_address}."""
     authorizer.require("write", "operator")
-    found = (member for member in server.consensus.configuration.servers if member.id == request.id)
-    return _remove(server, found, f"id {quote(request.id)}")
+    matches = (member for member in server.consensus.configuration.servers if member.id == request.id)
+    return _remove(server, matches, f"id {quote(request.id)}")
 
 
 @server("Operator.TransferLeader", TransferLeaderRequest, Rule.WRITE, reply=TransferLeaderResponse)
@@ -171,19 +171,19 @@ async def usage(server: ServerContext, request: OperatorUsageRequest, authorizer
     count, even without a leader.
     """
     context = Context(token=request.token, source="usage")
-    found: dict[str, ServiceUsage] = {}
+    by_datacenter: dict[str, ServiceUsage] = {}
     others = server.other_datacenters() if request.global_ else []
     there = [OperatorUsageRequest(datacenter=name, token=request.token) for name in others]
     asked = [maybeDeferred(server.ask, "Operator.Usage", usage_request, context) for usage_request in there]
     for answered, answer in await DeferredList(asked, consumeErrors=True):
         if answered:
-            found |= answer.value
+            by_datacenter |= answer.value
     options = request.options
     if not options.require_consistent:
         options = replace(options, allow_stale=True)
     here: Answer = await maybeDeferred(server.ask, "Operator.UsageHere", replace(request, options=options), context)
-    found[server.status.datacenter] = here.value
-    return replace(here, value=found, view=None)
+    by_datacenter[server.status.datacenter] = here.value
+    return replace(here, value=by_datacenter, view=None)
 
 
 # ---- settings of autopilot ----
@@ -193,10 +193,10 @@ async def usage(server: ServerContext, request: OperatorUsageRequest, authorizer
 def autopilot_settings(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> AutopilotConfig:
     """The settings."""
     authorizer.require("read", "operator")
-    found = server.store.tables.autopilot.rows.get("")
-    if found is None:  # the leader's first entry is not there yet
+    settings = server.store.tables.autopilot.rows.get("")
+    if settings is None:  # the leader's first entry is not there yet
         raise NotYetWritten()
-    return found
+    return settings
 
 
 def _autopilot_set(request: AutopilotSetConfigRequest, result: object, leader: LeaderContext) -> bool:

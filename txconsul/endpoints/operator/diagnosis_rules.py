@@ -32,14 +32,14 @@ _NAMES_MAX = 5
 
 def diagnose(examination: Examination) -> list[Finding]:
     """What is wrong, the most urgent first; empty if nothing is."""
-    found = [*_quorum(examination), *_two_voters(examination), *_leaderless(examination)]
-    if all(one.problem not in ("lost-quorum", "no-servers") for one in found):  # these name the silent servers
-        found += _silent_servers(examination)
-    found += _clocks(examination)
+    findings = [*_quorum(examination), *_two_voters(examination), *_leaderless(examination)]
+    if all(one.problem not in ("lost-quorum", "no-servers") for one in findings):  # these name the silent servers
+        findings += _silent_servers(examination)
+    findings += _clocks(examination)
     for rule in (_full_disk, _slow_disk, _closed_ports, _blocked_udp, _certificates, _permissions):
         for report in examination.reports:
-            found += rule(report, examination)
-    return found
+            findings += rule(report, examination)
+    return findings
 
 
 def _quorum(examination: Examination) -> Iterator[Finding]:
@@ -48,10 +48,10 @@ def _quorum(examination: Examination) -> Iterator[Finding]:
     voters = max((report.voters for report in servers), key=len, default=())
     names = {silent.address: silent.node for silent in examination.silent}
     missing = [address for address in voters if address not in {server.address for server in servers}]
-    missing_names = _listed([f"{names[one]} ({one})" if one in names else one for one in missing])
+    missing_names = _names([f"{names[one]} ({one})" if one in names else one for one in missing])
     if not servers:
         tried = [f"{silent.node} ({silent.address}): {silent.error}" for silent in examination.silent]
-        cause = f"{reports[0].node} reaches no server" + (f": {_listed(tried)}" if tried else ", and knows none.")
+        cause = f"{reports[0].node} reaches no server" + (f": {_names(tried)}" if tried else ", and knows none.")
         yield Finding(problem="no-servers", cause=cause, action="Start the servers, and check retry_join.")
     elif not voters:
         yield Finding(
@@ -84,7 +84,7 @@ def _two_voters(examination: Examination) -> Iterator[Finding]:
     if len(report.voters) == 2 and report.leader:
         yield Finding(
             problem="two-voters",
-            cause=f"There are only 2 voting servers, {_listed(list(report.voters))}: without one of them, there is no "
+            cause=f"There are only 2 voting servers, {_names(list(report.voters))}: without one of them, there is no "
             "leader.",
             action="Start a third server, and restart none before it has a vote. This takes about 10 s, as txconsul "
             "operator raft list-peers shows.",
@@ -186,7 +186,7 @@ def _blocked_udp(report: AgentReport, examination: Examination) -> Iterator[Find
         pings = min(report.unanswered[node] for node in names)
         yield Finding(
             problem="blocked-udp",
-            cause=f"UDP is blocked between {report.node} and {_listed(names)}: the last {pings} gossip pings got no "
+            cause=f"UDP is blocked between {report.node} and {_names(names)}: the last {pings} gossip pings got no "
             "answer by UDP, but the other side is alive.",
             action="Allow UDP in both directions at the gossip port (ports.serf_lan, 8301 by default).",
         )
@@ -236,7 +236,7 @@ def _permissions(report: AgentReport, examination: Examination) -> Iterator[Find
 # ---- words ----
 
 
-def _listed(names: list[str]) -> str:
+def _names(names: list[str]) -> str:
     more = len(names) - _NAMES_MAX
     return ", ".join(names[:_NAMES_MAX]) + (f" and {more} more" if more > 0 else "")
 

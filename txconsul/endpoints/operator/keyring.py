@@ -46,7 +46,7 @@ def keyring_operation(server: ServerContext, request: KeyringRequest, authorizer
     if not 0 <= request.relay_factor < 1 << 8:
         raise InvalidRequest(f"Invalid relay factor {request.relay_factor}")
     pools = needed(server.agent.pools, "This server belongs to no gossip pool")
-    return Deferred.fromCoroutine(_together([*_asked(server, pools, request)]))
+    return Deferred.fromCoroutine(_together([*_query_pools(server, pools, request)]))
 
 
 async def _together(asked: list[Deferred[list[KeyringResponse]]]) -> Answer:
@@ -58,7 +58,9 @@ async def _together(asked: list[Deferred[list[KeyringResponse]]]) -> Answer:
     return Answer(0, responses, 0.0, False)  # it is not from the state, so there is no index
 
 
-def _asked(server: ServerContext, pools: Pools, request: KeyringRequest) -> Iterator[Deferred[list[KeyringResponse]]]:
+def _query_pools(
+    server: ServerContext, pools: Pools, request: KeyringRequest
+) -> Iterator[Deferred[list[KeyringResponse]]]:
     """The replies of all pools that the request means, in the order of the response."""
     wan = None if request.local_only or request.forwarded else pools.wan
     if wan is not None:
