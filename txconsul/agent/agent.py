@@ -112,7 +112,7 @@ class Agent(MultiService):
     ) -> None:
         """
         @param environment: randomness, the time of day and the process.
-        @param failed: called once if the agent cannot go on; it must stop the process.
+        @param failed: called once if the agent cannot continue; it must stop the process.
         @param reread: reads the configuration again, for a reload.
         @param change_log_level: changes the log level; None if another part decides that.
         @param ended: called when the agent has left; it must stop the process.

@@ -104,7 +104,6 @@ class ClientDelegate(MultiService):
         self.context.searching_until = self.context.clock.seconds() + self.context.hold_timeout
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
-        """See L{Delegate<txconsul.agent.delegate.Delegate>}."""
         if isinstance(event, MemberEvent) and not self.ready.called and self._servers():
             self.ready.callback(None)
             self.door.leader_changed()
@@ -121,11 +120,9 @@ class ClientDelegate(MultiService):
         """Do nothing: the leader registers the node when it joins, and anti-entropy updates it."""
 
     def reloadable(self) -> list[reloading.Part]:
-        """See L{Delegate<txconsul.agent.delegate.Delegate>}."""
         return [reloading.at_once(self.rate_limiters.change)]
 
     def gauges(self) -> Iterator[Gauge]:
-        """See L{Delegate<txconsul.agent.delegate.Delegate>}."""
         yield Gauge("rpc.queries_blocking", self.context.blocking)
 
     async def hand_over(self) -> None:
@@ -135,5 +132,4 @@ class ClientDelegate(MultiService):
         """See L{Delegate<txconsul.agent.delegate.Delegate>}."""
 
     def stats(self) -> dict[str, dict[str, str]]:
-        """See L{Delegate<txconsul.agent.delegate.Delegate>}."""
         return {"consul": {"acl": self._acl, "known_servers": str(self._servers()), "server": "false"}}

@@ -65,7 +65,6 @@ class _NoMethods:
     types: list[str] = []
 
     def check(self, method: ACLAuthMethod, bearer_token: str = "") -> NoReturn:
-        """See L{AuthMethods}."""
         raise InvalidRequest(f"no auth method registered with type: {method.type}")
 
     empty_identity = identify = check
@@ -133,7 +132,11 @@ def at_tokens(request: Any, server: ServerContext) -> Any:
 
 
 def with_tokens(request: Any, server: ServerContext) -> Any:
-    """The request, unchanged. @raise InvalidRequest: it is for this datacenter, which has no tokens."""
+    """
+    The request, unchanged.
+
+    @raise InvalidRequest: it is for this datacenter, which has no tokens.
+    """
     enabled(request, server)
     if not server.acl.has_tokens and request.datacenter in ("", server.status.datacenter):
         raise InvalidRequest("Token replication is required for auth methods to function")

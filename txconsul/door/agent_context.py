@@ -32,7 +32,11 @@ class Pool(Protocol):
         """The Serf node, read only. The pool must be open."""
 
     def fire(self, name: str, payload: bytes, *, coalesce: bool = True) -> None:
-        """Send a user event to all members. @raise RequestRefused: name and payload are too long."""
+        """
+        Send a user event to all members.
+
+        @raise RequestRefused: name and payload are too long.
+        """
 
     def change_keys(self, operation: str, key: bytes = b"", *, relay_factor: int = 0) -> Deferred[Any]:
         """
@@ -43,7 +47,11 @@ class Pool(Protocol):
         """
 
     def do(self, verb: Callable[[Any, float], Any]) -> Any:
-        """Call C{verb(node, now)}. @return: its result."""
+        """
+        Call C{verb(node, now)}.
+
+        @return: its result.
+        """
 
 
 class Pools(Protocol):
@@ -66,7 +74,9 @@ class Pools(Protocol):
 
     def join(self, addresses: Sequence[str], *, wan: bool = False) -> Deferred[int]:
         """
-        Join a pool by these addresses. @return: fires with the number of members that answered; fails if none did.
+        Join a pool by these addresses.
+
+        @return: fires with the number of members that answered; fails if none did.
         """
 
     def force_leave(self, name: str, *, wan: bool = False, prune: bool = False) -> Deferred[None]:
@@ -91,7 +101,11 @@ class EventBuffer(Protocol):
         """The events, the oldest first; only those of a name, if one is given."""
 
     def watch(self, woken: Callable[[], object]) -> Callable[[], None]:
-        """Call back at each new event. @return: call this to stop that."""
+        """
+        Call back at each new event.
+
+        @return: call this to stop that.
+        """
 
 
 class AgentIntrospection(Protocol):
@@ -101,7 +115,11 @@ class AgentIntrospection(Protocol):
         """Its configuration, and statistics."""
 
     def members(self, wan: bool = False) -> Iterable[dict[str, Any]] | None:
-        """The members of its gossip pool, itself included. @param wan: those of the WAN pool; None without one."""
+        """
+        The members of its gossip pool, itself included.
+
+        @param wan: those of the WAN pool; None without one.
+        """
 
     def version(self) -> dict[str, str]:
         """The version of the program."""
@@ -120,7 +138,7 @@ class AgentIntrospection(Protocol):
 
     def follow_log(self, level: str, json: bool) -> Iterator[Any]:
         """
-        The log from now on, as the body of an answer: bytes, or a Deferred of the next ones. It ends when the
+        The log from now on, as the body of a response: bytes, or a Deferred of the next ones. It ends when the
         agent stops.
 
         @raise BadRequest: there is no such level.
@@ -189,7 +207,11 @@ class LocalServices(Protocol):
         """A proxy without the values of config entries; None if no entries apply to it."""
 
     def watch(self, service_id: str, woken: Callable[[], object]) -> Callable[[], None]:
-        """Call back at each change of a service. @return: call this to stop that."""
+        """
+        Call back at each change of a service.
+
+        @return: call this to stop that.
+        """
 
     def register_service(self, definition: ServiceDefinition, token: str, replace_checks: bool) -> Stored:
         """Add a service, or replace it."""
@@ -230,7 +252,7 @@ class Leaves(Protocol):
         @param token: the token of the request.
         @param min_index: wait for a certificate that is newer than this; 0 for the present one.
         @param seconds: how long to wait before the old one is returned; 0 for the default.
-        @return: the answer says whether it was cached. It fails if no certificate can be signed.
+        @return: the response says whether it was cached. It fails if no certificate can be signed.
         """
 
 
@@ -241,7 +263,11 @@ class Examiner(Protocol):
         """What this agent knows of itself and of its connections."""
 
     def examine(self, token: str) -> Deferred[Examination]:
-        """The reports of this agent and of all servers. @param token: for the requests to them."""
+        """
+        The reports of this agent and of all servers.
+
+        @param token: for the requests to them.
+        """
 
 
 class Introduction(msgspec.Struct, frozen=True):
@@ -260,7 +286,11 @@ P = TypeVar("P")
 
 
 def needed(part: P | None, problem: str) -> P:
-    """A part of the agent. @raise Unavailable: it has none, or not yet; C{problem} says so."""
+    """
+    A part of the agent.
+
+    @raise Unavailable: it has none, or not yet; C{problem} says so.
+    """
     if part is None:
         raise Unavailable(problem)
     return part

@@ -1,5 +1,5 @@
 """
-What a token permits. Every endpoint gets an authorizer, checks it before it acts, and filters its answer by it.
+What a token permits. Every endpoint gets an authorizer, checks it before it acts, and filters its response by it.
 
 The questions are those of Consul's rules, C{authorizer.require("write", "key", key)}; L{txconsul.acl.authorizer} has
 the list.
@@ -27,15 +27,15 @@ R = TypeVar("R")
 
 class Authorizer:
     """
-    Permits everything. L{TokenAuthorizer} has the rights of one token.
+    Permits everything. L{TokenAuthorizer} has the permissions of one token.
 
     @ivar accessor: the accessor ID of the token; empty for none. C{description}: what it is for.
     @ivar secret: the token itself, for requests to other servers.
     @ivar reads_all: whether everything may be read, so that answers can be shared.
     @ivar default: whether something is allowed that no rule matches.
-    @ivar decision: the same object for all tokens with the same rights; None if everything is allowed.
-    @ivar filtered: whether rows were left out of the answer.
-    @ivar reports_filtered: whether the answer says so; the anonymous token never learns that.
+    @ivar decision: the same object for all tokens with the same permissions; None if everything is allowed.
+    @ivar filtered: whether rows were left out of the response.
+    @ivar reports_filtered: whether the response says so; the anonymous token never learns that.
     """
 
     accessor = secret = description = ""
@@ -45,7 +45,7 @@ class Authorizer:
 
     @property
     def hidden(self) -> bool:
-        """Whether the answer says that rows were left out."""
+        """Whether the response says that rows were left out."""
         return self.filtered and self.reports_filtered
 
     def may(self, verb: str, resource: str, name: str | bytes = "") -> bool:
@@ -64,11 +64,11 @@ class Authorizer:
         return rows
 
     def for_answer(self) -> Authorizer:
-        """The same rights, with a C{filtered} of its own for one answer."""
+        """The same permissions, with a C{filtered} of its own for one response."""
         return self
 
     def for_imported(self) -> Authorizer:
-        """The rights to services that a cluster peer exports; rules do not name these."""
+        """The permissions for services that a cluster peer exports; rules do not name these."""
         return self
 
     def require_key_list(self, prefix: bytes) -> None:
@@ -81,9 +81,9 @@ ALLOW_ALL = Authorizer()
 
 class TokenAuthorizer(Authorizer):
     """
-    The rights of one token.
+    The permissions of one token.
 
-    @ivar key_lists: whether listing keys needs a right of its own (C{acl.enable_key_list_policy}).
+    @ivar key_lists: whether listing keys needs a permission of its own (C{acl.enable_key_list_policy}).
     """
 
     def __init__(
@@ -109,16 +109,13 @@ class TokenAuthorizer(Authorizer):
         self._for_imported: TokenAuthorizer | None = None
 
     def may(self, verb: str, resource: str, name: str | bytes = "") -> bool:
-        """See L{Authorizer}."""
         return self.decision.may(verb, resource, _text(name))
 
     def require(self, verb: str, resource: str, name: str | bytes = "") -> None:
-        """See L{Authorizer}."""
         if not self.may(verb, resource, name):
             raise self.refusal(verb, resource, name)
 
     def permitted(self, rows: list[R], visible: Callable[[Authorizer, R], bool]) -> list[R]:
-        """See L{Authorizer}."""
         if self.reads_all:
             return rows
         readable = [row for row in rows if visible(self, row)]
@@ -127,7 +124,6 @@ class TokenAuthorizer(Authorizer):
         return readable
 
     def for_answer(self) -> Authorizer:
-        """See L{Authorizer}."""
         if self.reads_all:
             return self
         return TokenAuthorizer(self.accessor, self.decision, False, secret=self.secret, key_lists=self.key_lists)
@@ -135,7 +131,7 @@ class TokenAuthorizer(Authorizer):
     def for_imported(self) -> Authorizer:
         """
         See L{Authorizer}. A token that may write any service here sees all imported ones, since that service may use
-        them. Others need the right to read all nodes and services.
+        them. Others need the permission to read all nodes and services.
         """
         if self._for_imported is None:
             runs = self.decision.may_some("write", "service")
@@ -144,12 +140,11 @@ class TokenAuthorizer(Authorizer):
         return self._for_imported
 
     def require_key_list(self, prefix: bytes) -> None:
-        """See L{Authorizer}."""
         if self.key_lists:
             self.require("list", "key", prefix)
 
     def refusal(self, verb: str, resource: str, name: str | bytes) -> PermissionDenied:
-        """Consul's error for a missing right."""
+        """Consul's error for a missing permission."""
         anonymous = self.accessor == ANONYMOUS
         who = "anonymous token" if anonymous else f"token with AccessorID '{self.accessor}'"
         what = "write" if verb == _WRITE_PREFIX else verb
@@ -160,7 +155,7 @@ class TokenAuthorizer(Authorizer):
 
 @cache
 def _reading(*what: str) -> Decision:
-    """The right to read everything of these kinds, and nothing else."""
+    """The permission to read everything of these kinds, and nothing else."""
     return Decision(
         (read_rules("".join([f'{resource}_prefix "" {{ policy = "read" }} ' for resource in what])),), default=False
     )
@@ -171,14 +166,14 @@ def _text(name: str | bytes) -> str:
 
 
 def recovery(node: str, token: str) -> TokenAuthorizer:
-    """The rights of the recovery token: write to the agent of a node, and read all nodes."""
+    """The permissions of the recovery token: write to the agent of a node, and read all nodes."""
     rules = f'agent {quote(node)} {{ policy = "write" }} node_prefix "" {{ policy = "read" }}'
     return TokenAuthorizer(f"agent-recovery:{node}", Decision((read_rules(rules),), default=False), secret=token)
 
 
 class TokenUnresolved(Unavailable):
     """
-    The rights of a token are being requested from servers.
+    The permissions of a token are being requested from servers.
 
     @ivar known: fires when they are known, or fails as the request for them.
     """
@@ -189,15 +184,15 @@ class TokenUnresolved(Unavailable):
 
 
 class TokenResolver(Protocol):
-    """Finds the rights of tokens."""
+    """Finds the permissions of tokens."""
 
     def authorizer(self, token: str) -> Authorizer:
         """
-        The rights of a token.
+        The permissions of a token.
 
         @param token: its secret; empty for none.
         @raise PermissionDenied: there is no such token.
-        @raise TokenUnresolved: call this again when the rights are known.
+        @raise TokenUnresolved: call this again when the permissions are known.
         """
 
     def recover_with(self, token: str) -> None:

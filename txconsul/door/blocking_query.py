@@ -48,8 +48,9 @@ class BlockingQuery:
     """
     One read that waits. C{done} fires with an L{Answer}; cancelling it frees everything.
 
-    After each change it reads again: an answer whose index is greater than C{min_query_index} is returned; otherwise it
-    waits on. When the time is up, the server stops, or the whole state was replaced, the present answer is returned.
+    After each change it reads again: a response whose index is greater than C{min_query_index} is returned; otherwise
+    it waits on. When the time is up, the server stops, or the whole state was replaced, the present response is
+    returned.
     """
 
     __slots__ = (
@@ -76,7 +77,7 @@ class BlockingQuery:
         reading: Deferred[Found] | None = None,
     ) -> None:
         """
-        @param absent: the present answer says that there is nothing.
+        @param absent: the present response says that there is nothing.
         @param reading: gives that answer, if it is still being read.
         """
         options = request.options
@@ -118,9 +119,9 @@ class BlockingQuery:
 
     def _read(self, anyway: bool) -> None:
         """
-        Read again. The token's rights may have changed since the request came.
+        Read again. The token's permissions may have changed since the request came.
 
-        @param anyway: return the answer even if it is no newer.
+        @param anyway: return the response even if it is no newer.
         """
         if self.done.called:
             return
@@ -171,7 +172,7 @@ class BlockingQuery:
         self._finish()
 
     def _finish(self) -> None:
-        """Return the present answer."""
+        """Return the present response."""
         self._read(True)
 
     def _respond(self, found: Found) -> None:
@@ -209,9 +210,9 @@ class BlockingQuery:
 
 class AgentQuery:
     """
-    One request about the agent itself that waits. C{done} fires with the answer; cancelling it frees everything.
+    One request about the agent itself that waits. C{done} fires with the response; cancelling it frees everything.
 
-    The answer is returned when it is new, when the time is up, or when the server stops.
+    The response is returned when it is new, when the time is up, or when the server stops.
     """
 
     def __init__(
@@ -224,7 +225,7 @@ class AgentQuery:
     ) -> None:
         """
         @param watch: calls back at each change, until its result is called.
-        @param read: returns the present answer.
+        @param read: returns the present response.
         """
         self._server = server
         self._read = read

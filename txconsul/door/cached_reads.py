@@ -1,5 +1,5 @@
 """
-Views: cached values of reads, kept until something that they were made from changes.
+Views: values of reads, cached until something that they were made from changes.
 
 All clients that ask the same, and all blocking queries for the same, share one value and its renderings. A view is
 dropped in the turn of the write that changes it, before any blocking query is woken. So a view never returns a value
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 #: The most views; the oldest is dropped.
 VIEWS_MAX = 4096
-#: The most bytes of all views, about; the oldest are dropped. An answer with 10,000 instances has about 10 MB as JSON.
+#: The most bytes of all views, about; the oldest are dropped. A response with 10,000 instances has about 10 MB as JSON.
 BYTES_MAX = 64 << 20
 #: Bytes for each row, beside the records of the state.
 _ROW_BYTES = 300
@@ -116,7 +116,7 @@ class Views:
     ) -> Found | Deferred[Found]:
         """
         Run a read, or take its value from a view. There is one view for all tokens that may read everything, and one
-        for each other set of rights.
+        for each other set of permissions.
 
         @param work: runs a long read; by default, in time slices.
         @return: what is found; a Deferred for a long read.

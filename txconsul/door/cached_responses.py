@@ -1,5 +1,5 @@
 """
-Long responses that many clients read. Each piece is made once, for the first client that needs it, and kept.
+Long responses that many clients read. Each piece is made once, for the first client that needs it, and cached.
 """
 
 from __future__ import annotations
@@ -13,12 +13,13 @@ BYTES_MAX = 128 << 20
 
 class Rendering:
     """
-    Pieces that are kept as long as this object.
+    Pieces that are cached as long as this object exists.
 
-    If there is no more room, the rest is made again for each client, and not kept. So slow clients need no more memory,
-    however many they are.
+    If there is no more room, the rest is made again for each client, and not cached. So slow clients need no more
+    memory, however many they are.
 
-    @param pieces: all of them. @param again: makes the same again.
+    @param pieces: all of them.
+    @param again: makes the same again.
     @param grown: called with the size of each new piece.
     @cvar held: bytes of all renderings.
     """

@@ -31,7 +31,6 @@ class MeasuredDoor(Door):
         context.metrics.sample(CALL)
 
     def call(self, method: str, request: Any, context: Context) -> Any:
-        """See L{Door.call}."""
         began = self._seconds()
         try:
             answer = super().call(method, request, context)

@@ -1,7 +1,7 @@
 """
 The one way in: every request, from HTTP, DNS, RPC or the agent itself, is a call of the door.
 
-place -> check the token -> read or write -> add what is known of the answer. Consistency modes, blocking queries,
+place -> check the token -> read or write -> add what is known of the response. Consistency modes, blocking queries,
 retries while there is no leader, and the encoding of commands are here and nowhere else. What can be answered now is
 returned; only what must wait is a Deferred.
 """
@@ -50,10 +50,10 @@ from txconsul.state.db.watches import Key, table
 # Enum members that each request needs: looking them up in their class is slow.
 _READ, _PRIMARY, _HERE = Rule.READ, Rule.PRIMARY, Destination.HERE
 
-#: What an answer here needs may be there soon: the request waits. Users do not see these errors.
+#: What a response here needs may be there soon: the request waits. Users do not see these errors.
 _NOT_YET = (NotCaughtUp, NotYetWritten, TokenUnresolved)
 
-#: Rights depend on these, and so do answers.
+#: Permissions depend on these, and so do responses.
 _ACL_KEYS = (table("acl-tokens"), table("acl-policies"), table("acl-roles"))
 
 
@@ -100,11 +100,11 @@ class Door:
 
     def watch(self, asked: Iterable[tuple[str, Any]], callback: Callable[[], object]) -> Callable[[], None] | None:
         """
-        Call back, once, when the answer to any of some reads may have changed.
+        Call back, once, when the response to any of some reads may have changed.
 
         @param asked: methods and requests, as they were called.
         @param callback: called in the turn of the change. It must not raise.
-        @return: call this to cancel. None if it cannot be known whether an answer has changed.
+        @return: call this to cancel. None if it cannot be known whether a response has changed.
         """
         keys: list[Key] = []
         for method, request in asked:
@@ -130,7 +130,7 @@ class Door:
         """
         waiting, self._waiting = self._waiting, []
         for waiter in waiting:
-            if not waiter.called:  # the answer to one request may cancel another
+            if not waiter.called:  # the response to one request may cancel another
                 waiter.callback(None)
 
     def close(self) -> None:
@@ -168,7 +168,11 @@ class Door:
     def _try_again(
         self, failure: Failure, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None
     ) -> Any:
-        """Answer a request later. @param failure: one of L{_NOT_YET}."""
+        """
+        Answer a request later.
+
+        @param failure: one of L{_NOT_YET}.
+        """
         if isinstance(failure.value, TokenUnresolved):
             return failure.value.known.addCallback(lambda _: self._place(endpoint, request, context, retry))
         return self._hold(endpoint, request, context, retry, failure)
@@ -176,7 +180,7 @@ class Door:
     def _forward(
         self, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None, where: Destination
     ) -> Any:
-        """Forward a request. The caller gets the answer as if the method had run here."""
+        """Forward a request. The caller gets the response as if the method had run here."""
         forwarder = self.context.forwarder
         if forwarder is None:
             if where is Destination.DATACENTER:
@@ -230,7 +234,7 @@ class Door:
         return self._hold(endpoint, request, context, retry, failure)
 
     def _fresh_enough(self, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None) -> Any:
-        """Read from this server; if the answer is older than the request allows, read from the leader."""
+        """Read from this server; if the response is older than the request allows, read from the leader."""
         at_most = request.options.max_stale_duration / SECOND
         options = replace(request.options, max_stale_duration=0)
 
@@ -421,7 +425,7 @@ class Door:
     def _propose_first(
         self, commands: list[tuple[Command, Any]], asked: tuple[Write, Any, Context, Retry | None]
     ) -> Deferred[Any]:
-        """Commit a part of a write, and then place it again. It goes on if the caller cancels the request."""
+        """Commit a part of a write, and then place it again. It continues if the caller cancels the request."""
         propose = self._server.consensus.propose
         proposals = [propose(encode_command(command, record), record) for command, record in commands]
         committed = gatherResults(proposals, consumeErrors=True)

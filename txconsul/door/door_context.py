@@ -101,12 +101,20 @@ class DoorContext:
         return self.agent.pools.position or self.initial_position
 
     def authorizer(self, token: str) -> Authorizer:
-        """The permissions of a token. @raise PermissionDenied: there is no such token."""
+        """
+        The permissions of a token.
+
+        @raise PermissionDenied: there is no such token.
+        """
         authorizer = ALLOW_ALL if self.token_resolver is None else self.token_resolver.authorizer(token)
         return _ONLY_INTENTIONS_DENY if authorizer is ALLOW_ALL and not self.acl_default_allow else authorizer
 
     def authorize(self, context: Context, endpoint: Endpoint) -> Authorizer:
-        """What the token of a request permits. @raise PermissionDenied: there is no such token, and it matters."""
+        """
+        What the token of a request permits.
+
+        @raise PermissionDenied: there is no such token, and it matters.
+        """
         if context is ITSELF or not endpoint.checks_token:
             return ALLOW_ALL
         return self.authorizer(context.token)

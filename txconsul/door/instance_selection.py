@@ -21,7 +21,7 @@ SELECTIONS_KEPT = 256
 
 class Selections:
     """
-    Results of prepared queries, kept as long as the query and the view of the service's health are the same objects.
+    Results of prepared queries, cached as long as the query and the view of the service's health are the same objects.
     """
 
     def __init__(self, selections_kept: int = SELECTIONS_KEPT) -> None:

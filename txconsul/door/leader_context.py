@@ -107,7 +107,11 @@ class LeaderContext:
         self.any_key = any_key
 
     def fresh_id(self, is_known: Callable[[str], bool]) -> str:
-        """A new ID. @param is_known: whether an ID is in use."""
+        """
+        A new ID.
+
+        @param is_known: whether an ID is in use.
+        """
         while is_known(fresh := self.new_id()):
             pass
         return fresh

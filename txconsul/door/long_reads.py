@@ -1,9 +1,9 @@
 """
 Long reads are done in steps of a few hundred microseconds.
 
-A read whose answer may be long is a generator: at each C{yield}, other requests may run, and it returns the answer. The
-state may change meanwhile. So such a read first takes the index and all rows, which are immutable, and then works on
-them.
+A read whose result may be long is a generator: at each C{yield}, other requests may run, and it returns the result.
+The state may change meanwhile. So such a read first takes the index and all rows, which are immutable, and then works
+on them.
 """
 
 from __future__ import annotations
@@ -153,7 +153,11 @@ def nearest(
 
 
 def by_distance(distance: Callable[[str], float] | None, rows: list[R], node: Callable[[R], str]) -> Steps[list[R]]:
-    """The rows, the nearest first. @param distance: see L{distance_of}; None keeps the order."""
+    """
+    The rows, the nearest first.
+
+    @param distance: see L{distance_of}; None keeps the order.
+    """
     if distance is None:
         return rows
     measured = yield from make(lambda row: (distance(node(row)), row), rows)

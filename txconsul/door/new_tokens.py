@@ -27,7 +27,7 @@ class NewTokens:
 
     def arrival(self, secret: str) -> Deferred[None] | None:
         """
-        Ask for one. Concurrent requests with the same secret share the answer.
+        Ask for one. Concurrent requests with the same secret share the response.
 
         @return: fires when the token is in this server's state, and fails if the leader does not have it or cannot be
             asked. None if this is the leader, or none is known.

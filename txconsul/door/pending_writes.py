@@ -73,7 +73,11 @@ class PendingWrites:
         return not skip_update and (_content(node) != _content(stored) or bool(self.get(NODE, node.node)))
 
     def add(self, store: Store, command: object) -> list[Entry]:
-        """Record a command that is being proposed. @return: the argument for L{remove}."""
+        """
+        Record a command that is being proposed.
+
+        @return: the argument for L{remove}.
+        """
         entries = []
         # one by one, since an operation of a transaction builds on those before it
         for key, value in self._entries(store, command):

@@ -88,7 +88,6 @@ class ClientRateLimit:
 
     @property
     def on(self) -> bool:
-        """See L{RateLimit}."""
         return self._bucket.rate != math.inf
 
     def change(self, rate: float, burst: int) -> None:
@@ -129,7 +128,6 @@ class ServerRateLimits:
 
     @property
     def on(self) -> bool:
-        """See L{RateLimit}."""
         return self._mode != "disabled"
 
     def change(self, mode: str, read_rate: float, write_rate: float) -> None:
@@ -145,7 +143,6 @@ class ServerRateLimits:
                 self._buckets[kind] = TokenBucket(rate, rate * BURST_SECONDS, self._seconds())
 
     def check(self, method: str, context: Context) -> None:
-        """See L{RateLimit}."""
         kind = self._kinds.get(method)
         if kind is None:
             return

@@ -27,7 +27,7 @@ class AgentStatus(NamedTuple):
     What an agent knows of its own role.
 
     @ivar caught_up: this server's state was as new as its leader's at least once since the start. Before that, the
-        state may be empty, or older than earlier answers of this server, and is not read.
+        state may be empty, or older than earlier responses of this server, and is not read.
     """
 
     datacenter: str

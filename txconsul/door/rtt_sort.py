@@ -2,8 +2,8 @@
 C{?near=}: sort by round-trip time.
 
 Rows are sorted by the estimated round trip between their node and the one that the request names. The sort is stable,
-and nodes without a coordinate come last, so that an answer without coordinates keeps its order. Coordinates change the
-order only, never an answer's index: they wake no blocking query.
+and nodes without a coordinate come last, so that a response without coordinates keeps its order. Coordinates change the
+order only, never a response's index: they wake no blocking query.
 
 Source: Consul's documentation of network coordinates and of the C{near} parameter.
 """
@@ -93,7 +93,7 @@ def distance_of(store: Store, source: QuerySource, datacenter: str) -> Callable[
 
 
 def order(request: Any) -> tuple[Key, ...]:
-    """What changes the order of an answer to a request with a C{source}."""
+    """What changes the order of a response to a request with a C{source}."""
     return (table("coordinates"),) if request.source.node else ()
 
 

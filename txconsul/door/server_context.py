@@ -108,13 +108,16 @@ class Authority(Protocol):
         """
         Sign the intermediate certificate of a secondary datacenter.
 
-        @param csr: the signing request of its leader, as PEM. @return: the certificate, as PEM.
+        @param csr: the signing request of its leader, as PEM.
+        @return: the certificate, as PEM.
         @raise InvalidRequest: the request is not from this cluster.
         """
 
     async def vouch(self, id: SpiffeID, name: str) -> tuple[str, str]:
         """
-        Make a certificate for this server itself, leader or not. @return: certificate and key, as PEM.
+        Make a certificate for this server itself, leader or not.
+
+        @return: certificate and key, as PEM.
 
         @param name: the DNS name in it.
         @raise InvalidRequest: the authority is not initialized yet.
@@ -143,8 +146,9 @@ class PeeringTokens(Protocol):
 
     async def exchange_secret(self, request: ExchangeSecretRequest) -> str:
         """
-        Exchange the one-time secret of a token for that of the stream. @raise PermissionDenied: it is wrong, or was
-        used.
+        Exchange the one-time secret of a token for that of the stream.
+
+        @raise PermissionDenied: it is wrong, or was used.
         """
 
     def shown(self, peering: Peering) -> Peering:

@@ -1,5 +1,5 @@
 """
-The rights of tokens, from the tokens, policies and roles in this server's state.
+The permissions of tokens, from the tokens, policies and roles in this server's state.
 
 They are cached for each token until the token, or any policy or role, changes. Tokens with the same policies share one
 decision (L{AuthorizerCache}).
@@ -29,7 +29,7 @@ from txconsul.state.store import Store
 
 #: Secrets that had a meaning in old versions.
 _ROOTS = frozenset({"allow", "deny", "manage"})
-#: The most tokens whose rights are cached; the oldest is dropped.
+#: The most tokens whose permissions are cached; the oldest is dropped.
 HELD_MAX = 16384
 _NOT_BOOTSTRAPPED = (
     "ACL system must be bootstrapped before making any requests that require authorization: ACL not found"
@@ -111,7 +111,6 @@ class StateTokenResolver:
         self._watch()
 
     def authorizer(self, token: str) -> Authorizer:
-        """See L{txconsul.door.authorizer.TokenResolver}."""
         held = self._held.get(token)
         if held is None or held.policy_version != self._policy_version:
             began = self._seconds()
@@ -122,7 +121,6 @@ class StateTokenResolver:
         return held.authorizer
 
     def recover_with(self, token: str) -> None:
-        """See L{txconsul.door.authorizer.TokenResolver}."""
         self._recovery = token
         self._held.clear()
 

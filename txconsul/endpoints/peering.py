@@ -77,7 +77,7 @@ async def establish(server: ServerContext, request: PeeringEstablishRequest, aut
 
 @server("Peering.ExchangeSecret", ExchangeSecretRequest, Rule.WRITE, checks_token=False, reply=str)
 async def exchange_secret(server: ServerContext, request: ExchangeSecretRequest, authorizer: Authorizer) -> str:
-    """The other cluster shows the secret of its token, which is all the right that it takes."""
+    """The other cluster shows the secret of its token, which is the only permission that it needs."""
     return await server.peering.exchange_secret(request)
 
 

@@ -77,7 +77,11 @@ class ServiceRows(Summaries):
     """Adds up instances to the rows of their services."""
 
     def rows(self, behind: Sequence[GatewayService]) -> long_reads.Steps[list[Row]]:
-        """One row for each service. @param behind: the services behind all gateways."""
+        """
+        One row for each service.
+
+        @param behind: the services behind all gateways.
+        """
         by_name = self.by_name
         leads = Counter([row.gateway.name for row in behind])
         linked = {row.service.name for row in behind if row.gateway.name in by_name}

@@ -230,7 +230,11 @@ class DiskUsage:
         self.latest: dict[str, Any] | None = None
 
     def refresh(self) -> Deferred[None]:
-        """Update L{latest}, unless an update is running. @return: a Deferred that fires when this call is done."""
+        """
+        Update L{latest}, unless an update is running.
+
+        @return: a Deferred that fires when this call is done.
+        """
         if self._busy or not self._path:
             return succeed(None)
         self._busy = True

@@ -64,7 +64,6 @@ class _Closing(Protocol):
     """Closes a connection as soon as it is made."""
 
     def connectionMade(self) -> None:
-        """See L{Protocol}."""
         transport: Any = self.transport
         transport.loseConnection()
 
@@ -192,7 +191,11 @@ class Examiner:
     # ---- all servers ----
 
     def examine(self, token: str) -> Deferred[Examination]:
-        """Collect the reports of this agent and of all servers. @param token: for the requests to them."""
+        """
+        Collect the reports of this agent and of all servers.
+
+        @param token: for the requests to them.
+        """
         return Deferred.fromCoroutine(self._examine(token))
 
     async def _examine(self, token: str) -> Examination:

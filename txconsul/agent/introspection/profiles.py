@@ -228,7 +228,7 @@ class Profiles:
 
 
 def _encode(name: str, measures: Sequence[Measure], samples: Any, as_text: bool, **options: Any) -> bytes:
-    """The profile as a text, or with the C{options} of L{encode_profile}."""
+    """The profile as text, or with the C{options} of L{encode_profile}."""
     if as_text:
         return profile_text(name, measures, samples).encode("utf-8", "backslashreplace")
     return encode_profile(measures, samples, **options)

@@ -33,7 +33,7 @@ from txconsul.records.query import Context, QueryOptions
 
 #: Seconds that a background fetch waits for a change before it is repeated.
 FETCH_SECONDS = 600
-#: Bytes for each entry, beside the rows of its answer.
+#: Bytes for each entry, beside the rows of its response.
 ENTRY_BYTES = 3000
 #: Bytes for each row on a server, beside the records of the state.
 ROW_BYTES = 300
@@ -41,7 +41,7 @@ _SOURCE = "cache"
 
 
 class NothingKept(Unavailable):
-    """The time was up, or the agent stopped, before the first answer came."""
+    """The time was up, or the agent stopped, before the first response came."""
 
     text = "no answer came from a server in time, and none is cached"
 
@@ -99,11 +99,11 @@ class AgentCache:
         return self._core.counts
 
     def __len__(self) -> int:
-        """The number of cached answers."""
+        """The number of cached responses."""
         return len(self._core)
 
     def limit(self, limits: FetchLimits) -> None:
-        """Set how often an answer may be fetched."""
+        """Set how often a response may be fetched."""
         self._core.limits = limits
 
     # ---- ICaller ----
@@ -135,12 +135,12 @@ class AgentCache:
 
     def watch(self, asked: Iterable[tuple[str, Any]], callback: Callable[[], object]) -> Callable[[], None] | None:
         """
-        Call back, once, when the answer to any of some reads may have changed. For a cached answer, that is when
+        Call back, once, when the response to any of some reads may have changed. For a cached response, that is when
         another one replaces it, when it is dropped, or when it must be requested again to stay in the cache.
 
         @param asked: methods and requests, as they were called, without a token.
         @param callback: called in the turn of the change. It must not raise.
-        @return: call this to cancel. None if it cannot be known whether an answer has changed.
+        @return: call this to cancel. None if it cannot be known whether a response has changed.
         """
         keys: list[Any] = []
         elsewhere: list[tuple[str, Any]] = []
@@ -213,7 +213,7 @@ class AgentCache:
     def _fetch(self, fetch: Fetch) -> None:
         method, request, context = fetch.entry.request
         options = QueryOptions(
-            # A cached answer may be behind the leader anyway, so any server may answer.
+            # A cached response may be behind the leader anyway, so any server may answer.
             allow_stale=True,
             min_query_index=fetch.min_index,
             max_query_time=FETCH_SECONDS * SECOND if fetch.min_index else 0,
@@ -324,6 +324,6 @@ def _cache_options(options: QueryOptions) -> CacheOptions:
 
 
 def _cached_response(found: CachedAnswer) -> Answer:
-    """A cached value as an answer."""
+    """A cached value as a response."""
     answer: Answer = found.value
     return msgspec.structs.replace(answer, cached=CacheStatus(found.hit, found.age), from_leader=False)

@@ -19,12 +19,12 @@ from txconsul.endpoints.methods import METHODS
 from txconsul.interfaces import IMetricSink
 from txconsul.metrics.metrics import Gauge
 
-#: How agents cache the answers of methods, by their names.
+#: How agents cache the responses of methods, by their names.
 CACHED = {name: method.cached_as for name, method in METHODS.items() if method.cached_as is not None}
 
 
 def fetch_limits(configuration: Configuration) -> FetchLimits:
-    """How often one answer may be fetched."""
+    """How often one response may be fetched."""
     cache = configuration.cache
     return FetchLimits(cache.entry_fetch_rate, cache.entry_fetch_max_burst)
 

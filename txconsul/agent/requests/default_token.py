@@ -22,7 +22,7 @@ class Door(Protocol):
         """Call a method."""
 
     def watch(self, asked: Iterable[tuple[str, Any]], callback: Callable[[], object]) -> Callable[[], None] | None:
-        """Call back when an answer may have changed."""
+        """Call back when a response may have changed."""
 
 
 @implementer(ICaller)
@@ -39,7 +39,6 @@ class DefaultToken:
         self.watch = door.watch
 
     def call(self, method: str, request: Any, context: Context) -> Any:
-        """See L{ICaller}."""
         return self._door.call(method, request, context if context.token else replace(context, token=self._token()))
 
 

@@ -46,7 +46,11 @@ class LongReplies:
         self._is_stopped = False
 
     def decode(self, steps: Steps[Any]) -> Any:
-        """Run the steps that decode a reply. @return: their result, or a Deferred of it."""
+        """
+        Run the steps that decode a reply.
+
+        @return: their result, or a Deferred of it.
+        """
         reply = self._slices.result(steps)
         return reply.addCallback(self._keep) if isinstance(reply, Deferred) else self._keep(reply)
 

@@ -39,7 +39,7 @@ _SECONDS_MIN = 0.001
 class QueryCoalescer:
     """
     An L{RequestForwarder} in front of another one. Blocking reads that differ only in their wait time and index share
-    one call. Everything else, and what another agent forwarded, goes on unchanged.
+    one call. Everything else, and what another agent forwarded, continues unchanged.
     """
 
     def __init__(
@@ -64,7 +64,6 @@ class QueryCoalescer:
         )
 
     def send(self, where: Destination, method: str, request: Any, context: Context) -> Deferred[Any]:
-        """See L{RequestForwarder}."""
         if type(METHODS.get(method)) is not Read or not request.options.min_query_index or type(context) is Relayed:
             return self._elsewhere.send(where, method, request, context)
         options = request.options
@@ -148,7 +147,11 @@ class QueryCoalescer:
 
 
 class _Person:
-    """A client that waits. @ivar answer: fires with its answer."""
+    """
+    A client that waits.
+
+    @ivar answer: fires with its response.
+    """
 
     __slots__ = ("_asker", "_waits", "answer")
 
@@ -159,11 +162,9 @@ class _Person:
 
     @property
     def over(self) -> bool:
-        """See L{Deadlines}."""
         return self.answer.called
 
     def too_late(self) -> None:
-        """See L{Deadlines}."""
         self._waits.time_up(self._asker)
 
 

@@ -1,5 +1,5 @@
 """
-The rights of tokens, requested from servers: for client agents, and for servers of a secondary datacenter without
+The permissions of tokens, requested from servers: for client agents, and for servers of a secondary datacenter without
 tokens.
 
 Replies are cached for the configured time. If no server can be reached, C{down_policy} decides.
@@ -40,7 +40,7 @@ from txconsul.state.db.uuid_keys import digits
 from txconsul.state.schema.acl_tables import expires
 from txconsul.state.store import Store
 
-#: The most tokens whose rights are cached, as in Consul; the oldest is dropped.
+#: The most tokens whose permissions are cached, as in Consul; the oldest is dropped.
 TOKENS_MAX = 1024
 #: The most cached policies, and roles.
 PARTS_MAX = 1024
@@ -55,7 +55,10 @@ _ANY_SERVER = QueryOptions(allow_stale=True)
 
 
 class _Held(NamedTuple):
-    """@ivar until: when it must be requested again. @ivar ends: when the token expires, in ns since 1970."""
+    """
+    @ivar until: when it must be requested again.
+    @ivar ends: when the token expires, in ns since 1970.
+    """
 
     authorizer: TokenAuthorizer
     until: float
@@ -141,7 +144,6 @@ class RemoteTokenResolver:
         self._disabled_until = 0.0
 
     def recover_with(self, token: str) -> None:
-        """See L{txconsul.door.authorizer.TokenResolver}."""
         self._recovery = token
 
     def authorizer(self, token: str) -> Authorizer:

@@ -21,7 +21,11 @@ _NUMBER = re.compile(r"\s*([0-9]{1,20})", re.ASCII)
 
 
 class BootstrapReset:
-    """The file. @param directory: the data directory; empty for none."""
+    """
+    The file.
+
+    @param directory: the data directory; empty for none.
+    """
 
     _log = Logger("txconsul.server")
 

@@ -66,7 +66,6 @@ class ServersOfPool:
         self._ask = ask
 
     def members(self) -> Iterable[Member]:
-        """See L{Group<txconsul.leader.autopilot.Group>}."""
         return () if self._pool.node is None else list(self._pool.node.members)
 
     def parts(self) -> Iterator[ServerParts]:
@@ -80,7 +79,6 @@ class ServersOfPool:
         return iter(servers.values())
 
     def servers(self) -> list[Known]:
-        """See L{Group<txconsul.leader.autopilot.Group>}."""
         return [
             Known(
                 part.id,
@@ -93,20 +91,16 @@ class ServersOfPool:
         ]
 
     def releases(self) -> dict[str, tuple[int, int, int]]:
-        """See L{Group<txconsul.leader.autopilot.Group>}."""
         return {part.id: part.release for part in self.parts()}
 
     def name_of(self, id: str) -> str:
-        """See L{Group<txconsul.leader.autopilot.Group>}."""
         return next((part.short_name for part in self.parts() if part.id == id), "")
 
     def stats(self, server: Known) -> Deferred[Stats]:
-        """See L{Group<txconsul.leader.autopilot.Group>}."""
         for part in self.parts():
             if part.id == server.id:
                 return self._ask(part)
         return fail(NoKnownServers())
 
     def force_leave(self, name: str) -> None:
-        """See L{Group<txconsul.leader.autopilot.Group>}."""
         self._pool.do(lambda node, now: node.force_leave(name, now))

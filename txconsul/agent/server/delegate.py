@@ -83,7 +83,7 @@ class ServerDelegate(MultiService):
         """
         @param grpc_tls: the port for cluster peers.
         @param registration: the catalog entry of this node.
-        @param failed: called once if the server cannot go on.
+        @param failed: called once if the server cannot continue.
         """
         super().__init__()
         self._configuration = configuration
@@ -155,7 +155,6 @@ class ServerDelegate(MultiService):
         ).setServiceParent(server.duties)
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
-        """See L{Delegate<txconsul.agent.delegate.Delegate>}."""
         if pool is self._pools.lan and isinstance(event, MemberEvent):
             self._compare_access_control(event)
             self.server.duties.reconcile.member_changed(event.member, reaped=event.kind is EventKind.REAP)
@@ -175,15 +174,12 @@ class ServerDelegate(MultiService):
         )
 
     def leader_address(self) -> str:
-        """See L{Delegate<txconsul.agent.delegate.Delegate>}."""
         return self.server.consensus.leader_address
 
     def register(self, registration: RegisterRequest) -> None:
-        """See L{Delegate<txconsul.agent.delegate.Delegate>}."""
         self.server.duties.reconcile.change(registration)
 
     def reloadable(self) -> list[reloading.Part]:
-        """See L{Delegate<txconsul.agent.delegate.Delegate>}."""
         return [
             reloading.snapshots(self.server.consensus),
             reloading.at_once(self._pools.change_tls),
@@ -193,7 +189,6 @@ class ServerDelegate(MultiService):
         ]
 
     def gauges(self) -> Iterator[Gauge]:
-        """See L{Delegate<txconsul.agent.delegate.Delegate>}."""
         now = self._now_utc()
         yield from server_gauges(self.server)
         yield log_age_gauge(self.server, now)
@@ -201,15 +196,12 @@ class ServerDelegate(MultiService):
         yield from state_gauges(self.server, self._configuration.datacenter)
 
     async def hand_over(self) -> None:
-        """See L{Delegate<txconsul.agent.delegate.Delegate>}."""
         await self.departing.before_stop()
 
     async def finish(self) -> None:
-        """See L{Delegate<txconsul.agent.delegate.Delegate>}."""
         await self.port.finish()
 
     def stats(self) -> dict[str, dict[str, str]]:
-        """See L{Delegate<txconsul.agent.delegate.Delegate>}."""
         consensus = self.server.consensus
         return {
             "consul": {

@@ -48,7 +48,11 @@ class BadPeers(TxconsulError):
 
 
 class Peer(msgspec.Struct, forbid_unknown_fields=True):
-    """One server in the file. @ivar address: C{host:port}."""
+    """
+    One server in the file.
+
+    @ivar address: C{host:port}.
+    """
 
     id: str
     address: str
@@ -104,13 +108,21 @@ class PeersFile:
             raise BadPeers(f"{self.path}: not a list of servers: {error}") from None
 
     def write(self, peers: list[Peer]) -> None:
-        """Write the file for the next start. @raise DiskFull, DiskFailed: it cannot be written."""
+        """
+        Write the file for the next start.
+
+        @raise DiskFull, DiskFailed: it cannot be written.
+        """
         text = msgspec.json.format(msgspec.json.encode(peers)).decode()
         with DiskErrors(str(self.path)):
             replace_text(self.path, f"{text}\n")
 
     def used(self) -> None:
-        """Delete the file after its use. @raise DiskFailed: it cannot be deleted; the operator must do that."""
+        """
+        Delete the file after its use.
+
+        @raise DiskFailed: it cannot be deleted; the operator must do that.
+        """
         try:
             self.path.unlink()
             sync_directory(self.path.parent)

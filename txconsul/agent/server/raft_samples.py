@@ -46,7 +46,6 @@ class RaftSamples(PeriodicService):
         self._fsm = metrics.sample("raft.thread.fsm.saturation")
 
     def startService(self) -> None:
-        """See L{PeriodicService}."""
         self._before = self._clock.seconds(), self._busy_seconds(), self._machine.applying_seconds
         super().startService()
 

@@ -109,7 +109,7 @@ class Server(MultiService, Observer):
         remote_tokens: Callable[[Ask, Store], TokenResolver] | None = None,
     ) -> None:
         """
-        @param failed: called once if the server cannot go on.
+        @param failed: called once if the server cannot continue.
         @param metrics: the agent's metrics.
         @param group: the members of the datacenter; None for this server alone.
         @param forwarder: the way to other servers and to C{other_datacenters}.
@@ -346,6 +346,6 @@ class Server(MultiService, Observer):
         self.door.leader_changed()
 
     def consensus_failed(self, reason: Failure) -> None:
-        """The server cannot go on; or it was stopped before it had started."""
+        """The server cannot continue; or it was stopped before it had started."""
         if not (reason.check(CancelledError) and not self.running):
             self._failed(reason)

@@ -79,7 +79,6 @@ class MeasuredMachine(StateMachine):
         return sum([timer.total_sum + timer.sum for timer in self._all]) / 1000
 
     def carry_out(self, index: int, type_: int, record: Any) -> object:
-        """See L{StateMachine.carry_out}."""
         seconds = self._seconds
         began = seconds()
         result = super().carry_out(index, type_, record)
@@ -107,7 +106,6 @@ class MeasuredMachine(StateMachine):
         self._persist.add((self._seconds() - began) * 1000)
 
     def restore(self, stream: BinaryIO) -> Iterator[float]:
-        """See L{StateMachine.restore}."""
         began = self._seconds()
         yield from super().restore(stream)
         self.restored_seconds = self._seconds() - began

@@ -45,7 +45,7 @@ class Stores(NamedTuple):
     @ivar close: closes everything, and the lock of the data directory last.
     @ivar recovery: the operator's C{peers.json} for this start, if there is one.
     @ivar counts: what C{log} and C{stable} count; None in memory.
-    @ivar archives: writes and proves the archives of scheduled snapshots, which may take minutes.
+    @ivar archives: writes and verifies the archives of scheduled snapshots, which may take minutes.
     @ivar prove: restores such an archive into an empty state.
     @ivar files: writes the agent's registrations and tokens, and reads the data directory for requests.
     @ivar configuration: reads the configuration and the UI's files, which may be on another disk.
@@ -233,7 +233,7 @@ def _delete_history(directory: DataDirectory) -> None:
 
 
 def _open_history(directory: DataDirectory, reactor: Any) -> SegmentLog:
-    """The history of the keys' changes. A damaged one is not worth a server that does not start: it begins anew."""
+    """The history of the keys' changes. A damaged one is not worth a server that does not start: it starts anew."""
     path = directory.kv_events
     thread = DiskThread(reactor, "kv events")
     path.mkdir(mode=0o700, exist_ok=True)

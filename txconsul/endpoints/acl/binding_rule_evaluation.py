@@ -1,5 +1,5 @@
 """
-Binding rules: which rights a login gives.
+Binding rules: which permissions a login gives.
 
 Source: Consul's documentation of binding rules; errors as clients of its HTTP API know them.
 """

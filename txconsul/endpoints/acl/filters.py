@@ -1,5 +1,5 @@
 """
-Which rows of an answer a token may read: a function for each kind of row, for L{Authorizer.permitted}.
+Which rows of a response a token may read: a function for each kind of row, for L{Authorizer.permitted}.
 
 Source: Consul's documentation of ACL rules, what each endpoint needs.
 """

@@ -37,7 +37,7 @@ class ACLObject(NamedTuple):
     @ivar name: in the names of methods, as in C{ACL.PolicyRead}.
     @ivar words: in errors.
     @ivar key: the field of requests that names an object: its id, or its name.
-    @ivar tables: whose changes touch an answer.
+    @ivar tables: whose changes touch a response.
     @ivar requests: to read one, to list them, and to delete one.
     @ivar find: C{(store, key) -> (index, object)}.
     @ivar rows: C{(store, request) -> (index, objects)}.

@@ -150,7 +150,7 @@ def token(server: ServerContext, request: ACLTokenGetRequest, authorizer: Author
 
 
 def _expand(server: ServerContext, token: ACLToken, answer: ACLTokenResponse) -> ACLTokenResponse:
-    """The answer with the policies and roles of the token."""
+    """The response with the policies and roles of the token."""
     acl = server.store.acl_policies
     roles = [role for role in [acl.role(link.id)[1] for link in token.roles or ()] if role is not None]
     holders: list[ACLToken | ACLRole] = [token, *roles]

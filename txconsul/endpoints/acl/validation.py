@@ -49,7 +49,11 @@ def only(request: Any, result: Any, leader: LeaderContext) -> Any:
 
 
 def failed(action: str) -> str:
-    """The beginning of Consul's error for what the state refused. @param action: names the command in it."""
+    """
+    The beginning of Consul's error for what the state refused.
+
+    @param action: names the command in it.
+    """
     return f"Failed to apply {action} request"
 
 

@@ -115,7 +115,7 @@ def _may_spread(server: DoorContext, datacenter: str) -> bool:
 
 
 def _plain(error: PermissionDenied) -> PermissionDenied:
-    """Consul does not say here which right is missing."""
+    """Consul does not say here which permission is missing."""
     return PermissionDenied() if PermissionDenied.text in str(error) else error
 
 

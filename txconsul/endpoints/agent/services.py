@@ -117,7 +117,9 @@ def checks(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -
 
 
 def _may_see_check(authorizer: Authorizer, pair: tuple[str, HealthCheck]) -> bool:
-    """Whether a check may be read: for a check of a service, the right to the service counts, not that to the node."""
+    """
+    Whether a check may be read: for a check of a service, the permission for the service counts, not the node's.
+    """
     check = pair[1]
     if check.service_name:
         return acl_filters.service_name(authorizer, check.service_name)
@@ -145,7 +147,7 @@ def service(server: DoorContext, request: LocalRequest, authorizer: Authorizer) 
         nonlocal authorizer
         try:
             authorizer = server.authorizer(authorizer.secret)
-        except TokenUnresolved as error:  # until then, the last rights hold
+        except TokenUnresolved as error:  # until then, the last permissions hold
             error.known.addErrback(lambda _: None)
         return _service_with_hash(server, request.id, authorizer)
 

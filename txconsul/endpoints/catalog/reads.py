@@ -41,7 +41,7 @@ from txconsul.state.store import Store
 VIEW_SECONDS = 20 * 60.0
 
 
-# Indexes of cached answers. Answers to requests with C{?node-meta} are not cached.
+# Indexes of cached responses. Responses to requests with C{?node-meta} are not cached.
 
 
 def _nodes_kept(store: Store, request: DCSpecificRequest) -> int:
@@ -86,7 +86,7 @@ def _instances_watched(request: ServiceSpecificRequest) -> tuple[Key, ...]:
 
 
 def _services_watched(request: DCSpecificRequest) -> tuple[Key, ...]:
-    """Nodes change the answer only if the request selects by them."""
+    """Nodes change the response only if the request selects by them."""
     services = (table("services"),)
     return (*services, table("nodes")) if request.options.filter or request.node_meta_filters else services
 
@@ -102,7 +102,7 @@ def _node_watched(request: NodeSpecificRequest) -> tuple[Key, ...]:
 
 
 def _entry_keys_of_service(store: Store, request: ServiceSpecificRequest) -> Iterable[Key]:
-    """The config entries that are merged into the answer."""
+    """The config entries that are merged into the response."""
     if not request.merge_central_config:
         return ()
     catalog, name = store.catalog, request.service_name

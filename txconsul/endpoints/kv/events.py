@@ -1,7 +1,7 @@
 """
 KVS: the events of keys, by long poll. A stream is one poll after the other.
 
-The rights of the token are looked up for every answer, as it may be changed or deleted meanwhile.
+The permissions of the token are looked up for every response, as it may be changed or deleted meanwhile.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class EventsDisabled(InvalidRequest):
 @server("KVS.Events", KeyRequest, Rule.READ, reply=KVEvents)
 def events(server: ServerContext, request: KeyRequest, authorizer: Authorizer) -> KVEvents | Deferred[KVEvents]:
     """
-    The events of keys with a prefix, after the index in the request's options. Without an index, the answer is the
+    The events of keys with a prefix, after the index in the request's options. Without an index, the response is the
     present one.
     """
     feed, after = server.kv_events, request.options.min_query_index
@@ -123,7 +123,11 @@ class _Poll:
             self.done.callback(response)
 
     def _read(self, group: Group) -> KVEvents | None:
-        """Read what is new. @return: None if there is nothing for this token."""
+        """
+        Read what is new.
+
+        @return: None if there is nothing for this token.
+        """
         after = group.first - 1 if group.first else self._after  # nothing before that has this prefix
         last = self._feed.last(after)
         if self._server.closing:

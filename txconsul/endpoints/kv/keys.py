@@ -53,7 +53,6 @@ def get(store: Store, request: KeyRequest, authorizer: Authorizer) -> tuple[int,
 
 
 def watched_instead_of(store: Store, prefix: bytes) -> Iterable[Key]:
-    """See L{watched_instead}."""
     return watched_instead(store.tables.kv.ordered, prefix)
 
 

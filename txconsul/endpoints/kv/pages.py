@@ -103,7 +103,7 @@ def _readable(decision: Decision, prefix: bytes) -> tuple[_Span, ...]:
 
 @lru_cache(256)
 def _edges(decision: Decision) -> list[bytes]:
-    """The keys, in order, at which other rules begin to apply. Between two of them, the same rule does."""
+    """The keys, in order, at which other rules start to apply. Between two of them, the same rule does."""
     names, prefixes = ([name.encode("utf-8", "surrogateescape") for name in some] for some in decision.ruled("key"))
     edges = {*names, *(name + b"\0" for name in names), *prefixes, *map(after, prefixes)}
     return sorted(edge for edge in edges if edge)

@@ -95,7 +95,7 @@ def roots(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> t
 @server("ConnectCA.ConfigurationGet", DCSpecificRequest, Rule.READ, reply=CAConfiguration)
 def configuration(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> CAConfiguration:
     """
-    The configuration of the certificate authority. It may contain a private key, so reading it needs the right to
+    The configuration of the certificate authority. It may contain a private key, so reading it needs the permission to
     write.
     """
     authorizer.require("write", "operator")
@@ -140,8 +140,8 @@ def sign_intermediate(server: ServerContext, request: CASignRequest, authorizer:
 @server("ConnectCA.Leaf", LeafRequest, Rule.AGENT)
 def leaf(server: DoorContext, request: LeafRequest, authorizer: Authorizer) -> Answer | Deferred[Answer]:
     """
-    A service's certificate, with its key. The agent may have it already, and the token may have lost its right since;
-    so the right is checked here, too.
+    A service's certificate, with its key. The agent may have it already, and the token may have lost its permission
+    since; so the permission is checked here, too.
     """
     if not request.service:
         raise InvalidRequest("URI must be either service, agent, server, or kind")

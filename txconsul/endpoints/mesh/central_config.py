@@ -41,7 +41,11 @@ def is_merged(kind: str, proxy: ConnectProxyConfig) -> bool:
 
 
 def asked_for(name: str, kind: str, proxy: ConnectProxyConfig) -> ServiceConfigRequest:
-    """The request for the central configuration of a registration. @param name: of the service itself."""
+    """
+    The request for the central configuration of a registration.
+
+    @param name: of the service itself.
+    """
     return ServiceConfigRequest(
         name=proxy.destination_service_name if kind == "connect-proxy" else name,
         mesh_gateway=proxy.mesh_gateway,
@@ -132,7 +136,11 @@ def _gateway(defaults: OpaqueUpstreamConfig) -> MeshGatewayConfig:
 def _with_defaults(
     own: dict[str, Any] | None, defaults: dict[str, Any] | None, deep: bool = True
 ) -> dict[str, Any] | None:
-    """A map, with its missing or empty values taken from another. @param deep: nested maps likewise."""
+    """
+    A map, with its missing or empty values taken from another.
+
+    @param deep: nested maps likewise.
+    """
     if not defaults:
         return own
     merged = dict(own or {})
@@ -158,7 +166,8 @@ def running(store: Store, index: int, rows: list[R]) -> tuple[int, list[R]]:
     """
     Rows of the catalog with the central configuration of their proxies and gateways.
 
-    @param index: that of the rows. @return: the higher one of that and the config entries that were used, and the rows.
+    @param index: that of the rows.
+    @return: the higher one of that and the config entries that were used, and the rows.
     """
     read = store.config_entries.get
     results: list[Any] = [_running(row, read) for row in rows]
@@ -167,7 +176,11 @@ def running(store: Store, index: int, rows: list[R]) -> tuple[int, list[R]]:
 
 
 def merged_service(service: NodeService, entry: Read) -> NodeService:
-    """A service with its central configuration. @param entry: C{(kind, name) -> entry}."""
+    """
+    A service with its central configuration.
+
+    @param entry: C{(kind, name) -> entry}.
+    """
     if not is_merged(service.kind, service.proxy):
         return service
     defaults = resolve(asked_for(service.service, service.kind, service.proxy), entry)

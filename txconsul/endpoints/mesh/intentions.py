@@ -182,7 +182,11 @@ def _source(wanted: Intention) -> SourceIntention:
 
 
 def _with_id(wanted: Intention, leader: LeaderContext) -> SourceIntention:
-    """The intention of a request by ID. @raise InvalidRequest: it is not valid; the text has all errors."""
+    """
+    The intention of a request by ID.
+
+    @raise InvalidRequest: it is not valid; the text has all errors.
+    """
     wanted = replace(wanted, source_type=wanted.source_type or _CONSUL)
     problems = _problems(wanted)
     if problems:
@@ -328,7 +332,7 @@ def check(server: ServerContext, request: IntentionQueryRequest, authorizer: Aut
 def authorize(server: DoorContext, request: ConnectAuthorizeRequest, authorizer: Authorizer) -> Deferred[Answer]:
     """
     Whether the owner of a certificate may connect to a service of this agent. This uses the agent's cached intentions,
-    so that the answer comes fast, and also while no server can be reached.
+    so that the response comes fast, and also while no server can be reached.
     """
     if not request.target:
         raise BadRequest("Target service must be specified")

@@ -72,7 +72,11 @@ def _query_pools(
 
 
 def _of_pool(pool: Pool, request: KeyringRequest, shown: KeyringResponse) -> Deferred[list[KeyringResponse]]:
-    """The reply of the members of one pool. @param shown: names the pool."""
+    """
+    The reply of the members of one pool.
+
+    @param shown: names the pool.
+    """
 
     def said(results: Any) -> list[KeyringResponse]:
         return [
