@@ -11,7 +11,7 @@ from twisted.internet.task import Clock
 
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.dispatcher import Door
-from txconsul.door.leader_context import LeaderContext
+from txconsul.door.leader_context import LeaderContext, LockDelays
 from txconsul.door.method_registry import Read
 from txconsul.door.request_routing import AgentStatus
 from txconsul.door.server_context import ServerContext
@@ -188,6 +188,9 @@ class Served:
             10 * SECOND,
             "dc1",
             wall=lambda: BEGINNING + int(self.clock.seconds() * SECOND),
+            lock_delays=LockDelays(),
+            positions=None,
+            expiry=None,
         )
         self.timers = self.leader.timers = Timers()
         self.context = ServerContext(

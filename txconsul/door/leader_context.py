@@ -74,8 +74,7 @@ class LeaderContext:
 
     @ivar now: monotonic seconds.
     @ivar timers: session timers. They use the door, which needs this, so they are set when the server is complete.
-    @ivar positions: likewise.
-    @ivar expiry: likewise.
+    @ivar lock_delays: the state machine adds to them.
     @ivar pending: the writes that are not applied yet. They are only recorded while ACLs are enabled.
     @ivar new_id: makes a random UUID.
     @ivar wall: the time of day, in ns since 1970.
@@ -84,8 +83,6 @@ class LeaderContext:
     """
 
     timers: SessionTimers
-    positions: Positions
-    expiry: ExpirySupport
 
     def __init__(
         self,
@@ -96,11 +93,16 @@ class LeaderContext:
         any_key: bool = False,
         *,
         wall: Callable[[], int],
+        lock_delays: LockDelays,
+        positions: Positions,
+        expiry: ExpirySupport,
     ) -> None:
         self._clock = clock
         self.wall = wall
         self.new_id = new_id
-        self.lock_delays = LockDelays()
+        self.lock_delays = lock_delays
+        self.positions = positions
+        self.expiry = expiry
         self.pending = PendingWrites()
         self.session_ttl_min = session_ttl_min
         self.datacenter = datacenter

@@ -4,7 +4,7 @@ What a server does only while it is the leader.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from twisted.application.service import MultiService, Service
 
@@ -19,10 +19,8 @@ from txconsul.leader.acl.expiry import ACLExpiry
 from txconsul.leader.acl.initialization import ACLInitialization
 from txconsul.leader.acl.replication import ACLReplication
 from txconsul.leader.autopilot import Autopilot, Group
-from txconsul.leader.catalog.coordinates import CoordinateUpdates
 from txconsul.leader.catalog.reconcile import Reconcile
 from txconsul.leader.cluster_initialization import FirstWrites, autopilot_settings, config_entries, features
-from txconsul.leader.kv.expiry import KeyExpiry
 from txconsul.leader.kv.replication import KeyReplicator
 from txconsul.leader.kv.session_ttl import SessionTTL
 from txconsul.leader.kv.tombstones import Tombstones
@@ -53,14 +51,14 @@ class LeaderDuties(MultiService):
         group: Group,
         environment: Environment,
         mesh: Mesh,
+        writers: Iterable[Service],
     ) -> None:
+        """@param writers: the duties that the leader context has already: coordinate updates and key expiry."""
         super().__init__()
         self._settings, self._door, self._environment = settings, door, environment
         self._server = server
         store, clock, datacenter = server.store, server.clock, settings.datacenter
         self.timers = server.leader.timers = SessionTTL(store, door, datacenter, clock, server.metrics)
-        positions = server.leader.positions = CoordinateUpdates(consensus.propose, clock, settings.coordinate_period)
-        expiry = server.leader.expiry = KeyExpiry(store, consensus, group.releases, environment.wall_ns, clock)
         membership = RaftMembership(autopilot, consensus, group, clock)
         self.reconcile = Reconcile(
             store,
@@ -76,8 +74,7 @@ class LeaderDuties(MultiService):
         for duty in (
             *([mesh.authority] if mesh.authority is not None else ()),
             self.timers,
-            positions,
-            expiry,
+            *writers,
             Tombstones(store, door, datacenter, clock),
             FirstWrites(door, lambda: autopilot_settings(store, datacenter, settings.autopilot)),
             *self._mesh_duties(),

@@ -33,7 +33,7 @@ from txconsul.door.authorizer import TokenResolver
 from txconsul.door.call_duration_metrics import CALL, MeasuredDoor
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import Ask
-from txconsul.door.leader_context import LeaderContext
+from txconsul.door.leader_context import LeaderContext, LockDelays
 from txconsul.door.method_registry import without
 from txconsul.door.new_tokens import NewTokens
 from txconsul.door.request_routing import AgentStatus
@@ -47,6 +47,8 @@ from txconsul.endpoints.peering import PeeringDisabled
 from txconsul.interfaces import IRaftTransport
 from txconsul.language.go.time import pack_time
 from txconsul.leader.autopilot import Autopilot, Group
+from txconsul.leader.catalog.coordinates import CoordinateUpdates
+from txconsul.leader.kv.expiry import KeyExpiry
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.messages import Role
 from txconsul.records.query import Context
@@ -66,14 +68,15 @@ BACKGROUND_SECONDS = 0.005
 class _Machine(MeasuredMachine):
     """The state machine, which also passes lock delays to the leader."""
 
-    def __init__(self, metrics: Metrics, seconds: Callable[[], float], leader: LeaderContext) -> None:
+    def __init__(self, metrics: Metrics, seconds: Callable[[], float], lock_delays: LockDelays) -> None:
         super().__init__(metrics, seconds)
-        self.leader = leader
+        self._lock_delays = lock_delays
+        self._now = seconds
 
     def applied(self, index: int) -> None:
         """Add the lock delays of a batch before any client is woken that could take the lock."""
         if delays := self.store.take_lock_delays():
-            add, now = self.leader.lock_delays.add, self.leader.now
+            add, now = self._lock_delays.add, self._now()
             for key, delay in delays:
                 add(key, delay / _NANOSECONDS, now)
         super().applied(index)
@@ -125,15 +128,8 @@ class Server(MultiService, Observer):
         group = group or Alone(settings.id, settings.name, settings.address)
         metrics, acl = metrics or Metrics(), acl or ACLContext()
         (stores.counts or LogCounts()).publish(metrics)
-        self.leader = LeaderContext(
-            clock.seconds,
-            environment.new_id,
-            settings.session_ttl_min,
-            settings.datacenter,
-            any_key=settings.any_key,
-            wall=environment.wall_ns,
-        )
-        self.machine = _Machine(metrics, clock.seconds, self.leader)
+        lock_delays = LockDelays()
+        self.machine = _Machine(metrics, clock.seconds, lock_delays)
         self.machine.wrote = environment.wrote
         self._slices = slices = TimeSlicer(clock, BACKGROUND_SECONDS)
         self._postponed: list[IDelayedCall] = []
@@ -156,6 +152,19 @@ class Server(MultiService, Observer):
             metrics=metrics,
             releases=group.releases,
             slices=slices,
+        )
+        positions = CoordinateUpdates(self.consensus.propose, clock, settings.coordinate_period)
+        expiry = KeyExpiry(self.store, self.consensus, group.releases, environment.wall_ns, clock)
+        self.leader = LeaderContext(
+            clock.seconds,
+            environment.new_id,
+            settings.session_ttl_min,
+            settings.datacenter,
+            any_key=settings.any_key,
+            wall=environment.wall_ns,
+            lock_delays=lock_delays,
+            positions=positions,
+            expiry=expiry,
         )
         self.autopilot = Autopilot(
             self.store, self.consensus, group, settings.autopilot, clock, wall, settings.timing.silence
@@ -215,7 +224,15 @@ class Server(MultiService, Observer):
         self.door = (MeasuredDoor if metrics.reports(CALL) else Door)(self.context, methods)
         self.autopilot.setServiceParent(self)
         self.duties = LeaderDuties(
-            settings, self.context, self.door, self.consensus, self.autopilot, group, environment, self.mesh
+            settings,
+            self.context,
+            self.door,
+            self.consensus,
+            self.autopilot,
+            group,
+            environment,
+            self.mesh,
+            (positions, expiry),
         )
         RaftSamples(self.consensus, self.machine, environment.busy_seconds, clock, metrics).setServiceParent(self)
         self.ready: Deferred[None] = Deferred()
