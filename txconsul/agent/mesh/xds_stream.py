@@ -15,8 +15,8 @@ from txconsul.agent.mesh.blocking_watch import PAUSE_SECONDS
 from txconsul.agent.mesh.proxy_state import ProxySources, ProxyState, service_name_of
 from txconsul.agent.timers import cancel
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
+from txconsul.door.door_context import SLICE_SECONDS
 from txconsul.door.long_reads import Steps
-from txconsul.door.server_context import SLICE_SECONDS
 from txconsul.driver import TimeSlicer
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
 from txconsul.records.catalog.services import NodeService

@@ -20,8 +20,8 @@ from twisted.python.failure import Failure
 
 from txconsul.connect.certificate_parsing import nanoseconds, read_certificate, signing_key_id
 from txconsul.connect.intermediate_certificates import half_over
+from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
-from txconsul.door.server_context import Ask
 from txconsul.endpoints.mesh import ca
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.interfaces import ICAProvider

@@ -45,7 +45,7 @@ from txconsul.records.query import ITSELF
 from txconsul.records.secrets import same_secret
 
 if TYPE_CHECKING:
-    from txconsul.door.server_context import Ask
+    from txconsul.door.door_context import Ask
     from txconsul.state.store import Store
 
 #: The gRPC method that exchanges a token's secret.
