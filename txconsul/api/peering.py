@@ -47,10 +47,10 @@ _UNREADABLE = "Body decoding failed"
 
 
 def _generate(api: API, call: Call, request: Request) -> PeeringGenerateTokenRequest:
-    wanted = read_body(PeeringGenerateTokenRequest, request.body, _UNREADABLE)
-    if not wanted.peer_name:
+    peering_request = read_body(PeeringGenerateTokenRequest, request.body, _UNREADABLE)
+    if not peering_request.peer_name:
         raise BadRequest("PeerName is required in the payload when generating a new peering token.")
-    return replace(wanted, datacenter="", token="")
+    return replace(peering_request, datacenter="", token="")
 
 
 def _render_token(api: API, call: Call, token: str) -> Response:
@@ -58,11 +58,11 @@ def _render_token(api: API, call: Call, token: str) -> Response:
 
 
 def _establish(api: API, call: Call, request: Request) -> PeeringEstablishRequest:
-    wanted = read_body(PeeringEstablishRequest, request.body, _UNREADABLE)
-    for name, given in (("PeerName", wanted.peer_name), ("PeeringToken", wanted.peering_token)):
+    peering_request = read_body(PeeringEstablishRequest, request.body, _UNREADABLE)
+    for name, given in (("PeerName", peering_request.peer_name), ("PeeringToken", peering_request.peering_token)):
         if not given:
             raise BadRequest(f"{name} is required in the payload when establishing a peering.")
-    return replace(wanted, datacenter="", token="")
+    return replace(peering_request, datacenter="", token="")
 
 
 def _render_established(api: API, call: Call, _: object) -> Response:

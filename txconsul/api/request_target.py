@@ -159,16 +159,16 @@ def _clean(path: bytes) -> bytes:
     """The path without empty and dot segments. A trailing slash stays, a trailing dot does not."""
     if b"//" not in path and b"/." not in path:
         return path
-    kept: list[bytes] = []
+    cleaned: list[bytes] = []
     segments = path.split(b"/")
     for segment in segments:
         if segment == b"..":
-            if kept:
-                kept.pop()
+            if cleaned:
+                cleaned.pop()
         elif segment not in (b"", b"."):
-            kept.append(segment)
-    tail = b"/" if kept and not segments[-1] else b""
-    return b"/" + b"/".join(kept) + tail
+            cleaned.append(segment)
+    tail = b"/" if cleaned and not segments[-1] else b""
+    return b"/" + b"/".join(cleaned) + tail
 
 
 def parse_query(raw: bytes) -> dict[str, list[str]]:

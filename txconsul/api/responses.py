@@ -68,9 +68,9 @@ def gzip_meta_head(call: Call, result: Answer) -> bytes:
     return meta_head(result) if call.accepts_gzip else b""
 
 
-def shown_head(shown: LocalAnswer) -> bytes:
+def filtered_head(result: LocalAnswer) -> bytes:
     """The header line that reports hidden rows of an agent's response."""
-    return HIDDEN if shown.hidden else b""
+    return HIDDEN if result.hidden else b""
 
 
 def cache_head(cached: CacheStatus) -> bytes:
@@ -118,7 +118,7 @@ def body(settings: HTTPSettings, data: bytes, pretty: bool) -> bytes:
     return json.indent(data) if settings.always_pretty else data
 
 
-def shown(api: API, call: Call, result: Answer, show: Callable[[Any], Any], head: bytes = b"") -> Response:
+def view_response(api: API, call: Call, result: Answer, show: Callable[[Any], Any], head: bytes = b"") -> Response:
     """
     The value of a read as JSON, which is cached with the value.
 
@@ -127,7 +127,7 @@ def shown(api: API, call: Call, result: Answer, show: Callable[[Any], Any], head
     settings, pretty, view = api.settings, call.pretty, result.view
     if view is None:
         value = result.value
-        return remembered(api, call, (show, value), lambda: show(value), head)
+        return cached_json_response(api, call, (show, value), lambda: show(value), head)
     head = settings.common_head + head + JSON
     data = view.rendering((show, pretty), lambda value: json_body(settings, show(value), pretty))
     if isinstance(data, bytes):
@@ -138,7 +138,7 @@ def shown(api: API, call: Call, result: Answer, show: Callable[[Any], Any], head
     return Response(200, head, iter(data))
 
 
-def remembered(api: API, call: Call, source: object, make: Callable[[], Any], head: bytes) -> Response:
+def cached_json_response(api: API, call: Call, source: object, make: Callable[[], Any], head: bytes) -> Response:
     """
     A value as JSON. Short JSON is reused until the data that it is made from changes.
 

@@ -14,7 +14,7 @@ import msgspec
 from twisted.internet.defer import Deferred
 
 from txconsul.api.request_target import Target, cache_control, read_options, with_cache_control
-from txconsul.api.responses import JSON, json_value, meta_head, shown_head, value
+from txconsul.api.responses import JSON, filtered_head, json_value, meta_head, value
 from txconsul.codec import json
 from txconsul.door.method_registry import Answer, LocalAnswer
 from txconsul.errors import BadRequest
@@ -191,11 +191,11 @@ def read_body(
         raise BadRequest(f"{problem}: {error}{hint}") from None
 
 
-def done(api: API, answer: object, call: Call, render: Render) -> Response | Deferred[Response]:
+def done(api: API, outcome: object, call: Call, render: Render) -> Response | Deferred[Response]:
     """Render a result, at once or when its Deferred fires."""
-    if type(answer) is Deferred:
-        return answer.addCallback(lambda result: render(api, call, result))
-    return render(api, call, answer)
+    if type(outcome) is Deferred:
+        return outcome.addCallback(lambda result: render(api, call, result))
+    return render(api, call, outcome)
 
 
 def check_cache_control(call: Call) -> None:
@@ -219,7 +219,7 @@ def render_value(api: API, call: Call, result: object) -> Response:
     if type(result) is Answer:
         return json_value(api.settings, result.value, call.pretty, meta_head(result))
     if type(result) is LocalAnswer:
-        return json_value(api.settings, result.value, call.pretty, shown_head(result))
+        return json_value(api.settings, result.value, call.pretty, filtered_head(result))
     return json_value(api.settings, result, call.pretty)
 
 

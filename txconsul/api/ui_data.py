@@ -15,7 +15,7 @@ from txconsul.api.catalog.nodes_and_services import of_gateway
 from txconsul.api.mesh.intentions import render_intentions
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
-from txconsul.api.responses import empty, gzip_meta_head, json_value, meta_head, remembered, shown
+from txconsul.api.responses import cached_json_response, empty, gzip_meta_head, json_value, meta_head, view_response
 from txconsul.api.route_definition import (
     BOTH,
     IGNORED,
@@ -73,7 +73,7 @@ def _of_topology(api: API, target: Target, rest: bytes) -> ServiceSpecificReques
 
 
 def _render_rows(api: API, call: Call, result: Answer) -> Response:
-    return shown(api, call, result, _rows_json, meta_head(result))
+    return view_response(api, call, result, _rows_json, meta_head(result))
 
 
 def _rows_json(rows: Sequence[Any]) -> Iterable[Any]:
@@ -98,7 +98,7 @@ def _render_nodes(api: API, call: Call, result: Answer) -> Response:
         return row.shown() if known is node else known
 
     rows = result.value
-    return remembered(api, call, (rows, versions), lambda: _there(each(show, rows)), meta_head(result))
+    return cached_json_response(api, call, (rows, versions), lambda: _there(each(show, rows)), meta_head(result))
 
 
 def _versions(api: API) -> dict[str, str]:
@@ -119,11 +119,11 @@ def _render_node(api: API, call: Call, result: Answer) -> Response:
     if result.value is None:
         return empty(api.settings, 404, gzip_meta_head(call, result))
     node = _with_version(result.value, _versions(api))
-    return remembered(api, call, node, lambda: node, meta_head(result))
+    return cached_json_response(api, call, node, lambda: node, meta_head(result))
 
 
 def _render_topology(api: API, call: Call, result: Answer) -> Response:
-    return shown(api, call, result, _part if result.hidden else _only, meta_head(result))
+    return view_response(api, call, result, _part if result.hidden else _only, meta_head(result))
 
 
 def _only(values: Sequence[Any]) -> Any:

@@ -31,7 +31,7 @@ def showing(settings: HTTPSettings, datacenter: str, show: Show) -> Show:
     The function that renders a list of rows of a datacenter.
 
     @param show: the function for rows whose addresses need no change.
-    @return: the same function each time, as L{shown<txconsul.api.responses.shown>} requires.
+    @return: the same function each time, as L{view_response<txconsul.api.responses.view_response>} requires.
     """
     return _showing_far(show) if is_far(settings, datacenter) else show
 

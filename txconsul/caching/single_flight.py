@@ -100,12 +100,12 @@ class SingleFlight:
     """All shared queries."""
 
     def __init__(self) -> None:
-        self._questions: dict[Hashable, SharedQuery] = {}
+        self._queries: dict[Hashable, SharedQuery] = {}
         self._touched: dict[SharedQuery, None] = {}
         self._output: list[Any] = []
 
     def __len__(self) -> int:
-        return len(self._questions)
+        return len(self._queries)
 
     # ---- queries ----
 
@@ -117,9 +117,9 @@ class SingleFlight:
         @param asked: see L{SharedQuery}.
         @return: the waiter, which a later L{Deliver} or L{DeliverError} contains.
         """
-        question = self._questions.get(key)
+        question = self._queries.get(key)
         if question is None:
-            question = self._questions[key] = SharedQuery(key, asked)
+            question = self._queries[key] = SharedQuery(key, asked)
         asker = Waiter(question, min_index, until)
         question.new[asker] = None
         self._touched[question] = None
@@ -223,7 +223,7 @@ class SingleFlight:
                 if ask is not None:
                     self._output.append(CancelQuery(ask))
             question.asking = question.looking = None
-            self._questions.pop(question.key, None)
+            self._queries.pop(question.key, None)
         elif question.asking is None:
             askers = {**question.patient, **question.new}
             if askers:

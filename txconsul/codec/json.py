@@ -272,7 +272,7 @@ def _repair_unicode(data: bytes) -> bytes:
     """Replace bytes that are not UTF-8 and halves of surrogate pairs with U+FFFD, as Go does."""
     text = _NO_UTF8.sub("\ufffd", data.decode("utf-8", "surrogateescape"))
     if "\\u" in text:
-        text = _ESCAPE.sub(lambda found: r"\ufffd" if found["half"] else found[0], text)
+        text = _ESCAPE.sub(lambda match: r"\ufffd" if match["half"] else match[0], text)
     return text.encode()
 
 

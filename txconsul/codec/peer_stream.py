@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TypeVar
 
 from txconsul.codec.peering import MESSAGES as PEERING_MESSAGES
-from txconsul.codec.protobuf import Coder, declared
+from txconsul.codec.protobuf import Coder, declare_messages
 from txconsul.codec.service_instances import INSTANCE
 from txconsul.records import peer_stream
 from txconsul.records.base import Record
@@ -18,7 +18,7 @@ from txconsul.records.peering import PeeringTrustBundle
 _STREAM = "hashicorp.consul.internal.peerstream"
 _URL = "type.googleapis.com/hashicorp.consul.internal"
 
-MESSAGES = declared(
+MESSAGES = declare_messages(
     _STREAM,
     f"""
 ReplicationMessage: 1 open Open, 2 request Request, 3 response Response, 4 terminated Terminated, 5 heartbeat Heartbeat

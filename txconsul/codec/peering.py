@@ -6,11 +6,11 @@ Source: the table of protobuf messages in docs/internals/wire.
 
 from __future__ import annotations
 
-from txconsul.codec.protobuf import Coder, declared
+from txconsul.codec.protobuf import Coder, declare_messages
 from txconsul.records import peering
 from txconsul.records.base import Record
 
-MESSAGES = declared(
+MESSAGES = declare_messages(
     "hashicorp.consul.internal.peering",
     """
 enum PeeringState: UNDEFINED PENDING ESTABLISHING ACTIVE FAILING DELETING TERMINATED

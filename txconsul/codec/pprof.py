@@ -10,9 +10,9 @@ import gzip
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from txconsul.codec.protobuf import declared
+from txconsul.codec.protobuf import declare_messages
 
-_MESSAGES = declared(
+_MESSAGES = declare_messages(
     "perftools.profiles",
     "Profile: 1 sample_type ValueType*, 2 sample Sample*, 4 location Location*, 5 function Function*, "
     "6 string_table *, 9 time_nanos uint64, 10 duration_nanos uint64, 11 period_type ValueType, 12 period uint64, "

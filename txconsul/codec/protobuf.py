@@ -43,7 +43,7 @@ _STRUCT = "google.protobuf.Struct"
 _GOOGLES = {"Struct": struct_pb2, "Duration": duration_pb2, "Timestamp": timestamp_pb2, "Any": any_pb2}
 
 
-def declared(package: str, table: str) -> dict[str, type[Message]]:
+def declare_messages(package: str, table: str) -> dict[str, type[Message]]:
     """
     The message classes of a table, by name.
 
@@ -87,7 +87,7 @@ def _takes_dicts() -> bool:
 _TAKES_DICTS = _takes_dicts()
 
 
-def made(message: type[Message], **fields: Any) -> Message:
+def build_message(message: type[Message], **fields: Any) -> Message:
     """
     Create a message from plain values: dicts represent messages, including C{Struct}.
 
@@ -144,7 +144,7 @@ def _one(message: type[Message], given: Any) -> Any:
     if isinstance(given, Message):
         return given
     if message.DESCRIPTOR.full_name != _STRUCT:
-        return made(message, **given)
+        return build_message(message, **given)
     struct: Any = message()
     struct.update(given)
     return struct
@@ -153,7 +153,7 @@ def _one(message: type[Message], given: Any) -> Any:
 # ---- from bytes ----
 
 
-def parsed(message: type[Message], data: bytes) -> Any:
+def parse_message(message: type[Message], data: bytes) -> Any:
     """
     Decode a message.
 
@@ -213,12 +213,12 @@ def writer(message: type[Message], record: type[Record]) -> Writer:
 
 
 def _writer(message: Any, record: type[Record]) -> Writer:
-    ours = {field.wire: field for field in fields_of(record)}
+    record_fields = {field.wire: field for field in fields_of(record)}
     own: list[tuple[str, str, Writer | None]] = []
     added: list[tuple[str, Writer]] = []
     for field in message.fields:
-        if field.name in ours:
-            own.append((field.name, ours[field.name].attribute, _value(field, ours[field.name])))
+        if field.name in record_fields:
+            own.append((field.name, record_fields[field.name].attribute, _value(field, record_fields[field.name])))
         elif field.name == "RaftIndex":
             added.append((field.name, _raft_index))
         elif field.name == "EnterpriseMeta":
@@ -243,9 +243,9 @@ def _raft_index(record: Any) -> dict[str, int]:
     return {"CreateIndex": record.create_index, "ModifyIndex": record.modify_index}
 
 
-def _value(theirs: FieldDescriptor, ours: Field) -> Writer | None:
+def _value(theirs: FieldDescriptor, record_fields: Field) -> Writer | None:
     """The conversion of a field's value; None if it is not changed."""
-    shape, message = ours.shape, theirs.message_type
+    shape, message = record_fields.shape, theirs.message_type
     if message is None or message.name == "Struct":
         return None
     if message.name == "Duration":
@@ -283,11 +283,11 @@ def _timestamp(time: bytes) -> dict[str, int]:
 
 def _reader(message: Any, record: type[Record]) -> Callable[[Any], Record]:
     """The function that converts a message to a record. Fields that the record does not have are ignored."""
-    ours = {field.wire: field for field in fields_of(record)}
+    record_fields = {field.wire: field for field in fields_of(record)}
     known = [
-        (field.name, ours[field.name].attribute, _field_reader(field, ours[field.name]))
+        (field.name, record_fields[field.name].attribute, _field_reader(field, record_fields[field.name]))
         for field in message.fields
-        if field.name in ours
+        if field.name in record_fields
     ]
 
     def read(value: object) -> Record:
@@ -301,9 +301,9 @@ def _reader(message: Any, record: type[Record]) -> Callable[[Any], Record]:
     return read
 
 
-def _field_reader(theirs: FieldDescriptor, ours: Field) -> Callable[[Any, str], Any]:
+def _field_reader(theirs: FieldDescriptor, record_fields: Field) -> Callable[[Any, str], Any]:
     """The function that reads a field's value from a message; it returns None for the default."""
-    shape, message = ours.shape, theirs.message_type
+    shape, message = record_fields.shape, theirs.message_type
     if shape.kind is Kind.LIST:
         read_item = _reader(message, shape.of.of) if message is not None else lambda value: value
         return lambda value, name: tuple([read_item(item) for item in getattr(value, name)]) or None
@@ -324,12 +324,12 @@ _GOOGLE_READERS: dict[str, Callable[[Any], Any]] = {
 }
 
 
-def _map_item(message: Any, ours: Any) -> Callable[[Any], Any]:
+def _map_item(message: Any, record_fields: Any) -> Callable[[Any], Any]:
     """The conversion of a map's value."""
     if message is None:
         return lambda value: value
-    if ours.kind is Kind.RECORD:
-        return _reader(message, ours.of)
+    if record_fields.kind is Kind.RECORD:
+        return _reader(message, record_fields.of)
     (only,) = message.fields  # see L{_value}
     return lambda value: tuple(getattr(value, only.name))
 
@@ -345,13 +345,16 @@ class Coder(Generic[R]):
 
     def encode(self, record: R) -> bytes:
         """Encode a record."""
-        return made(self._message, **self._write(record)).SerializeToString(deterministic=True)
+        return build_message(self._message, **self._write(record)).SerializeToString(deterministic=True)
 
     def decode(self, data: bytes) -> R:
         """@raise BadMessage: the data is not a valid message of this type."""
-        message = parsed(self._message, data)
+        message = parse_message(self._message, data)
         try:
             decoded: R = self._read(message)
         except (OverflowError, ValueError) as error:
             raise BadMessage(f"invalid protobuf message: {error}") from None
         return decoded
+
+
+declared, made, parsed = declare_messages, build_message, parse_message  # the old names, until their users change

@@ -1,6 +1,6 @@
 """
 The protobuf messages for an instance of a service, with its node and its checks. They are part of other tables, see
-L{txconsul.codec.protobuf.declared}.
+L{txconsul.codec.protobuf.declare_messages}.
 
 Source: docs/internals/wire/rpc.md, section 8. The sidecar service in a service's registration is left out.
 """

@@ -99,7 +99,7 @@ def _for_service(common: ServiceConfigResponse, own: ServiceConfigEntry) -> Serv
 
 def _upstreams(
     request: ServiceConfigRequest,
-    found: ServiceConfigResponse,
+    response: ServiceConfigResponse,
     everywhere: ProxyConfigEntry | None,
     own: ServiceConfigEntry | None,
     read: Read,
@@ -112,8 +112,8 @@ def _upstreams(
         for override in configured.overrides or ()
         if override is not None and override.name
     }
-    defaults = {} if configured.defaults is None else _reached_by(configured.defaults, found.mesh_gateway)
-    inherited = {"mesh_gateway": _to_config_map(found.mesh_gateway)} if found.mesh_gateway.mode else {}
+    defaults = {} if configured.defaults is None else _reached_by(configured.defaults, response.mesh_gateway)
+    inherited = {"mesh_gateway": _to_config_map(response.mesh_gateway)} if response.mesh_gateway.mode else {}
     gateway = {"mesh_gateway": _to_config_map(request.mesh_gateway)} if request.mesh_gateway.mode else {}
     opaque = {name: value for name, value in (everywhere.config or {}).items() if name == "mesh_gateway"}
     common = {**opaque, **inherited, **defaults, **gateway}

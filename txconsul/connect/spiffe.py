@@ -124,9 +124,11 @@ def parse_spiffe_id(text: str) -> SpiffeID:
     if match is not None:
         host, path = match.groups()
         for kind, pattern in _PATTERNS.items():
-            found = pattern.fullmatch(path)
-            if found is not None and (path or "." in host):
-                names: dict[str, Any] = {name: unquote(value) for name, value in found.groupdict().items() if value}
+            path_match = pattern.fullmatch(path)
+            if path_match is not None and (path or "." in host):
+                names: dict[str, Any] = {
+                    name: unquote(value) for name, value in path_match.groupdict().items() if value
+                }
                 return kind(host=host, **names)
     raise BadSpiffeID(f"SPIFFE ID is not in the expected format: {text}")
 

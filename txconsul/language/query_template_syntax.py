@@ -263,8 +263,8 @@ class _Parser:
         if self._depth > DEPTH_MAX:
             raise self._bad(position, "expression nests too deeply")
 
-    def _expected(self, what: str, found: _Token) -> BadTemplate:
-        return self._bad(found.position, f"expected {what} but found {found}")
+    def _expected(self, what: str, token: _Token) -> BadTemplate:
+        return self._bad(token.position, f"expected {what} but found {token}")
 
     def _require(self, kind: str) -> None:
         token = self._take()
@@ -297,14 +297,14 @@ class _Parser:
         if token.kind == "text":
             return token.content.replace("$$", "$")
 
-        def shown(found: re.Match[str]) -> str:
-            if found[0] == "$$":
+        def shown(match: re.Match[str]) -> str:
+            if match[0] == "$$":
                 return "$"
-            letter = _ESCAPES.get(found[1])
+            letter = _ESCAPES.get(match[1])
             if letter is None:
-                what = "invalid" if found[1] else "unfinished"
+                what = "invalid" if match[1] else "unfinished"
                 line, column = token.position
-                raise self._bad(Position(line, column + found.start()), f"{what} backslash escape sequence")
+                raise self._bad(Position(line, column + match.start()), f"{what} backslash escape sequence")
             return letter
 
         return _DOLLARS_OR_BACKSLASH.sub(shown, token.content)

@@ -196,16 +196,16 @@ def _compile(tree: Expression, record: type[Record], patterns: _Patterns) -> Tes
         return _compile_match(tree, record, patterns)
     if isinstance(tree, Not):
         part = _compile(tree.part, record, patterns)
-        return lambda found: not part(found)
+        return lambda actual: not part(actual)
     tests = [_compile(part, record, patterns) for part in tree.parts]
     if len(tests) == 2:
         first, second = tests
         if isinstance(tree, And):
-            return lambda found: first(found) and second(found)
-        return lambda found: first(found) or second(found)
+            return lambda actual: first(actual) and second(actual)
+        return lambda actual: first(actual) or second(actual)
     if isinstance(tree, And):
-        return lambda found: all(test(found) for test in tests)
-    return lambda found: any(test(found) for test in tests)
+        return lambda actual: all(test(actual) for test in tests)
+    return lambda actual: any(test(actual) for test in tests)
 
 
 # ---- one match ----
@@ -249,24 +249,24 @@ def _path(selector: tuple[str, ...], record: type[Record]) -> list[Selectable]:
 def _test(operator: Operator, last: Selectable, value: Any, patterns: _Patterns) -> Test:
     """Return the test of the value at the end of the path."""
     if operator is Operator.EQUAL:
-        return lambda found: bool(found == value)
+        return lambda actual: bool(actual == value)
     if operator is Operator.IS_EMPTY:
-        return lambda found: not found
+        return lambda actual: not actual
     if operator is Operator.IN:
-        return lambda found: found is not None and value in found
+        return lambda actual: actual is not None and value in actual
     text = value if isinstance(value, str) else value.decode("utf-8", "surrogateescape")
     search = patterns.compile(text).search
     if last.shape.of is bytes:
-        return lambda found: search((found or b"").decode("utf-8", "surrogateescape"))
-    return lambda found: search(found or "")
+        return lambda actual: search((actual or b"").decode("utf-8", "surrogateescape"))
+    return lambda actual: search(actual or "")
 
 
 def _negate(test: Test, operator: Operator, value: object) -> Test:
     if operator is Operator.EQUAL:
-        return lambda found: bool(found != value)
+        return lambda actual: bool(actual != value)
     if operator is Operator.IS_EMPTY:
         return bool
-    return lambda found: not test(found)
+    return lambda actual: not test(actual)
 
 
 # ---- from a record to the value ----
@@ -298,11 +298,11 @@ def _step(step: Selectable, holder: Selectable | None, inner: Test, missing: boo
     inner = _with_zero_default(step, inner)
     name = step.attribute
     if holder is not None and holder.every is not None:
-        return lambda found: inner(found[name]) if found and name in found else missing
+        return lambda actual: inner(actual[name]) if actual and name in actual else missing
     read = attrgetter(name)
     if holder is not None and holder.shape.kind is Kind.LIST:
-        return lambda found: _any(found, read, inner)
-    return lambda found: inner(read(found))
+        return lambda actual: _any(actual, read, inner)
+    return lambda actual: inner(read(actual))
 
 
 def _any(items: Iterable[Any] | None, read: Callable[[Any], Any], inner: Test) -> bool:
@@ -318,4 +318,4 @@ def _with_zero_default(step: Selectable, inner: Test) -> Test:
     if not shape.optional or shape.kind in (Kind.LIST, Kind.MAP):
         return inner
     zero = b"" if shape.kind is Kind.BYTES else shape.of()
-    return lambda found: inner(zero if found is None else found)
+    return lambda actual: inner(zero if actual is None else actual)

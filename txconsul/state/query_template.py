@@ -53,7 +53,7 @@ class QueryTemplate:
             except BadRegexp as error:
                 raise InvalidRequest(f"Bad Regexp: {error}") from None
         self._render(query.name, "")
-        self._kept = lru_cache(RENDERED_KEPT)(self._render)
+        self._cache = lru_cache(RENDERED_KEPT)(self._render)
 
     def _parse(self, path: str, text: str) -> str:
         try:
@@ -69,7 +69,7 @@ class QueryTemplate:
         @param segment: the network segment of the agent that received the request.
         @raise InvalidRequest: a text cannot be rendered.
         """
-        return self._kept(name, segment)
+        return self._cache(name, segment)
 
     def _render(self, name: str, segment: str) -> PreparedQuery:
         query = self._query

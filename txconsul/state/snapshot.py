@@ -150,8 +150,11 @@ def freeze(store: Store) -> Iterator[bytes]:
     entries, stones = tables.kv.ordered.range(), tables.tombstones.ordered.range()
     preserved = {type_: list(values) for type_, values in tables.kept.items()}
     imported = {
-        peer: {table.name: dict(table.rows) for table in (theirs.nodes, theirs.services, theirs.checks, theirs.indexes)}
-        for peer, theirs in sorted(tables.imported.items())
+        peer: {
+            table.name: dict(table.rows)
+            for table in (peer_tables.nodes, peer_tables.services, peer_tables.checks, peer_tables.indexes)
+        }
+        for peer, peer_tables in sorted(tables.imported.items())
     }
     return _pieces(
         store.index, _kinds(copies, entries, stones, tables.reaped, tables.chunks.frozen(), preserved, imported)
@@ -206,7 +209,9 @@ def _kinds(
         Command.COORDINATE_BATCH_UPDATE: lambda: _coordinates(rows["coordinates"]),
         Command.KVS: lambda: _entries(entries),
         Command.TOMBSTONE: lambda: _tombstones(stones, reaped),
-        Command.INDEX: lambda: _indexes(rows["index"], {peer: theirs["index"] for peer, theirs in imported.items()}),
+        Command.INDEX: lambda: _indexes(
+            rows["index"], {peer: peer_rows["index"] for peer, peer_rows in imported.items()}
+        ),
         Command.CONFIG_ENTRY: lambda: _config_entries(rows["config-entries"], kept.get(Command.CONFIG_ENTRY, [])),
         Command.FEDERATION_STATE: lambda: _federation_states(rows["federation-states"]),
         Command.CHUNKING_STATE: lambda: iter([(chunks, _WEIGHT)]),
@@ -283,10 +288,10 @@ def _registrations(rows: dict[str, dict[Any, Any]]) -> _Values:
             yield write(_registration(node, check=checks[key, id])), _WEIGHT
 
 
-def _by_node(rows: dict[tuple[str, str], Any], found: dict[str, list[str]]) -> _Values:
+def _by_node(rows: dict[tuple[str, str], Any], ids_by_node: dict[str, list[str]]) -> _Values:
     """The ids of each node's services or checks."""
     for count, (node, id) in enumerate(rows, 1):
-        found.setdefault(node, []).append(id)
+        ids_by_node.setdefault(node, []).append(id)
         if not count % _LOOKED_THROUGH:
             yield None, _PAUSE
 

@@ -93,7 +93,7 @@ def _readers(store: Store, last: int) -> dict[int, Callable[[Any], object]]:
     """Type -> the function that stores a value of it."""
     tables = store.tables
     by_name = {table.name: table for table in tables.all()}
-    entry, kv, held = from_wire(DirEntry), tables.kv, tables.kv_by_session
+    entry, kv, kv_by_session = from_wire(DirEntry), tables.kv, tables.kv_by_session
     indexes, stones, expiring = tables.indexes, tables.tombstones, tables.expiring_keys
     registration, coordinate = from_wire(RegisterRequest), from_wire(Coordinate)
     federation = from_wire(FederationStateRequest)
@@ -104,7 +104,7 @@ def _readers(store: Store, last: int) -> dict[int, Callable[[Any], object]]:
             raise Corrupt(f"the key {record.key!r:.80} stands twice in the snapshot")
         kv.fill(record.key, record)
         if record.session:
-            held.move(record.key, None, record)
+            kv_by_session.move(record.key, None, record)
         if record.expires_at:
             expiring.move(record.key, None, record)
 

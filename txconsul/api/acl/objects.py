@@ -49,15 +49,15 @@ def _sets(kind: ACLObject, request_type: type[Record], creates: bool = False) ->
 
     def build(api: API, call: Call, request: Request) -> Record:
         record: Any = body_of(kind.record, f"{kind.name} decoding failed", request.body, HASH if kind.is_global else ())
-        given, wanted = getattr(record, attribute), text(call.path_suffix)
-        if given not in ("", wanted) and (wanted or attribute == "id"):
+        given, from_path = getattr(record, attribute), text(call.path_suffix)
+        if given not in ("", from_path) and (from_path or attribute == "id"):
             if creates and kind is POLICY:
                 raise BadRequest("Cannot specify the ID when creating a new policy")
             raise BadRequest(f"{what} in URL and payload do not match")
         if kind is AUTH_METHOD:
             _check_leeways(record)
         field = kind.words.replace(" ", "_")
-        record = replace(record, **{attribute: wanted or given})
+        record = replace(record, **{attribute: from_path or given})
         return request_type(datacenter=_where(kind, api, call.target), **{field: record})
 
     return build

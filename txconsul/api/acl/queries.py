@@ -46,15 +46,15 @@ def _authorize(api: API, call: Call, request: Request) -> Response | Deferred[Re
         given = json.parse(request.body)
         if given is not None and not isinstance(given, list):
             raise json.BadJSON("json: cannot unmarshal a value that is no array")
-        asked = tuple([json.from_json(ACLAuthorizationRequest, item) for item in given or ()])
+        requests = tuple([json.from_json(ACLAuthorizationRequest, item) for item in given or ()])
     except json.BadJSON as error:
         raise BadRequest(f"Failed to decode request body: {error}") from None
-    if len(asked) > QUESTIONS_MAX:
+    if len(requests) > QUESTIONS_MAX:
         raise BadRequest(f"Refusing to process more than {QUESTIONS_MAX} authorizations at once")
-    if not asked:
+    if not requests:
         return json_value(api.settings, [], call.pretty)
     where = datacenter(api, call.target)
-    record = RemoteACLAuthorizationRequest(datacenter=where, requests=asked, options=QueryOptions(allow_stale=True))
+    record = RemoteACLAuthorizationRequest(datacenter=where, requests=requests, options=QueryOptions(allow_stale=True))
     return done(api, api.door.call("ACL.Authorize", record, call.context), call, render_value)
 
 
@@ -74,9 +74,9 @@ def _template_json(name: str, template: Template) -> dict[str, Any]:
     }
 
 
-def _render_templates(api: API, call: Call, found: dict[str, Template]) -> Response:
+def _render_templates(api: API, call: Call, templates: dict[str, Template]) -> Response:
     return json_value(
-        api.settings, {name: _template_json(name, template) for name, template in found.items()}, call.pretty
+        api.settings, {name: _template_json(name, template) for name, template in templates.items()}, call.pretty
     )
 
 
@@ -84,8 +84,8 @@ def _template(api: API, call: Call, request: Request) -> ACLTemplatedPolicyReque
     return ACLTemplatedPolicyRequest(name=named(call.path_suffix, "templated policy Name"))
 
 
-def _render_template(api: API, call: Call, found: dict[str, Template]) -> Response:
-    ((name, template),) = found.items()
+def _render_template(api: API, call: Call, templates: dict[str, Template]) -> Response:
+    ((name, template),) = templates.items()
     return json_value(api.settings, _template_json(name, template), call.pretty)
 
 

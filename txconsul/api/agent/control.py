@@ -91,12 +91,12 @@ def _profile(api: API, target: Target, rest: bytes) -> ProfileRequest:
 
 
 def _render_profile(api: API, call: Call, profile: bytes) -> Response:
-    asked = call.prepared
-    is_text = asked.as_text or asked.name in ("", "cmdline", "symbol")
+    profile_request = call.prepared
+    is_text = profile_request.as_text or profile_request.name in ("", "cmdline", "symbol")
     kind = b"text/plain; charset=utf-8" if is_text else b"application/octet-stream"
     head = b"Content-Type: %b\r\nX-Content-Type-Options: nosniff\r\n" % kind
     if not is_text:
-        head += b'Content-Disposition: attachment; filename="%b"\r\n' % asked.name.encode()
+        head += b'Content-Disposition: attachment; filename="%b"\r\n' % profile_request.name.encode()
     return Response(200, api.settings.common_head + head, profile)
 
 

@@ -14,7 +14,7 @@ import msgspec
 from txconsul.api.field_aliases import service_definition, standing_check
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target, read_wait
-from txconsul.api.responses import json_value, shown_head
+from txconsul.api.responses import filtered_head, json_value
 from txconsul.api.route_definition import (
     IGNORED,
     Action,
@@ -153,18 +153,18 @@ def _maintenance(api: API, call: Call, request: Request) -> MaintenanceRequest:
 # ---- responses ----
 
 
-def _render_checks(api: API, call: Call, found: LocalAnswer) -> Response:
+def _render_checks(api: API, call: Call, result: LocalAnswer) -> Response:
     """Checks, whose lists are never null."""
     body = {
         id: msgspec.structs.replace(service, service_tags=()) if service.service_tags is None else service
-        for id, service in found.value.items()
+        for id, service in result.value.items()
     }
-    return json_value(api.settings, body, call.pretty, shown_head(found))
+    return json_value(api.settings, body, call.pretty, filtered_head(result))
 
 
-def _render_service(api: API, call: Call, found: AgentService) -> Response:
-    head = f"X-Consul-Contenthash: {found.content_hash}\r\n".encode()
-    return json_value(api.settings, found, call.pretty, head)
+def _render_service(api: API, call: Call, service: AgentService) -> Response:
+    head = f"X-Consul-Contenthash: {service.content_hash}\r\n".encode()
+    return json_value(api.settings, service, call.pretty, head)
 
 
 #: The agent does not return definitions of checks here: all fields are empty.

@@ -68,12 +68,12 @@ def _update(api: API, call: Call, request: Request) -> CoordinateUpdateRequest:
     return msgspec.structs.replace(record, datacenter=asked, token="")
 
 
-def _of_segment(target: Target, found: Iterable[Coordinate]) -> list[Coordinate]:
+def _of_segment(target: Target, coordinates: Iterable[Coordinate]) -> list[Coordinate]:
     """The coordinates of the segment in C{?segment}, which may be empty; all without that parameter."""
     if not target.has("segment"):
-        return list(found)
+        return list(coordinates)
     segment = target.get("segment")
-    return [entry for entry in found if entry.segment == segment]
+    return [entry for entry in coordinates if entry.segment == segment]
 
 
 def _render_all(api: API, call: Call, result: Answer) -> Response:

@@ -16,7 +16,14 @@ from twisted.python.failure import Failure
 from txconsul.api.field_aliases import deregistration, registration
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target, read_options
-from txconsul.api.responses import cache_head, consistency_head, json_value, meta_head, remembered, shown
+from txconsul.api.responses import (
+    cache_head,
+    cached_json_response,
+    consistency_head,
+    json_value,
+    meta_head,
+    view_response,
+)
 from txconsul.api.route_definition import (
     BOTH,
     PARTITION,
@@ -68,7 +75,7 @@ def _consistency_head(call: Call, result: Answer) -> bytes:
 
 
 def _render(api: API, call: Call, result: Answer) -> Response:
-    return shown(api, call, result, _as_it_is, _consistency_head(call, result))
+    return view_response(api, call, result, _as_it_is, _consistency_head(call, result))
 
 
 def _render_nodes(api: API, call: Call, result: Answer) -> Response:
@@ -77,7 +84,7 @@ def _render_nodes(api: API, call: Call, result: Answer) -> Response:
 
 def _show_rows(api: API, call: Call, result: Answer, show: Callable[[Any], Any]) -> Response:
     show = showing(api.settings, call.prepared.datacenter, show)
-    return shown(api, call, result, show, _consistency_head(call, result))
+    return view_response(api, call, result, show, _consistency_head(call, result))
 
 
 def _as_it_is(value: object) -> Any:
@@ -92,7 +99,7 @@ def _render_datacenters(api: API, call: Call, result: object) -> Response:
 
 
 def _render_checks(api: API, call: Call, result: Answer) -> Response:
-    return shown(api, call, result, _show_checks, _consistency_head(call, result))
+    return view_response(api, call, result, _show_checks, _consistency_head(call, result))
 
 
 def _show_checks(checks: Iterable[HealthCheck]) -> Iterable[HealthCheck]:
@@ -124,7 +131,7 @@ def _render_health(api: API, call: Call, result: Answer) -> Response:
             tagged = [instance for instance in result.value if _has_tags(instance.service, call.prepared.service_tags)]
             result = msgspec.structs.replace(result, value=tagged, view=None)
     show = showing(api.settings, call.prepared.datacenter, how)
-    return shown(api, call, result, show, head)
+    return view_response(api, call, result, show, head)
 
 
 def _uses_streaming(api: API, call: Call) -> bool:
@@ -203,7 +210,7 @@ def _render_node(api: API, call: Call, result: Answer) -> Response:
             "Services": dict(services_json) if isinstance(services_json, list) else Members(services_json),
         }
 
-    return remembered(api, call, result.value, make, _consistency_head(call, result))
+    return cached_json_response(api, call, result.value, make, _consistency_head(call, result))
 
 
 def _render_node_list(api: API, call: Call, result: Answer) -> Response:

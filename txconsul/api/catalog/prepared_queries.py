@@ -183,12 +183,12 @@ WHOLE_INSTANCES_MAX = 50
 
 def _render_executed(api: API, call: Call, result: Answer) -> Response:
     """Render an executed query. The order differs each time, so only the JSON of single instances is cached."""
-    head, shown = _with_query_meta(call, result, nodes=None)
+    head, executed = _with_query_meta(call, result, nodes=None)
     if len(result.value.nodes or ()) > WHOLE_INSTANCES_MAX:
         far = is_far(api.settings, result.value.datacenter)
         rendered = (Raw(_rendered((reached(node) if far else node,))[0]) for node in result.value.nodes)
-        return json_value(api.settings, replace(shown, nodes=rendered), call.pretty, head)
-    before, name, after = json.encode(shown).partition(b'"Nodes":null')
+        return json_value(api.settings, replace(executed, nodes=rendered), call.pretty, head)
+    before, name, after = json.encode(executed).partition(b'"Nodes":null')
     assert name
     instances = result.value.nodes or ()
     if is_far(api.settings, result.value.datacenter):

@@ -19,24 +19,24 @@ class RenderedInstances:
 
     def __init__(self, instances_kept: int = INSTANCES_KEPT) -> None:
         #: The instance is stored with its JSON, so that no other object can get its identity.
-        self._kept: dict[int, tuple[CheckServiceNode, bytes]] = {}
+        self._cache: dict[int, tuple[CheckServiceNode, bytes]] = {}
         self._instances_kept = instances_kept
 
     def __len__(self) -> int:
-        return len(self._kept)
+        return len(self._cache)
 
     def __call__(self, instances: Iterable[CheckServiceNode]) -> list[bytes]:
         """The JSON of each instance. A list of checks that is empty becomes null."""
-        find = self._kept.get
+        find = self._cache.get
         return [
             cached[1] if (cached := find(id(instance))) is not None else self._render(instance)
             for instance in instances
         ]
 
     def _render(self, instance: CheckServiceNode) -> bytes:
-        if len(self._kept) >= self._instances_kept:
-            del self._kept[next(iter(self._kept))]
+        if len(self._cache) >= self._instances_kept:
+            del self._cache[next(iter(self._cache))]
         fields = {"Node": instance.node, "Service": instance.service, "Checks": instance.checks or None}
         data = json.encode(fields)
-        self._kept[id(instance)] = (instance, data)
+        self._cache[id(instance)] = (instance, data)
         return data

@@ -59,18 +59,19 @@ def _prepare(api: API, target: Target, rest: bytes) -> KeyRequest:
 def _serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     if b"text/event-stream" not in (request.header(b"accept") or b""):
         return done(api, _ask(api, call.prepared, call.context), call, _render)
-    asked: KeyRequest = call.prepared
+    key_request: KeyRequest = call.prepared
     seen = request.header(b"last-event-id")
     if seen:  # a browser that connects again
-        asked = _after(asked, _index(seen.decode("latin-1"), "Last-Event-ID"))
-    asked = replace(
-        asked, options=replace(asked.options, max_query_time=min(asked.options.max_query_time, SILENCE_MAX))
+        key_request = _after(key_request, _index(seen.decode("latin-1"), "Last-Event-ID"))
+    key_request = replace(
+        key_request,
+        options=replace(key_request.options, max_query_time=min(key_request.options.max_query_time, SILENCE_MAX)),
     )
     # The first response comes at once, so that the client learns now whether there will be a stream.
-    first = replace(asked, options=replace(asked.options, max_query_time=1))
+    first = replace(key_request, options=replace(key_request.options, max_query_time=1))
 
-    def begin(api: API, call: Call, found: KVEvents) -> Response:
-        return Response(200, api.settings.common_head + _STREAM, _Stream(api, call.context, asked, found))
+    def begin(api: API, call: Call, batch: KVEvents) -> Response:
+        return Response(200, api.settings.common_head + _STREAM, _Stream(api, call.context, key_request, batch))
 
     try:
         response = done(api, _ask(api, first, call.context), call, begin)
@@ -98,16 +99,16 @@ def _is_permanent(error: TxconsulError) -> bool:
     return isinstance(error, NotYetUpgraded) or EventsDisabled.text in str(error)
 
 
-def _ask(api: API, asked: KeyRequest, context: Context) -> Any:
-    return call_extension(api, _METHOD, asked, context, "The servers run Consul, which has no events of keys")
+def _ask(api: API, key_request: KeyRequest, context: Context) -> Any:
+    return call_extension(api, _METHOD, key_request, context, "The servers run Consul, which has no events of keys")
 
 
-def _after(asked: KeyRequest, index: int) -> KeyRequest:
-    return replace(asked, options=replace(asked.options, min_query_index=index))
+def _after(key_request: KeyRequest, index: int) -> KeyRequest:
+    return replace(key_request, options=replace(key_request.options, min_query_index=index))
 
 
-def _render(api: API, call: Call, found: KVEvents) -> Response:
-    return Response(200, api.settings.common_head + _LINES, found.lines)
+def _render(api: API, call: Call, batch: KVEvents) -> Response:
+    return Response(200, api.settings.common_head + _LINES, batch.lines)
 
 
 @lru_cache(_KEPT)
@@ -121,10 +122,10 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
     The body of a stream. It ends when its next events cannot be had: the client connects again, and gets the reason.
     """
 
-    def __init__(self, api: API, context: Context, asked: KeyRequest, first: KVEvents) -> None:
+    def __init__(self, api: API, context: Context, key_request: KeyRequest, first: KVEvents) -> None:
         self._api = api
         self._context = context
-        self._asked = asked
+        self._request = key_request
         self._first: KVEvents | None = first
         self._is_over = False
 
@@ -135,16 +136,16 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
         if first is not None:
             return self._take(first)
         try:
-            result: Any = self._api.door.call(_METHOD, self._asked, self._context)
+            result: Any = self._api.door.call(_METHOD, self._request, self._context)
         except TxconsulError:
             raise StopIteration from None
         if type(result) is Deferred:
             return result.addCallbacks(self._take, self._end)
         return self._take(result)
 
-    def _take(self, found: KVEvents) -> bytes:
-        self._asked = _after(self._asked, found.index)
-        return as_stream(found.lines)
+    def _take(self, batch: KVEvents) -> bytes:
+        self._request = _after(self._request, batch.index)
+        return as_stream(batch.lines)
 
     def _end(self, reason: Failure) -> bytes:
         reason.trap(TxconsulError)

@@ -53,9 +53,9 @@ def _prepare(api: API, target: Target, rest: bytes) -> ExpiringWriteRequest:
 
 def _put(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     check_cache_control(call)
-    asked: ExpiringWriteRequest = call.prepared
-    write = with_value(asked.write, request.body)
-    record = ExpiringWriteRequest(datacenter=asked.datacenter, ttl=asked.ttl, write=write)
+    write_request: ExpiringWriteRequest = call.prepared
+    write = with_value(write_request.write, request.body)
+    record = ExpiringWriteRequest(datacenter=write_request.datacenter, ttl=write_request.ttl, write=write)
     condition = f"{EXPIRY_CONDITION}. Its leader runs Consul"
     return done(api, call_extension(api, "KVS.ApplyExpiring", record, call.context, condition), call, render_applied)
 
@@ -100,12 +100,12 @@ def _get(api: API, call: Call, request: Request) -> Response | Deferred[Response
 
 def _render_page(api: API, call: Call, result: Answer) -> Response:
     page: KeyPage = result.value
-    asked: KeyPageRequest = call.prepared
+    page_request: KeyPageRequest = call.prepared
     head, last = meta_head(result), page.entries[-1].key if page.entries and page.more else b""
     if last:
         head += b'Link: <%b>; rel="next"\r\n' % _link(call.target, last)
     body = {"After": last.decode("utf-8", "replace"), "Count": page.count}
-    keys = each(_with_value if asked.values else _without_value, page.entries)
+    keys = each(_with_value if page_request.values else _without_value, page.entries)
     return json_value(api.settings, {**body, "Keys": keys}, call.pretty, head)
 
 
@@ -132,7 +132,9 @@ def _replications(api: API, call: Call, request: Request) -> Response | Deferred
     check_cache_control(call)
     otherwise = "The servers run Consul, which does not replicate keys"
     result = call_extension(api, "KVS.Replications", call.prepared, call.context, otherwise)
-    return done(api, result, call, lambda api, call, found: json_value(api.settings, found.replications, call.pretty))
+    return done(
+        api, result, call, lambda api, call, statuses: json_value(api.settings, statuses.replications, call.pretty)
+    )
 
 
 #: For each route below this path, since a key may have its name.

@@ -14,7 +14,16 @@ from twisted.internet.defer import Deferred
 
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
-from txconsul.api.responses import JSON, SHOWN_BYTES_MAX, body, empty, json_value, meta_head, remembered, value
+from txconsul.api.responses import (
+    JSON,
+    SHOWN_BYTES_MAX,
+    body,
+    cached_json_response,
+    empty,
+    json_value,
+    meta_head,
+    value,
+)
 from txconsul.api.route_definition import (
     BOTH,
     Action,
@@ -67,9 +76,9 @@ def _prepare_read(api: API, target: Target, key: bytes) -> _Read:
 
 def _get(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     check_cache_control(call)
-    asked: _Read = call.prepared
-    result = api.door.call(asked.method, asked.record, call.context)
-    return done(api, result, call, _RENDER[asked.method])
+    read: _Read = call.prepared
+    result = api.door.call(read.method, read.record, call.context)
+    return done(api, result, call, _RENDER[read.method])
 
 
 def _render_entry(api: API, call: Call, result: Answer) -> Response:
@@ -93,14 +102,14 @@ def _render_entries(api: API, call: Call, result: Answer) -> Response:
     rows = result.value
     if not rows:
         return empty(api.settings, 404, meta_head(result))
-    return remembered(api, call, rows, lambda: rows, meta_head(result))
+    return cached_json_response(api, call, rows, lambda: rows, meta_head(result))
 
 
 def _render_keys(api: API, call: Call, result: Answer) -> Response:
     keys = result.value
     if not keys and call.prepared.record.prefix:
         return empty(api.settings, 404, meta_head(result))
-    return remembered(api, call, keys, lambda: each(_name, keys), meta_head(result))
+    return cached_json_response(api, call, keys, lambda: each(_name, keys), meta_head(result))
 
 
 _RENDER = {"KVS.Get": _render_entry, "KVS.List": _render_entries, "KVS.ListKeys": _render_keys}

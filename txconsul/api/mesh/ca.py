@@ -82,9 +82,9 @@ def _leaf(api: API, target: Target, rest: bytes) -> LeafRequest:
 
 
 def _with_token(api: API, call: Call, request: Request) -> LeafRequest:
-    wanted: LeafRequest = call.prepared
+    leaf_request: LeafRequest = call.prepared
     token = call.context.token
-    return msgspec.structs.replace(wanted, token=token) if token else wanted
+    return msgspec.structs.replace(leaf_request, token=token) if token else leaf_request
 
 
 def _render_leaf(api: API, call: Call, result: Answer) -> Response:
@@ -117,8 +117,8 @@ def _configure(api: API, call: Call, request: Request) -> Response | Deferred[Re
         state=given.state,
         force_without_cross_signing=given.force_without_cross_signing or given.forced,
     )
-    wanted = CARequest(datacenter=datacenter(api, call.target), config=config)
-    result = api.door.call("ConnectCA.ConfigurationSet", wanted, call.context)
+    ca_request = CARequest(datacenter=datacenter(api, call.target), config=config)
+    result = api.door.call("ConnectCA.ConfigurationSet", ca_request, call.context)
     if type(result) is Deferred:
         result.addErrback(_not_configured)
     return done(api, result, call, render_nothing)

@@ -129,10 +129,10 @@ def _prepare(api: API, target: Target, rest: bytes) -> ConfigEntryQuery:
 
 
 def _read(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    asked: ConfigEntryQuery = call.prepared
-    if not call.path_suffix and not asked.options.filter:
+    query: ConfigEntryQuery = call.prepared
+    if not call.path_suffix and not query.options.filter:
         # Between servers, only this method can return entries of several kinds.
-        every = ConfigEntryListAllRequest(datacenter=asked.datacenter, kinds=tuple(KINDS), options=asked.options)
+        every = ConfigEntryListAllRequest(datacenter=query.datacenter, kinds=tuple(KINDS), options=query.options)
         return done(api, api.door.call("ConfigEntry.ListAll", every, call.context), call, render_value)
     if b"/" not in call.path_suffix:
         return done(api, api.door.call("ConfigEntry.List", call.prepared, call.context), call, render_value)
@@ -142,8 +142,8 @@ def _read(api: API, call: Call, request: Request) -> Response | Deferred[Respons
 def _render_entry(api: API, call: Call, result: Answer) -> Response:
     if result.value is not None:
         return render_value(api, call, result)
-    wanted: ConfigEntryQuery = call.prepared
-    missing = f"Config entry not found for {quote(wanted.kind)} / {quote(wanted.name)}"
+    query: ConfigEntryQuery = call.prepared
+    missing = f"Config entry not found for {quote(query.kind)} / {quote(query.name)}"
     return plain(api.settings, 404, missing, meta_head(result))
 
 

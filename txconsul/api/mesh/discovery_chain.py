@@ -13,7 +13,7 @@ from twisted.internet.defer import Deferred
 
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
-from txconsul.api.responses import consistency_head, failure, meta_head, shown
+from txconsul.api.responses import consistency_head, failure, meta_head, view_response
 from txconsul.api.route_definition import Action, Call, Route, datacenter, done, named, options_of, reads
 from txconsul.codec import json
 from txconsul.door.method_registry import Answer
@@ -48,11 +48,11 @@ def _prepare(api: API, target: Target, rest: bytes) -> DiscoveryChainRequest:
 
 def _overridden(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     try:
-        wanted = _with_overrides(call.prepared, request.body)
+        chain_request = _with_overrides(call.prepared, request.body)
     except BadRequest as error:
         return failure(api.settings, error)  # without the headers of an index: no server was called
-    door = api.cache if wanted.options.use_cache else api.door
-    return done(api, door.call(_METHOD, wanted, call.context), call, _render)
+    door = api.cache if chain_request.options.use_cache else api.door
+    return done(api, door.call(_METHOD, chain_request, call.context), call, _render)
 
 
 def _with_overrides(request: DiscoveryChainRequest, body: bytes) -> DiscoveryChainRequest:
@@ -68,7 +68,7 @@ def _with_overrides(request: DiscoveryChainRequest, body: bytes) -> DiscoveryCha
 
 def _render(api: API, call: Call, result: Answer) -> Response:
     head = meta_head(result) + consistency_head(call.prepared.options, result)
-    return shown(api, call, result, _show, head)
+    return view_response(api, call, result, _show, head)
 
 
 def _show(value: list[CompiledDiscoveryChain]) -> dict[str, CompiledDiscoveryChain]:

@@ -183,8 +183,8 @@ def _render_matches(api: API, call: Call, result: Answer) -> Response:
 
 
 def _get_with_id(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    answer = maybeDeferred(api.door.call, "Intention.Get", call.prepared, call.context)
-    return answer.addCallbacks(lambda result: _render_one(api, call, result), _no_id)  # type: ignore[no-any-return]
+    deferred = maybeDeferred(api.door.call, "Intention.Get", call.prepared, call.context)
+    return deferred.addCallbacks(lambda result: _render_one(api, call, result), _no_id)  # type: ignore[no-any-return]
 
 
 def _no_id(failure: Failure) -> Failure:
@@ -197,48 +197,48 @@ def _no_id(failure: Failure) -> Failure:
 # ---- writing ----
 
 
-def _in_default(wanted: Intention) -> Intention:
+def _in_default(intention: Intention) -> Intention:
     """@raise BadRequest: it names a namespace or partition, which only the Enterprise edition has."""
     for which, partition in (
-        ("destination", wanted.destination_partition),
-        ("source", wanted.source_partition),
+        ("destination", intention.destination_partition),
+        ("source", intention.source_partition),
     ):
         if partition not in ("", DEFAULT_NAMESPACE):
             raise BadRequest(f"Cannot specify a {which} partition with this endpoint")
-    for field, namespace in (("SourceNS", wanted.source_ns), ("DestinationNS", wanted.destination_ns)):
+    for field, namespace in (("SourceNS", intention.source_ns), ("DestinationNS", intention.destination_ns)):
         if namespace.lower() not in ("", DEFAULT_NAMESPACE):
             raise BadRequest(f"Invalid {field}({namespace}): Namespaces is a Consul Enterprise feature")
-    return wanted
+    return intention
 
 
 def _create(api: API, call: Call, request: Request) -> IntentionRequest:
     try:
-        wanted = read_body(Intention, request.body, "Failed to decode request body")
+        intention = read_body(Intention, request.body, "Failed to decode request body")
     except BadRequest as error:
         raise InvalidRequest(str(error)) from None
-    wanted = _in_default(wanted)
-    return IntentionRequest(datacenter=datacenter(api, call.target), op="create", intention=wanted)
+    intention = _in_default(intention)
+    return IntentionRequest(datacenter=datacenter(api, call.target), op="create", intention=intention)
 
 
 def _update(api: API, call: Call, request: Request) -> IntentionRequest:
-    wanted = replace(_in_default(read_body(Intention, request.body)), id=text(call.path_suffix))
-    return IntentionRequest(datacenter=datacenter(api, call.target), op="update", intention=wanted)
+    intention = replace(_in_default(read_body(Intention, request.body)), id=text(call.path_suffix))
+    return IntentionRequest(datacenter=datacenter(api, call.target), op="update", intention=intention)
 
 
 def _delete(api: API, call: Call, request: Request) -> IntentionRequest:
-    wanted = Intention(id=text(call.path_suffix))
-    return IntentionRequest(datacenter=datacenter(api, call.target), op="delete", intention=wanted)
+    intention = Intention(id=text(call.path_suffix))
+    return IntentionRequest(datacenter=datacenter(api, call.target), op="delete", intention=intention)
 
 
 def _put_exact(api: API, call: Call, request: Request) -> IntentionRequest:
     names = _names(call.target)
-    wanted = replace(read_body(Intention, request.body), id="", **names)
-    return IntentionRequest(datacenter=datacenter(api, call.target), op="upsert", intention=wanted)
+    intention = replace(read_body(Intention, request.body), id="", **names)
+    return IntentionRequest(datacenter=datacenter(api, call.target), op="upsert", intention=intention)
 
 
 def _delete_exact(api: API, call: Call, request: Request) -> IntentionRequest:
-    wanted = Intention(**_names(call.target))
-    return IntentionRequest(datacenter=datacenter(api, call.target), op="delete", intention=wanted)
+    intention = Intention(**_names(call.target))
+    return IntentionRequest(datacenter=datacenter(api, call.target), op="delete", intention=intention)
 
 
 def _names(target: Target) -> dict[str, Any]:
@@ -250,8 +250,8 @@ def _names(target: Target) -> dict[str, Any]:
 
 
 def _authorize(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    wanted = replace(read_body(ConnectAuthorizeRequest, request.body), token=call.context.token)
-    return done(api, api.door.call("Agent.ConnectAuthorize", wanted, call.context), call, _render_verdict)
+    authorize_request = replace(read_body(ConnectAuthorizeRequest, request.body), token=call.context.token)
+    return done(api, api.door.call("Agent.ConnectAuthorize", authorize_request, call.context), call, _render_verdict)
 
 
 def _render_verdict(api: API, call: Call, result: Answer) -> Response:

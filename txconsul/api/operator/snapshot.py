@@ -22,8 +22,8 @@ from txconsul.records.operator.snapshot_requests import SnapshotRequest
 
 
 def _save(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    asked = SnapshotRequest(datacenter=datacenter(api, call.target), allow_stale=call.target.has("stale"))
-    return done(api, api.door.call("Snapshot.Save", asked, call.context), call, _render_saved)
+    snapshot_request = SnapshotRequest(datacenter=datacenter(api, call.target), allow_stale=call.target.has("stale"))
+    return done(api, api.door.call("Snapshot.Save", snapshot_request, call.context), call, _render_saved)
 
 
 def _render_saved(api: API, call: Call, saved: Saved) -> Response:
@@ -37,9 +37,11 @@ def _render_saved(api: API, call: Call, saved: Saved) -> Response:
 def _restore(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     archive = request.sink.file() if request.sink is not None else BytesIO(request.body)
     target = call.target
-    asked = SnapshotRequest(datacenter=datacenter(api, target), allow_stale=target.has("stale"), archive=archive)
+    snapshot_request = SnapshotRequest(
+        datacenter=datacenter(api, target), allow_stale=target.has("stale"), archive=archive
+    )
     try:
-        result = api.door.call("Snapshot.Restore", asked, call.context)
+        result = api.door.call("Snapshot.Restore", snapshot_request, call.context)
     except Exception:
         archive.close()
         raise

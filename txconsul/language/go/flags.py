@@ -197,20 +197,20 @@ def parse(flags: Iterable[Flag], arguments: Sequence[str]) -> Parsed:
         name, equals, text = word[2 if word[1] == "-" else 1 :].partition("=")
         if not name or name[0] == "-":
             raise FlagError(f"bad flag syntax: {word}")
-        found = known.get(name)
-        if found is None:
+        definition = known.get(name)
+        if definition is None:
             if name in ("h", "help"):
                 raise HelpWanted
             raise FlagError(f"flag provided but not defined: -{name}")
         if not equals:
-            if found.kind.boolean:
+            if definition.kind.boolean:
                 text = "true"
             elif at < len(arguments):
                 text = arguments[at]
                 at += 1
             else:
                 raise FlagError(f"flag needs an argument: -{name}")
-        _set(parsed, found, text)
+        _set(parsed, definition, text)
     parsed.rest = list(arguments[at:])
     return parsed
 

@@ -52,8 +52,8 @@ def sprintf(form: str, values: Sequence[Any]) -> str:
     """
     left = list(values)
 
-    def shown(found: re.Match[str]) -> str:
-        flags, width, precision, verb = found.groups()
+    def shown(match: re.Match[str]) -> str:
+        flags, width, precision, verb = match.groups()
         if verb == "%":
             return "%"
         if not verb:

@@ -244,7 +244,7 @@ def _unquote(token: Token) -> str:
     while at < len(body):
         opening = body.find("${", at)
         plain = body[at:] if opening < 0 else body[at:opening]
-        parts.append(_ESCAPED.sub(lambda found: _unescape(found[1], token), plain))
+        parts.append(_ESCAPED.sub(lambda match: _unescape(match[1], token), plain))
         if opening < 0:
             break
         at, braces = opening + 2, 1

@@ -96,11 +96,11 @@ class GroupPattern(Program[_Save]):
                 return places
         return None
 
-    def _match(self, text: str, begin: int, places: list[int], seen: set[tuple[int, int]]) -> int:
+    def _match(self, text: str, start: int, places: list[int], seen: set[tuple[int, int]]) -> int:
         """Return the end of a match that starts here, or -1."""
         tests, following, size = self._tests, self._next, len(text)
         # the stack of what is still to be tried: an instruction and a position, or a slot and its earlier value
-        waiting: list[tuple[int, int]] = [(self._start, begin)]
+        waiting: list[tuple[int, int]] = [(self._start, start)]
         while waiting:
             step = waiting.pop()
             place, at = step

@@ -113,12 +113,12 @@ class Listing:
         self._rows: list[Row] | None = None
         self._places: list[str] = []
         #: The steps of the first build, shared by all requests that wait for it.
-        self._beginning: Iterator[None] | None = None
+        self._start_steps: Iterator[None] | None = None
 
     @property
     def kept(self) -> bool:
         """Whether the list is cached, so that changes matter."""
-        return self._rows is not None or self._beginning is not None
+        return self._rows is not None or self._start_steps is not None
 
     def touched(self, keys: Iterable[Key]) -> list[Iterator[None]]:
         """
@@ -134,15 +134,15 @@ class Listing:
             return []
         freeing = clearing([self._by_name])
         self._by_name, self._stale, self._rows, self._places = {}, set(), None, []
-        self._beginning = None
+        self._start_steps = None
         return [freeing]
 
     def making(self) -> Iterator[None]:
         """Build L{rows} and all records in small steps. Later changes may not be included."""
-        if self._rows is None and self._beginning is None:
-            self._beginning = self._start()
-        if self._beginning is not None:
-            for _ in self._beginning:
+        if self._rows is None and self._start_steps is None:
+            self._start_steps = self._start()
+        if self._start_steps is not None:
+            for _ in self._start_steps:
                 yield
             yield  # its last step has sorted all rows
         for row in [row for row in self.rows() if not row.is_made]:
@@ -151,21 +151,21 @@ class Listing:
 
     def _start(self) -> Iterator[None]:
         by_name: dict[str, list[Row]] = {}
-        mine = self._beginning
+        own_steps = self._start_steps
         for name in [*self._names()]:
             by_name[name] = self._rows_of(name)
             if len(by_name) % STEP_NAMES == 0:
                 yield
-        if self._beginning is mine:  # the list was not dropped in the meantime
-            self._by_name, self._beginning = by_name, None
+        if self._start_steps is own_steps:  # the list was not dropped in the meantime
+            self._by_name, self._start_steps = by_name, None
             self._rows = self._sorted()
 
     def rows(self) -> list[Row]:
         """All rows in order. The list is shared; do not change it."""
         while self._rows is None:
-            if self._beginning is None:
-                self._beginning = self._start()
-            for _ in self._beginning:
+            if self._start_steps is None:
+                self._start_steps = self._start()
+            for _ in self._start_steps:
                 pass
         if self._stale:
             self._rows = self._replace_outdated(self._rows.copy())

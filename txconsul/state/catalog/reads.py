@@ -146,9 +146,9 @@ class Catalog:
     def service_rows(self, name: str, tags: Iterable[str] | None = None) -> tuple[int, Iterable[Placed]]:
         """A service's instances, as rows for L{with_node}. Long results are read lazily, but show the present state."""
         instances = self._with_nodes(self._tables.services_in_order.of_name(name.lower()))
-        wanted = {tag.lower() for tag in tags or ()}
-        if wanted:
-            instances = (placed for placed in instances if _has(placed[1], wanted))
+        required_tags = {tag.lower() for tag in tags or ()}
+        if required_tags:
+            instances = (placed for placed in instances if _has(placed[1], required_tags))
         return self.instances_index(name), instances
 
     def all_service_rows(self) -> Iterable[Placed]:
@@ -179,8 +179,8 @@ class Catalog:
         @return: C{(index, instances)}, sorted by node name.
         """
         services = self._tables.services_in_order.of_name(name.lower())
-        wanted = {tag.lower() for tag in tags or ()}
-        keys = [key for key, service in services if not wanted or _has(service, wanted)]
+        required_tags = {tag.lower() for tag in tags or ()}
+        keys = [key for key, service in services if not required_tags or _has(service, required_tags)]
         return self.health_index(name), self._instances.all(keys)
 
     def instance(self, key: Pair) -> CheckServiceNode:

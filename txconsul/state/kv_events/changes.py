@@ -46,20 +46,25 @@ def events_of(
     for before, after in _changed_entries(table, changes):
         entry = after or before
         assert entry is not None
-        held = before.session if before else ""
+        previous_session = before.session if before else ""
         if after is None:
             expired = _expired_keys(record) if expired is None else expired
             type_ = "expire" if entry.key in expired else "delete"
         elif after.modify_index != index:
             continue  # nothing that clients see
         else:
-            type_ = "put" if after.session == held else "lock" if after.session else "unlock"
+            type_ = "put" if after.session == previous_session else "lock" if after.session else "unlock"
         old, new = before.value if before else None, after.value if after else None
         room -= _EVENT_BYTES + len(entry.key) + (len(old or b"") + len(new or b"")) * 4 // 3
         if events and (room < 0 or len(events) == EVENTS_MAX):
             raise TooManyEvents
         event = KVEvent(
-            type=type_, key=entry.key, flags=entry.flags, old_value=old, value=new, session=entry.session or held
+            type=type_,
+            key=entry.key,
+            flags=entry.flags,
+            old_value=old,
+            value=new,
+            session=entry.session or previous_session,
         )
         events.append((entry.key, json.encode(event)))
     return events

@@ -251,8 +251,8 @@ def _hash(intention: Intention) -> bytes:
     return digest.digest()
 
 
-def _by_precedence(found: Iterable[Intention]) -> list[Intention]:
-    return sorted(found, key=precedence_order)
+def _by_precedence(intentions: Iterable[Intention]) -> list[Intention]:
+    return sorted(intentions, key=precedence_order)
 
 
 def precedence_order(intention: Intention) -> tuple[int, str, str, str]:

@@ -21,11 +21,11 @@ STEP_ROWS = 1000
 class ServiceTags:
     """Follows the table of services."""
 
-    __slots__ = ("_changed", "_names", "_services", "_shown", "_spellings")
+    __slots__ = ("_changed", "_names", "_services", "_spellings", "_tags_by_name")
 
     def __init__(self, services: Services) -> None:
         self._services = services
-        self._shown: dict[str, list[str]] = {}
+        self._tags_by_name: dict[str, list[str]] = {}
         #: The sorted names; None if they must be sorted again.
         self._names: list[str] | None = []
         #: Name in lower case -> the spellings of its instances.
@@ -46,14 +46,14 @@ class ServiceTags:
             yield from self._renewing(name)
             yield
         if self._names is None:
-            self._names = sorted(self._shown)
+            self._names = sorted(self._tags_by_name)
             yield
 
     def all(self) -> dict[str, list[str]]:
         """C{name -> tags}, sorted by name; the tags without duplicates, in the order of the instances."""
         for name in [*self._changed]:
             self._renew(name)
-        tags_by_name = self._shown
+        tags_by_name = self._tags_by_name
         if self._names is None:
             self._names = sorted(tags_by_name)
         return {name: tags_by_name[name] for name in self._names}
@@ -79,7 +79,7 @@ class ServiceTags:
                 service_tags.update(dict.fromkeys(service.tags))
             if place % STEP_ROWS == 0:
                 yield
-        before, tags_by_name = self._spellings.pop(name, []), self._shown
+        before, tags_by_name = self._spellings.pop(name, []), self._tags_by_name
         for spelling in before:
             del tags_by_name[spelling]
         if tags:
