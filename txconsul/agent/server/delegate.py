@@ -104,6 +104,7 @@ class ServerDelegate(MultiService):
             forwarder=forwarder,
             other_datacenters=routing.other_datacenters,
             acl=_acl_context(configuration, tokens, network, environment, stores),
+            acl_default_allow=configuration.acl.default_policy == "allow",
             remote_tokens=_remote_tokens(configuration, network, environment, metrics),
         )
         self.departing = ServerLeave(stores.node_id, self.server.consensus, network.clock)

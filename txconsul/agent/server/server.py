@@ -109,6 +109,7 @@ class Server(MultiService, Observer):
         forwarder: RequestForwarder | None = None,
         other_datacenters: Callable[[], list[str]] = list,
         acl: ACLContext | None = None,
+        acl_default_allow: bool = True,
         remote_tokens: Callable[[Ask, Store], TokenResolver] | None = None,
     ) -> None:
         """
@@ -117,6 +118,7 @@ class Server(MultiService, Observer):
         @param group: the members of the datacenter; None for this server alone.
         @param forwarder: the way to other servers and to C{other_datacenters}.
         @param acl: what the ACL methods need.
+        @param acl_default_allow: whether C{acl.default_policy} is C{allow}, also while ACLs are disabled.
         @param remote_tokens: makes the token resolver if another datacenter has the tokens; C{Ask} calls the door.
         """
         super().__init__()
@@ -212,7 +214,7 @@ class Server(MultiService, Observer):
             other_datacenters=other_datacenters,
             token_resolver=self._make_token_resolver(environment.wall_ns, remote_tokens, metrics),
             acl=acl,
-            acl_default_allow=settings.acl_default_allow,
+            acl_default_allow=acl_default_allow,
             kv_events=kv_events,
         )
         self._new_tokens = NewTokens(self.context)

@@ -52,7 +52,6 @@ class ServerSettings(Record, frozen=True):
     @ivar domain: of DNS.
     @ivar primary: the primary datacenter; empty if this is it.
     @ivar access: C{acl.default_policy}; empty if ACLs are disabled.
-    @ivar acl_default_allow: whether that is C{allow}, also while ACLs are disabled.
     @ivar key_lists: C{acl.enable_key_list_policy}.
     @ivar initial_token: the secret of the initial management token; empty for none.
     @ivar config_entries: the first ones of a new cluster.
@@ -82,7 +81,6 @@ class ServerSettings(Record, frozen=True):
     domain: str = "consul."
     primary: str = ""
     access: str = ""
-    acl_default_allow: bool = True
     key_lists: bool = False
     initial_token: str = ""
     config_entries: tuple[ConfigEntry, ...] = ()
@@ -123,7 +121,6 @@ def server_settings(configuration: Configuration, node_id: str, registration: Re
         if configuration.primary_datacenter == configuration.datacenter
         else configuration.primary_datacenter,
         access=configuration.acl.default_policy if configuration.acl.enabled else "",
-        acl_default_allow=configuration.acl.default_policy == "allow",
         key_lists=configuration.acl.enable_key_list_policy,
         initial_token=configuration.acl.tokens.get("initial_management", ""),
         peering=configuration.peering_enabled,
