@@ -15,8 +15,6 @@ from txconsul.connect.leaf_signing_requests import LeafSubject
 from txconsul.connect.spiffe import SpiffeID
 from txconsul.door.acl_context import ACLContext
 from txconsul.door.cached_reads import View
-from txconsul.door.door_context import SLICE_SECONDS as SLICE_SECONDS
-from txconsul.door.door_context import Ask as Ask
 from txconsul.door.door_context import DoorContext
 from txconsul.door.instance_selection import Selections
 from txconsul.door.leader_context import LeaderContext

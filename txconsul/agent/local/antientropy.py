@@ -34,7 +34,7 @@ from txconsul.agent.local.catalog_diff import (
 from txconsul.agent.local_state import EVERYTHING, LocalState
 from txconsul.agent.timers import cancel
 from txconsul.agent.tokens import AgentTokens
-from txconsul.door.server_context import SLICE_SECONDS
+from txconsul.door.door_context import SLICE_SECONDS
 from txconsul.driver import TimeSlicer
 from txconsul.errors import PermissionDenied, RequestRefused
 from txconsul.interfaces import ICaller
