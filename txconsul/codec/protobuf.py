@@ -355,6 +355,3 @@ class Coder(Generic[R]):
         except (OverflowError, ValueError) as error:
             raise BadMessage(f"invalid protobuf message: {error}") from None
         return decoded
-
-
-declared, made, parsed = declare_messages, build_message, parse_message  # the old names, until their users change

@@ -16,7 +16,7 @@ from twisted.python.failure import Failure
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peering import coder
-from txconsul.codec.protobuf import Coder, declared, writer
+from txconsul.codec.protobuf import Coder, declare_messages, writer
 from txconsul.door.method_registry import Answer
 from txconsul.errors import BadRequest, Unavailable
 from txconsul.grpc.server import Serve, Stream
@@ -28,7 +28,7 @@ from txconsul.records.config_entry.exported_services import ResolvedExportedServ
 from txconsul.records.peering import Peering, PeeringEstablishRequest, PeeringGenerateTokenRequest, PeeringQuery
 from txconsul.records.query import Context, QueryOptions
 
-_MESSAGES = declared(
+_MESSAGES = declare_messages(
     "asked",
     """
 PeeringQuery: 1 Name

@@ -12,7 +12,7 @@ from typing import Any
 from google.protobuf.message import DecodeError, Message
 
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.codec.protobuf import declared, made, writer
+from txconsul.codec.protobuf import build_message, declare_messages, writer
 from txconsul.codec.service_instances import INSTANCE
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 
@@ -20,7 +20,7 @@ from txconsul.records.catalog.nodes import CheckServiceNode, Node
 #: 8 MiB.
 BATCH_BYTES_MAX = 1 << 20
 
-MESSAGES = declared(
+MESSAGES = declare_messages(
     "subscribe",
     f"""
 enum Topic: Unknown ServiceHealth ServiceHealthConnect MeshConfig ServiceResolver IngressGateway ServiceIntentions \
@@ -59,7 +59,7 @@ def decode_request(body: bytes) -> Any:
 
 
 def _event(index: int, operation: int, instance: CheckServiceNode) -> Message:
-    return made(_Event, Index=index, ServiceHealth={"Op": operation, "CheckServiceNode": _write(instance)})
+    return build_message(_Event, Index=index, ServiceHealth={"Op": operation, "CheckServiceNode": _write(instance)})
 
 
 def registered(index: int, instance: CheckServiceNode) -> bytes:
@@ -69,12 +69,12 @@ def registered(index: int, instance: CheckServiceNode) -> bytes:
 
 def end_of_snapshot(index: int) -> bytes:
     """Encode the event for the end of a snapshot: all existing instances were sent."""
-    return made(_Event, Index=index, EndOfSnapshot=True).SerializeToString()
+    return build_message(_Event, Index=index, EndOfSnapshot=True).SerializeToString()
 
 
 def new_snapshot() -> bytes:
     """Encode the event for a new snapshot: earlier events are not valid any more."""
-    return made(_Event, NewSnapshotToFollow=True).SerializeToString()
+    return build_message(_Event, NewSnapshotToFollow=True).SerializeToString()
 
 
 def changed(index: int, there: Iterable[CheckServiceNode], gone: Iterable[CheckServiceNode]) -> list[bytes]:
@@ -109,5 +109,5 @@ def _named(instance: CheckServiceNode) -> Node:
 
 
 def _together(index: int, events: list[Message]) -> bytes:
-    event = events[0] if len(events) == 1 else made(_Event, Index=index, EventBatch={"Events": events})
+    event = events[0] if len(events) == 1 else build_message(_Event, Index=index, EventBatch={"Events": events})
     return event.SerializeToString()

@@ -14,10 +14,10 @@ from __future__ import annotations
 from typing import Any
 
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.codec.protobuf import declared, made, parsed
+from txconsul.codec.protobuf import build_message, declare_messages, parse_message
 from txconsul.errors import BadRequest
 
-_MESSAGES = declared(
+_MESSAGES = declare_messages(
     "envoy",
     """
 enum DiscoveryType: STATIC STRICT_DNS LOGICAL_DNS EDS
@@ -185,7 +185,7 @@ def encoded(message: str, **fields: Any) -> bytes:
 
     @raise ValueError: an unknown field, or a value of the wrong type.
     """
-    data: bytes = made(_MESSAGES[message], **fields).SerializeToString(deterministic=True)
+    data: bytes = build_message(_MESSAGES[message], **fields).SerializeToString(deterministic=True)
     return data
 
 
@@ -201,6 +201,6 @@ def read(message: str, data: bytes) -> Any:
     @raise BadRequest: it is malformed.
     """
     try:
-        return parsed(_MESSAGES[message], data)
+        return parse_message(_MESSAGES[message], data)
     except BadMessage as error:
         raise BadRequest(str(error)) from None

@@ -15,7 +15,7 @@ from twisted.internet.protocol import Factory
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.codec.protobuf import declared, made
+from txconsul.codec.protobuf import build_message, declare_messages
 from txconsul.errors import PeerMisbehaved, TxconsulError
 from txconsul.grpc.framing import PREFIX_BYTES, ending, framed
 from txconsul.grpc.server import Status
@@ -46,7 +46,7 @@ _BY_HTTP_STATUS = {
     b"504": "Unavailable",
 }
 
-_MESSAGES = declared("grpc.health.v1", "HealthCheckRequest: 1 service\nHealthCheckResponse: 1 status uint32")
+_MESSAGES = declare_messages("grpc.health.v1", "HealthCheckRequest: 1 service\nHealthCheckResponse: 1 status uint32")
 
 
 class RPCFailed(TxconsulError):
@@ -65,7 +65,7 @@ def health_request(service: str) -> bytes:
     >>> health_request("pay")
     b'\\x00\\x00\\x00\\x00\\x05\\n\\x03pay'
     """
-    return framed(made(_MESSAGES["HealthCheckRequest"], service=service).SerializeToString())
+    return framed(build_message(_MESSAGES["HealthCheckRequest"], service=service).SerializeToString())
 
 
 def serving_status(body: bytes) -> str:
