@@ -238,14 +238,14 @@ class AgentQuery:
         if self.done.called:
             return
         try:
-            answer = self._read()
+            response = self._read()
         except RequestRefused as error:
             self._end()
             self.done.errback(error)
         else:
-            if anyway or self._server.closing or self._is_new(answer):
+            if anyway or self._server.closing or self._is_new(response):
                 self._end()
-                self.done.callback(answer)
+                self.done.callback(response)
 
     def _end(self) -> None:
         self._stop()

@@ -31,21 +31,21 @@ class MeasuredDoor(Door):
         context.metrics.sample(CALL)
 
     def call(self, method: str, request: Any, context: Context) -> Any:
-        began = self._seconds()
+        started = self._seconds()
         try:
-            answer = super().call(method, request, context)
+            response = super().call(method, request, context)
         except Exception:
-            self._record_call(Failure(), method, context, began)
+            self._record_call(Failure(), method, context, started)
             raise
-        if type(answer) is Deferred:
-            return answer.addBoth(self._record_call, method, context, began)
-        return self._record_call(answer, method, context, began)
+        if type(response) is Deferred:
+            return response.addBoth(self._record_call, method, context, started)
+        return self._record_call(response, method, context, started)
 
-    def _record_call(self, result: Any, method: str, context: Context, began: float) -> Any:
+    def _record_call(self, result: Any, method: str, context: Context, started: float) -> Any:
         if method in self._kinds:  # clients can send any other name
             failed = isinstance(result, Failure) and not result.check(CancelledError)
             key = method, failed, context is ITSELF, self.context.status.is_leader
-            (self._calls.get(key) or self._sample(*key)).add((self._seconds() - began) * 1000)
+            (self._calls.get(key) or self._sample(*key)).add((self._seconds() - started) * 1000)
         return result
 
     def _sample(self, method: str, failed: bool, internal: bool, leads: bool) -> Sample:

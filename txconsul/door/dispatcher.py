@@ -197,12 +197,12 @@ class Door:
             context = Context(source=context.source)
             if getattr(request, "token", ""):
                 request = replace(request, token="")
-        began = self._seconds()
+        started = self._seconds()
         try:
-            answer = forwarder.send(where, endpoint.name, request, context)
+            response = forwarder.send(where, endpoint.name, request, context)
         except TxconsulError as error:
-            return self._forward_failed(Failure(error), endpoint, request, context, retry, where, began)
-        return answer.addErrback(self._forward_failed, endpoint, request, context, retry, where, began)
+            return self._forward_failed(Failure(error), endpoint, request, context, retry, where, started)
+        return response.addErrback(self._forward_failed, endpoint, request, context, retry, where, started)
 
     def _is_local(self, secret: str) -> bool:
         token = self.context.store.tables.acl.tokens.rows.get(secret)
@@ -216,7 +216,7 @@ class Door:
         context: Context,
         retry: Retry | None,
         where: Destination,
-        began: float,
+        started: float,
     ) -> Any:
         """Try again after a pause, or as soon as there is another leader, if the request may be repeated."""
         server = self.context
@@ -230,7 +230,7 @@ class Door:
             failure.raiseException()
         if retry is None:
             longest = blocking_seconds(options, server.default_query_time, server.max_query_time)
-            retry = Retry(began + server.hold_timeout + longest, server.hold_timeout)
+            retry = Retry(started + server.hold_timeout + longest, server.hold_timeout)
         return self._hold(endpoint, request, context, retry, failure)
 
     def _fresh_enough(self, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None) -> Any:
@@ -238,18 +238,18 @@ class Door:
         at_most = request.options.max_stale_duration / SECOND
         options = replace(request.options, max_stale_duration=0)
 
-        def mark(answer: Any) -> Any:
-            return replace(answer, from_leader=True)
+        def mark(response: Any) -> Any:
+            return replace(response, from_leader=True)
 
-        def check(answer: Any) -> Any:
-            if type(answer) is not Answer or answer.last_contact <= at_most:
-                return answer
+        def check(response: Any) -> Any:
+            if type(response) is not Answer or response.last_contact <= at_most:
+                return response
             fresh = replace(request, options=replace(options, allow_stale=False))
             from_leader = self._place(endpoint, fresh, context, None)
             return from_leader.addCallback(mark) if type(from_leader) is Deferred else mark(from_leader)
 
-        answer = self._place(endpoint, replace(request, options=options), context, retry)
-        return answer.addCallback(check) if type(answer) is Deferred else check(answer)
+        response = self._place(endpoint, replace(request, options=options), context, retry)
+        return response.addCallback(check) if type(response) is Deferred else check(response)
 
     def _hold(
         self,
@@ -296,8 +296,8 @@ class Door:
                 return reason  # the client cancelled the request
             raise self._no_leader()
 
-        answer: Deferred[Any] = led.addCallbacks(woken, given_up)  # type: ignore[assignment]
-        return answer
+        response: Deferred[Any] = led.addCallbacks(woken, given_up)  # type: ignore[assignment]
+        return response
 
     def _obstacle(self) -> str:
         """Why this server can neither lead nor apply entries; empty if it can, and in a client agent."""
@@ -323,12 +323,12 @@ class Door:
         options = request.options
         consensus = self._server.consensus
         if options.require_consistent or not (options.allow_stale or consensus.lease_valid()):
-            began = self._seconds()
+            started = self._seconds()
             waiting = consensus.verify()
             if waiting is None:
-                self.counts.consistent_reads.add((self._seconds() - began) * 1000)
+                self.counts.consistent_reads.add((self._seconds() - started) * 1000)
             else:
-                waiting.addCallback(self._record_duration, self.counts.consistent_reads, began)
+                waiting.addCallback(self._record_duration, self.counts.consistent_reads, started)
                 waiting.addTimeout(self._server.hold_timeout, self._server.clock, _not_ready)
                 arguments = (endpoint, request, context, retry)
                 return waiting.addCallbacks(self._read_after_verify, self._verify_failed, arguments, {}, arguments)
@@ -376,29 +376,29 @@ class Door:
 
     def _run_timed(self, endpoint: ServerMethod, request: Any, authorizer: Authorizer) -> Any:
         """Run a server method, and measure it if it has a timer."""
-        began = self._seconds()
-        answer = endpoint.function(self.context, request, authorizer)
+        started = self._seconds()
+        response = endpoint.function(self.context, request, authorizer)
         timer = self._timers.get(endpoint.name)
-        if type(answer) is Deferred:
-            return answer.addCallback(self._record_duration, timer, began)
-        return self._record_duration(answer, timer, began)
+        if type(response) is Deferred:
+            return response.addCallback(self._record_duration, timer, started)
+        return self._record_duration(response, timer, started)
 
     # ---- writing ----
 
     def _write(self, endpoint: Write, request: Any, context: Context, retry: Retry | None) -> Any:
         server = self._server
-        began = self._seconds()
+        started = self._seconds()
         authorizer = self._server.authorize(context, endpoint)
         asked = endpoint, request, context, retry
         prepared = endpoint.function(server.store, request, authorizer, server.leader)
         if type(prepared) is GeneratorType:
             prepared = self._slices(context).result(prepared)
             if type(prepared) is Deferred:
-                return prepared.addCallback(self._propose, authorizer, began, asked)
-        return self._propose(prepared, authorizer, began, asked)
+                return prepared.addCallback(self._propose, authorizer, started, asked)
+        return self._propose(prepared, authorizer, started, asked)
 
     def _propose(
-        self, prepared: Any, authorizer: Authorizer, began: float, asked: tuple[Write, Any, Context, Retry | None]
+        self, prepared: Any, authorizer: Authorizer, started: float, asked: tuple[Write, Any, Context, Retry | None]
     ) -> Any:
         if type(prepared) is NoCommit:
             return prepared.value
@@ -417,7 +417,7 @@ class Door:
         done.addCallbacks(
             self._record_duration,
             self._write_failed,
-            callbackArgs=(self._timers.get(endpoint.name), began),
+            callbackArgs=(self._timers.get(endpoint.name), started),
             errbackArgs=asked,
         )
         return done
@@ -454,9 +454,9 @@ class Door:
     def _slices(self, context: Context) -> TimeSlicer:
         return self._forwarded_slices if type(context) is Relayed else self._server.slices
 
-    def _record_duration(self, result: Any, timer: Sample | None, began: float) -> Any:
+    def _record_duration(self, result: Any, timer: Sample | None, started: float) -> Any:
         if timer is not None:
-            timer.add((self._seconds() - began) * 1000)
+            timer.add((self._seconds() - started) * 1000)
         return result
 
     def _write_failed(

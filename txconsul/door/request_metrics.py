@@ -30,9 +30,9 @@ def measured(read: Read, timer: Sample, seconds: Callable[[], float]) -> Read:
     """The same long read, which also measures how long it takes. Other reads have no cost from this."""
 
     def function(store: Store, request: Any, authorizer: Authorizer) -> Rows:
-        began = seconds()
+        started = seconds()
         result: tuple[int, Any] = yield from read.function(store, request, authorizer)
-        timer.add((seconds() - began) * 1000)
+        timer.add((seconds() - started) * 1000)
         return result
 
     return replace(read, function=function)

@@ -113,9 +113,9 @@ class StateTokenResolver:
     def authorizer(self, token: str) -> Authorizer:
         held = self._held.get(token)
         if held is None or held.policy_version != self._policy_version:
-            began = self._seconds()
+            started = self._seconds()
             held = self._hold(token)
-            self._resolved.add((self._seconds() - began) * 1000)
+            self._resolved.add((self._seconds() - started) * 1000)
         if held.until is not None and held.until <= self._wall_ns():
             raise ACLNotFound()
         return held.authorizer

@@ -158,5 +158,5 @@ def list_(server: ServerContext, request: PeeringQuery, authorizer: Authorizer) 
     return _with_stream_status(response, server)
 
 
-def _with_stream_status(answer: Answer, server: ServerContext) -> Answer:
-    return replace(answer, value=[server.peering.shown(peering) for peering in answer.value])
+def _with_stream_status(response: Answer, server: ServerContext) -> Answer:
+    return replace(response, value=[server.peering.shown(peering) for peering in response.value])

@@ -204,7 +204,7 @@ class Examiner:
         clocks: dict[str, int] = {self._configuration.node_name: 0}
         asked = [self._ask(server, token, clocks) for server in others]
         own = await self.report()
-        answers = [answer for _, answer in await DeferredList(asked)]
+        answers = [response for _, response in await DeferredList(asked)]
         return Examination(
             reports=(own, *[one for one in answers if isinstance(one, AgentReport)]),
             silent=tuple([one for one in answers if isinstance(one, SilentServer)]),
@@ -239,8 +239,8 @@ class Examiner:
         certificates = []
         if leader == server.address:
             with suppress(RemoteError):  # the service mesh is not enabled
-                answer = await forwarder.ask(server, "ConnectCA.Roots", request, token)
-                certificates = _active_root(answer.value.roots)
+                response = await forwarder.ask(server, "ConnectCA.Roots", request, token)
+                certificates = _active_root(response.value.roots)
         return AgentReport(
             node=server.short_name,
             address=server.address,

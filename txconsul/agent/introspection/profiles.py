@@ -177,19 +177,19 @@ class Profiles:
         return made.addBoth(done)
 
     async def _cpu(self, seconds: int, as_text: bool) -> bytes:
-        began, times = self._now_ns(), _CPUTimes()
+        started, times = self._now_ns(), _CPUTimes()
         try:
             await deferLater(self._clock, seconds)
         finally:
             times.end()
         samples = {tuple([_frame(*place) for place in stack]): tuple(counted) for stack, counted in times.found.items()}
         period = (_CPU[1], int(PERIOD_SECONDS * 1e9))
-        duration = self._now_ns() - began
-        return _encode("cpu", _CPU, samples, as_text, began_ns=began, duration_ns=duration, period=period)
+        duration = self._now_ns() - started
+        return _encode("cpu", _CPU, samples, as_text, began_ns=started, duration_ns=duration, period=period)
 
     async def _memory(self, seconds: int, as_text: bool) -> bytes:
         """If tracemalloc is already running (C{PYTHONTRACEMALLOC}), the result is available immediately."""
-        began, always = self._now_ns(), tracemalloc.is_tracing()
+        started, always = self._now_ns(), tracemalloc.is_tracing()
         if not always:
             tracemalloc.start(FRAMES_MAX)
         try:
@@ -211,7 +211,7 @@ class Profiles:
             )
             for trace in statistics
         }
-        return _encode("heap", _MEMORY, samples, as_text, began_ns=began, duration_ns=self._now_ns() - began)
+        return _encode("heap", _MEMORY, samples, as_text, began_ns=started, duration_ns=self._now_ns() - started)
 
     def _threads(self, as_text: bool) -> bytes:
         samples: dict[tuple[Frame, ...], list[int]] = defaultdict(lambda: [0])

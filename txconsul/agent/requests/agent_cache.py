@@ -220,37 +220,37 @@ class AgentCache:
             filter=request.options.filter,
         )
         try:
-            answer = self._door.call(method, msgspec.structs.replace(request, options=options), context)
+            response = self._door.call(method, msgspec.structs.replace(request, options=options), context)
         except TxconsulError as error:
             self._failed(Failure(error), fetch)
             return
-        if type(answer) is not Deferred:
-            self._fetched(answer, fetch)
+        if type(response) is not Deferred:
+            self._fetched(response, fetch)
             return
-        self._fetches[fetch.number] = answer
-        answer.addBoth(self._arrived, fetch)
-        answer.addCallbacks(self._fetched, self._failed, (fetch,), {}, (fetch,))
+        self._fetches[fetch.number] = response
+        response.addBoth(self._arrived, fetch)
+        response.addCallbacks(self._fetched, self._failed, (fetch,), {}, (fetch,))
 
     def _arrived(self, result: Any, fetch: Fetch) -> Any:
         self._fetches.pop(fetch.number, None)
         return result
 
-    def _fetched(self, answer: Any, fetch: Fetch) -> None:
-        if type(answer) is not Answer:
-            answer = Answer(1, answer)
+    def _fetched(self, response: Any, fetch: Fetch) -> None:
+        if type(response) is not Answer:
+            response = Answer(1, response)
         view, size = None, ENTRY_BYTES
-        if isinstance(answer.value, Sized):
+        if isinstance(response.value, Sized):
             # Its renderings are shared, and dropped with it.
-            view = View(answer.value, lambda _, more: self._grown(fetch.entry, answer, more))
+            view = View(response.value, lambda _, more: self._grown(fetch.entry, response, more))
             size += view.size
         else:
-            size += ROW_BYTES * len(getattr(answer.value, "nodes", None) or ())
-        answer = msgspec.structs.replace(answer, view=view)
-        self._core.fetched(fetch.entry, fetch.number, answer.index, answer, size, self._clock.seconds())
+            size += ROW_BYTES * len(getattr(response.value, "nodes", None) or ())
+        response = msgspec.structs.replace(response, view=view)
+        self._core.fetched(fetch.entry, fetch.number, response.index, response, size, self._clock.seconds())
         self._driver.drain()
 
-    def _grown(self, entry: Entry, answer: Answer, more: int) -> None:
-        self._core.grown(entry, answer, more, self._clock.seconds())
+    def _grown(self, entry: Entry, response: Answer, more: int) -> None:
+        self._core.grown(entry, response, more, self._clock.seconds())
         self._driver.schedule_drain()
 
     def _failed(self, failure: Failure, fetch: Fetch) -> None:
@@ -268,12 +268,12 @@ class AgentCache:
         cancel(self._fetches.pop(forget.number, None))
 
     def _give(self, give: Deliver) -> None:
-        answer = _cached_response(give.found)
+        response = _cached_response(give.found)
         for waiter in give.waiters:
             done, timer = waiter.asker
             cancel(timer)
             if not done.called:  # the client's time was up, or it cancelled, meanwhile
-                done.callback(answer)
+                done.callback(response)
 
     def _refuse(self, refuse: DeliverError) -> None:
         for waiter in refuse.waiters:
@@ -325,5 +325,5 @@ def _cache_options(options: QueryOptions) -> CacheOptions:
 
 def _cached_response(found: CachedAnswer) -> Answer:
     """A cached value as a response."""
-    answer: Answer = found.value
-    return msgspec.structs.replace(answer, cached=CacheStatus(found.hit, found.age), from_leader=False)
+    response: Answer = found.value
+    return msgspec.structs.replace(response, cached=CacheStatus(found.hit, found.age), from_leader=False)

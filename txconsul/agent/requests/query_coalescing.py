@@ -114,13 +114,13 @@ class QueryCoalescer:
 
     def _deliver(self, output: Deliver) -> None:
         """Thousands of clients may wait, so they get the response in slices."""
-        answer = output.answer
-        if len(output.askers) > 1 and isinstance(answer.value, list | tuple | dict):
-            answer = replace(answer, view=View(answer.value, _nothing))  # its renderings are shared
+        response = output.answer
+        if len(output.askers) > 1 and isinstance(response.value, list | tuple | dict):
+            response = replace(response, view=View(response.value, _nothing))  # its renderings are shared
 
         def steps() -> Steps[None]:
             for waiting in _waiting(output.askers):
-                waiting.callback(answer)
+                waiting.callback(response)
                 yield
 
         self._slices.result(steps())
@@ -135,9 +135,9 @@ class QueryCoalescer:
 
         self._slices.result(steps())
 
-    def _on_response(self, answer: Answer, ask: SendQuery) -> None:
+    def _on_response(self, response: Answer, ask: SendQuery) -> None:
         self._calls.pop(ask, None)
-        self._core.answered(ask, answer.index, answer)
+        self._core.answered(ask, response.index, response)
         self._driver.drain()
 
     def _failed(self, failure: Failure, ask: SendQuery) -> None:

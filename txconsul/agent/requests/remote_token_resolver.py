@@ -176,8 +176,8 @@ class RemoteTokenResolver:
             return held.authorizer
         raise TokenUnresolved(known)
 
-    def _notify_waiters(self, result: Failure | None, token: str, began: float) -> None:
-        self._resolved.add((self._seconds() - began) * 1000)
+    def _notify_waiters(self, result: Failure | None, token: str, started: float) -> None:
+        self._resolved.add((self._seconds() - started) * 1000)
         for known in self._waiting.pop(token):
             known.callback(result)  # type: ignore[arg-type]
 
@@ -187,13 +187,13 @@ class RemoteTokenResolver:
         request = ACLTokenGetRequest(
             datacenter=self._asked, token_id=secret, token_id_type=BY_SECRET, options=_ANY_SERVER
         )
-        answer: ACLTokenResponse = (await self._tell("ACL.TokenRead", request, shown)).value
-        token = answer.token
+        response: ACLTokenResponse = (await self._tell("ACL.TokenRead", request, shown)).value
+        token = response.token
         if token is None:
             raise ACLNotFound()
-        if token.local and answer.source_datacenter not in ("", self._datacenter):
+        if token.local and response.source_datacenter not in ("", self._datacenter):
             raise PermissionDenied(
-                f'Permission denied: This is a local token in datacenter "{answer.source_datacenter}"'
+                f'Permission denied: This is a local token in datacenter "{response.source_datacenter}"'
             )
         roles = await self._parts(
             self._roles, "ACL.RoleResolve", ACLRoleBatchGetRequest, "role_ids", token.roles, shown
@@ -222,8 +222,8 @@ class RemoteTokenResolver:
         missing = parts.old(ids, self._seconds())
         if missing:
             request = record(datacenter=self._asked, token=token, options=_ANY_SERVER, **{field: missing})
-            answer = await self._tell(method, request, token)
-            parts.take(missing, answer.value, self._seconds())
+            response = await self._tell(method, request, token)
+            parts.take(missing, response.value, self._seconds())
         return [row for row in map(parts.get, ids) if row is not None]
 
     def _tell(self, method: str, request: Any, token: str) -> Deferred[Any]:

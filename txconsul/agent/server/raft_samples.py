@@ -52,9 +52,9 @@ class RaftSamples(PeriodicService):
     def _act(self) -> None:
         for seconds in self._consensus.follower_contacts():
             self._contacts.add(seconds * 1000)
-        began, busy, applying = self._before
+        started, busy, applying = self._before
         self._before = now = self._clock.seconds(), self._busy_seconds(), self._machine.applying_seconds
-        elapsed = now[0] - began
+        elapsed = now[0] - started
         if elapsed > 0:
             self._main.add(min(1.0, (now[1] - busy) / elapsed))
             self._fsm.add(min(1.0, (now[2] - applying) / elapsed))

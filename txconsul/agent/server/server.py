@@ -318,10 +318,10 @@ class Server(MultiService, Observer):
             self._log.warn("Leadership cannot be established yet: {error}", error=reason.getErrorMessage())
             self._clock.callLater(ESTABLISH_RETRY_SECONDS, self._establish, term)
 
-    def _established(self, _: object, term: int, began: float) -> None:
+    def _established(self, _: object, term: int, started: float) -> None:
         if not self._leads(term):
             return
-        self._barriers.add((self._clock.seconds() - began) * 1000)
+        self._barriers.add((self._clock.seconds() - started) * 1000)
         self.context.status = self.context.status._replace(is_leader=True, leader_known=True, caught_up=True)
         self.duties.startService()
         self.autopilot.look()

@@ -80,12 +80,12 @@ class MeasuredMachine(StateMachine):
 
     def carry_out(self, index: int, type_: int, record: Any) -> object:
         seconds = self._seconds
-        began = seconds()
+        started = seconds()
         result = super().carry_out(index, type_, record)
         timer = self._timers.get(type_)
         if timer.__class__ is dict:
             timer = timer.get(record.op) or self._new_timer(type_, record.op, timer)
-        (timer or self._other).add((seconds() - began) * 1000)  # type: ignore[union-attr]
+        (timer or self._other).add((seconds() - started) * 1000)  # type: ignore[union-attr]
         return result
 
     def _new_timer(self, code: int, operation: Any, timers: dict[str, Sample]) -> Sample:
@@ -101,11 +101,11 @@ class MeasuredMachine(StateMachine):
         return self._timed_pieces(super().freeze())
 
     def _timed_pieces(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
-        began = self._seconds()
+        started = self._seconds()
         yield from pieces
-        self._persist.add((self._seconds() - began) * 1000)
+        self._persist.add((self._seconds() - started) * 1000)
 
     def restore(self, stream: BinaryIO) -> Iterator[float]:
-        began = self._seconds()
+        started = self._seconds()
         yield from super().restore(stream)
-        self.restored_seconds = self._seconds() - began
+        self.restored_seconds = self._seconds() - started

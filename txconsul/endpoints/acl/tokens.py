@@ -143,13 +143,13 @@ def token(server: ServerContext, request: ACLTokenGetRequest, authorizer: Author
     if has_ended(stored, server.leader):
         raise ACLNotFound("token has expired: ACL not found")
     seen = _redact_secret(stored, authorizer) if request.token_id_type == BY_ACCESSOR else stored
-    answer = ACLTokenResponse(
+    response = ACLTokenResponse(
         token=seen, redacted=seen.secret_id == HIDDEN, source_datacenter=request.datacenter or server.status.datacenter
     )
-    return server.answer(index, _expand(server, stored, answer) if request.expanded else answer)
+    return server.answer(index, _expand(server, stored, response) if request.expanded else response)
 
 
-def _expand(server: ServerContext, token: ACLToken, answer: ACLTokenResponse) -> ACLTokenResponse:
+def _expand(server: ServerContext, token: ACLToken, response: ACLTokenResponse) -> ACLTokenResponse:
     """The response with the policies and roles of the token."""
     acl = server.store.acl_policies
     roles = [role for role in [acl.role(link.id)[1] for link in token.roles or ()] if role is not None]
@@ -159,7 +159,7 @@ def _expand(server: ServerContext, token: ACLToken, answer: ACLTokenResponse) ->
     given = {policy.id: policy for policy in map(synthetic, templated(holders)) if policy is not None}
     linked_policies += [replace(policy, hash=policy_hash(policy)) for policy in given.values()]
     return replace(
-        answer,
+        response,
         agent_acl_default_policy=server.acl.default_policy,
         agent_acl_down_policy=server.acl.down_policy,
         expanded_policies=tuple([policy for policy in linked_policies if policy is not None]) or None,

@@ -95,10 +95,10 @@ def fire(server: DoorContext, request: FireRequest, authorizer: Authorizer) -> A
         raise _plain(problem) if isinstance(problem, PermissionDenied) else problem
 
     try:
-        answer = server.ask("Internal.EventFire", wanted, Context(token=request.token, source="event"))
+        response = server.ask("Internal.EventFire", wanted, Context(token=request.token, source="event"))
     except (RequestRefused, Unavailable):
         return refused(Failure())
-    return answer.addCallbacks(lambda _: event, refused) if isinstance(answer, Deferred) else event
+    return response.addCallbacks(lambda _: event, refused) if isinstance(response, Deferred) else event
 
 
 #: Errors after which no server has the event.

@@ -83,26 +83,26 @@ def execute(
     query = _resolve(server, request)
     if query.service.failover.skip_local_datacenter:
         return _fail_over(_UNASKED, server, request, query, authorizer)
-    answer = _execute_here(server, request, query, authorizer)
-    if isinstance(answer, Deferred):
-        return answer.addCallback(_fail_over, server, request, query, authorizer)
-    return _fail_over(answer, server, request, query, authorizer)
+    response = _execute_here(server, request, query, authorizer)
+    if isinstance(response, Deferred):
+        return response.addCallback(_fail_over, server, request, query, authorizer)
+    return _fail_over(response, server, request, query, authorizer)
 
 
 def _fail_over(
-    answer: Answer,
+    response: Answer,
     server: ServerContext,
     request: PreparedQueryExecuteRequest,
     query: PreparedQuery,
     authorizer: Authorizer,
 ) -> Answer | Deferred[Answer]:
     """The local result or, if that is empty, a Deferred of that of the failover targets."""
-    if answer.value.nodes:
-        return answer
+    if response.value.nodes:
+        return response
     targets = failover_targets(query.service, server.other_datacenters(), server.status.datacenter)
     if not targets:
-        return answer
-    return Deferred.fromCoroutine(_execute_elsewhere(server, request, query, authorizer, targets, answer))
+        return response
+    return Deferred.fromCoroutine(_execute_elsewhere(server, request, query, authorizer, targets, response))
 
 
 @server(
@@ -265,7 +265,7 @@ async def _execute_elsewhere(
     query: PreparedQuery,
     authorizer: Authorizer,
     targets: list[QueryFailoverTarget],
-    answer: Answer,
+    response: Answer,
 ) -> Answer:
     """The result of the first target that finds something; C{answer} is the result so far."""
     failovers = 0
@@ -276,9 +276,9 @@ async def _execute_elsewhere(
         try:
             if query.service.failover.skip_local_datacenter and datacenter == server.status.datacenter:
                 local = _execute_here(server, request, there, authorizer)
-                answer = await local if isinstance(local, Deferred) else local
+                response = await local if isinstance(local, Deferred) else local
             else:
-                answer = await _ask(server, request, there, datacenter, authorizer.secret)
+                response = await _ask(server, request, there, datacenter, authorizer.secret)
         except TxconsulError as error:
             _log.warn(
                 "asking for {service} in {datacenter} failed: {error}",
@@ -286,10 +286,10 @@ async def _execute_elsewhere(
                 datacenter=datacenter,
                 error=error,
             )
-        if answer.value.nodes:
+        if response.value.nodes:
             break
-    hidden = answer.hidden and authorizer.reports_filtered  # the other datacenter may have seen the query's token
-    return replace(answer, value=replace(answer.value, failovers=failovers), hidden=hidden)
+    hidden = response.hidden and authorizer.reports_filtered  # the other datacenter may have seen the query's token
+    return replace(response, value=replace(response.value, failovers=failovers), hidden=hidden)
 
 
 async def _ask(
@@ -300,8 +300,8 @@ async def _ask(
         datacenter=datacenter, query=query, limit=request.limit, connect=request.connect, options=request.options
     )
     context = Context(token=query.token or token, source="prepared query")
-    answer: Any = server.ask("PreparedQuery.ExecuteRemote", remote, context)
-    if isinstance(answer, Deferred):
-        answer = await answer
-    assert isinstance(answer, Answer)
-    return answer
+    response: Any = server.ask("PreparedQuery.ExecuteRemote", remote, context)
+    if isinstance(response, Deferred):
+        response = await response
+    assert isinstance(response, Answer)
+    return response

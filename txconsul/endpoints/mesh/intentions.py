@@ -355,9 +355,9 @@ def authorize(server: DoorContext, request: ConnectAuthorizeRequest, authorizer:
     return matching.addCallback(_decide_connection, id, server, authorizer)
 
 
-def _decide_connection(answer: Answer, source: ServiceID, server: DoorContext, authorizer: Authorizer) -> Answer:
+def _decide_connection(response: Answer, source: ServiceID, server: DoorContext, authorizer: Authorizer) -> Answer:
     # intentions are for the default namespace: a service with this name in another one does not match
-    matches = answer.value[0] if source.namespace == DEFAULT else ()
+    matches = response.value[0] if source.namespace == DEFAULT else ()
     match = next(
         (
             intention
@@ -376,4 +376,4 @@ def _decide_connection(answer: Answer, source: ServiceID, server: DoorContext, a
         layer = 7 if match.permissions else 4
         allowed = match.action == "allow" and not match.permissions
         verdict = ConnectAuthorization(authorized=allowed, reason=f"Matched L{layer} intention: {match}")
-    return replace(answer, value=verdict, view=None)
+    return replace(response, value=verdict, view=None)

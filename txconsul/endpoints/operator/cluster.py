@@ -175,9 +175,9 @@ async def usage(server: ServerContext, request: OperatorUsageRequest, authorizer
     others = server.other_datacenters() if request.global_ else []
     there = [OperatorUsageRequest(datacenter=name, token=request.token) for name in others]
     asked = [maybeDeferred(server.ask, "Operator.Usage", usage_request, context) for usage_request in there]
-    for answered, answer in await DeferredList(asked, consumeErrors=True):
+    for answered, response in await DeferredList(asked, consumeErrors=True):
         if answered:
-            by_datacenter |= answer.value
+            by_datacenter |= response.value
     options = request.options
     if not options.require_consistent:
         options = replace(options, allow_stale=True)

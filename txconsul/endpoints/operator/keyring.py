@@ -111,4 +111,4 @@ def _of_datacenter(server: ServerContext, name: str, request: KeyringRequest) ->
     there = msgspec.structs.replace(request, datacenter=name, forwarded=True)
     context = Context(token=request.token, source="keyring")
     asked: Deferred[Any] = maybeDeferred(server.ask, "Internal.KeyringOperation", there, context)
-    return asked.addCallback(lambda answer: list(answer.value.responses or ()))
+    return asked.addCallback(lambda response: list(response.value.responses or ()))
