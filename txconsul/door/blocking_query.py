@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall
+from twisted.python.failure import Failure
 
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.door.method_registry import Answer, Read
@@ -181,7 +182,7 @@ class BlockingQuery:
         if not self.done.called:
             self.done.callback(self._server.answer(*found))
 
-    def _fail(self, reason: Any) -> None:
+    def _fail(self, reason: Failure | TxconsulError) -> None:
         self._unpark()
         self._end()
         if not self.done.called:

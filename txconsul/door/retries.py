@@ -19,7 +19,7 @@ from txconsul.errors import CallLost, LeaderNotTracked, NoLeader, RetryElsewhere
 if TYPE_CHECKING:
     from twisted.internet.defer import Deferred
 
-    from txconsul.records.query import Context
+    from txconsul.records.query import Context, QueryOptions
 
 #: The first pause is at most C{hold_timeout} divided by this; each further one may be twice as long.
 PAUSES = 16
@@ -82,7 +82,7 @@ def may_repeat(error: Exception, where: Destination, reads: bool) -> bool:
     return reads and isinstance(error, CallLost)
 
 
-def blocking_seconds(options: Any, default: float, longest: float) -> float:
+def blocking_seconds(options: QueryOptions | None, default: float, longest: float) -> float:
     """
     The longest time that a blocking query may wait for a change; 0 for other requests.
 

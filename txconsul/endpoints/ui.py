@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -50,11 +49,11 @@ _EVERYTHING = (table("nodes"), table("services"), table("checks"))
 _WITH_ENTRIES = (*_EVERYTHING, table("config-entries"))
 
 
-def _everything(request: Any) -> tuple[Key, ...]:
+def _everything(request: object) -> tuple[Key, ...]:
     return _EVERYTHING
 
 
-def _with_entries(request: Any) -> tuple[Key, ...]:
+def _with_entries(request: object) -> tuple[Key, ...]:
     return _WITH_ENTRIES
 
 

@@ -272,10 +272,10 @@ def _life(name: str, certificate: Certificate) -> CertificateLife:
     )
 
 
-def _timeout_error(seconds: float) -> Callable[[Any, float], Any]:
+def _timeout_error(seconds: float) -> Callable[[object, float], Failure]:
     """For C{Deferred.addTimeout}: the error says how long the other side was silent."""
 
-    def expired(_: Any, __: float) -> Failure:
+    def expired(_: object, __: float) -> Failure:
         return Failure(Unreachable(f"no answer within {seconds:g} s"))
 
     return expired

@@ -26,7 +26,7 @@ LOOK_SECONDS = 0.5
 _STEP_ROWS = 50
 
 
-def _references(lists: list[list[Any]]) -> list[int]:
+def _references(lists: list[list[object]]) -> list[int]:
     return [getrefcount(rows) for rows in lists]
 
 
@@ -42,7 +42,7 @@ class LongReplies:
         #: Freeing does not wait behind decoding, or memory would grow under load.
         self._freeing = TimeSlicer(clock, SLICE_SECONDS)
         self._alarm = Alarm(clock, self._free_unused)
-        self._lists: list[list[Any]] = []
+        self._lists: list[list[object]] = []
         self._is_stopped = False
 
     def decode(self, steps: Steps[Any]) -> Any:
@@ -77,7 +77,7 @@ class LongReplies:
         self._freeing.run(_emptying([rows for rows, count in counted if count == _UNUSED]))
 
 
-def _emptying(lists: list[list[Any]]) -> Iterator[None]:
+def _emptying(lists: list[list[object]]) -> Iterator[None]:
     for rows in lists:
         while rows:
             del rows[-_STEP_ROWS:]

@@ -21,6 +21,7 @@ from txconsul.acl.authorizer_cache import AuthorizerCache
 from txconsul.acl.token_policies import policies_of
 from txconsul.agent.configuration.sections.cluster import ACL
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer, TokenUnresolved, recovery
+from txconsul.door.door_context import Ask
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.errors import ACLDisabled, PermissionDenied, TxconsulError
 from txconsul.language.go.time import unpack_time
@@ -112,7 +113,7 @@ class RemoteTokenResolver:
 
     def __init__(
         self,
-        ask: Callable[[str, Any, Context], Any],
+        ask: Ask,
         settings: ACL,
         datacenter: str,
         node: str,

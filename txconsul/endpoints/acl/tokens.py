@@ -188,7 +188,7 @@ def tokens(store: Store, request: ACLTokenBatchGetRequest, authorizer: Authorize
     return store.tables.index("acl-tokens") or 1, response
 
 
-def _redirect_list(request: Any, server: ServerContext) -> Any:
+def _redirect_list(request: ACLTokenListRequest, server: ServerContext) -> ACLTokenListRequest:
     """A datacenter without tokens lists the global ones of the primary."""
     directed = at_tokens(request, server)
     return directed if directed is request else replace(directed, include_local=False, include_global=True)

@@ -43,7 +43,7 @@ def is_uuid(text: str) -> bool:
         return False
 
 
-def only(request: Any, result: Any, leader: LeaderContext) -> Any:
+def only(request: object, result: Any, leader: LeaderContext) -> Any:
     """The reply of a write of one object: the object as it was written."""
     return result[0]
 

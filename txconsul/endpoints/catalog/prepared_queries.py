@@ -6,8 +6,6 @@ Source: Consul's documentation of the prepared query HTTP API.
 
 from __future__ import annotations
 
-from typing import Any
-
 from msgspec.structs import replace
 
 from txconsul.door.authorizer import Authorizer
@@ -44,7 +42,7 @@ class QueryNotFound(NotFound):
 # ---- writing ----
 
 
-def _query_id(request: PreparedQueryRequest, result: Any, leader: LeaderContext) -> str:
+def _query_id(request: PreparedQueryRequest, result: object, leader: LeaderContext) -> str:
     return request.query.id if request.query is not None else ""
 
 

@@ -6,8 +6,6 @@ Source: Consul's documentation of the session HTTP API.
 
 from __future__ import annotations
 
-from typing import Any
-
 import msgspec
 
 from txconsul.door import long_reads
@@ -65,7 +63,7 @@ def node_sessions(store: Store, request: NodeSpecificRequest, authorizer: Author
     return index, (yield from long_reads.permitted(authorizer, sessions, acl_filters.session))
 
 
-def _session_id(request: SessionRequest, result: Any, leader: LeaderContext) -> str:
+def _session_id(request: SessionRequest, result: object, leader: LeaderContext) -> str:
     if request.op == "create":
         leader.timers.renew(msgspec.structs.replace(request.session, id=result))
         return str(result)

@@ -53,7 +53,7 @@ _FIRST_KINDS = (
 # ---- writing ----
 
 
-def _apply_response(request: ConfigEntryRequest, result: Any, leader: LeaderContext) -> bool:
+def _apply_response(request: ConfigEntryRequest, result: object, leader: LeaderContext) -> bool:
     return result is not False
 
 
@@ -95,7 +95,7 @@ def _check_certificate(entry: ConfigEntry) -> None:
             raise InvalidRequest(str(error)) from None
 
 
-def _delete_response(request: ConfigEntryRequest, result: Any, leader: LeaderContext) -> ConfigEntryDeleteResponse:
+def _delete_response(request: ConfigEntryRequest, result: object, leader: LeaderContext) -> ConfigEntryDeleteResponse:
     return ConfigEntryDeleteResponse(deleted=result is not False)
 
 

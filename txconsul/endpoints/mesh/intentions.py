@@ -9,7 +9,6 @@ Source: Consul's documentation of the intentions HTTP API and of C{/v1/agent/con
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -65,7 +64,7 @@ class IntentionNotFound(NotFound):
 # ---- writing ----
 
 
-def _intention_id(request: IntentionRequest, result: Any, leader: LeaderContext) -> str:
+def _intention_id(request: IntentionRequest, result: object, leader: LeaderContext) -> str:
     """The ID of an intention that is written by ID."""
     change = request.mutation
     assert change is not None
