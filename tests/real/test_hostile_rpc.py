@@ -22,8 +22,8 @@ MIB = 1 << 20
 WINDOW = 256 * 1024
 #: CPU time of the server within which it answers another client.
 PROBE_SECONDS_MAX = 2.0
-#: VmHWM may grow by this much.
-GROWTH_MAX = 150 * MIB
+#: VmHWM may grow by this much. Unfinished requests up to the limit of 64 MiB take about 145 MiB.
+GROWTH_MAX = 180 * MIB
 SYN, ACK = 1, 2
 
 
