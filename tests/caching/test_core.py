@@ -13,7 +13,7 @@ from txconsul.caching.entry import (
     BACKOFF_SECONDS_MAX,
     CONNECTED_SECONDS,
     KEPT_SECONDS,
-    CachedAnswer,
+    CachedResponse,
     CachedType,
     CacheOptions,
     FetchLimits,
@@ -38,7 +38,7 @@ class Source:
     def __init__(self, **more: Any) -> None:
         self.cache = Cache(more.pop("limits", FetchLimits()), Random(1), **more)
         self.fetches: list[Fetch] = []
-        self.given: list[tuple[Waiter, CachedAnswer | Exception]] = []
+        self.given: list[tuple[Waiter, CachedResponse | Exception]] = []
         self.changed: list[Any] = []
         self.forgotten: list[int] = []
 
@@ -84,7 +84,7 @@ class Source:
     def took(self) -> list[Any]:
         """Return the results since the last call: values, or errors."""
         given, self.given = self.given, []
-        return [found.value if isinstance(found, CachedAnswer) else found for _, found in given]
+        return [found.value if isinstance(found, CachedResponse) else found for _, found in given]
 
 
 class RefreshingTests(SynchronousTestCase):
@@ -98,7 +98,7 @@ class RefreshingTests(SynchronousTestCase):
         self.assertEqual([(one.entry.request, one.min_index) for one in source.fetches], [("web", 0)])
         source.answer(1.0, 7, "a")
         self.assertEqual(source.took(), ["a", "a", "a"])
-        self.assertEqual(source.ask(2.0), CachedAnswer(7, "a", True, 0.0))
+        self.assertEqual(source.ask(2.0), CachedResponse(7, "a", True, 0.0))
         self.assertEqual(source.cache.counts["miss_new", "polled"], 3)
         self.assertEqual(source.cache.counts["hit", "polled"], 1)
 
@@ -109,7 +109,7 @@ class RefreshingTests(SynchronousTestCase):
         source.answer(0.0, 7, "a")
         self.assertEqual([one.min_index for one in source.fetches], [7])
         source.answer(30.0, 9, "b")
-        self.assertEqual(source.ask(31.0), CachedAnswer(9, "b", True, 0.0))
+        self.assertEqual(source.ask(31.0), CachedResponse(9, "b", True, 0.0))
         self.assertEqual([one.min_index for one in source.fetches], [9])
 
     def test_blocking(self) -> None:
@@ -124,7 +124,7 @@ class RefreshingTests(SynchronousTestCase):
         self.assertEqual(source.took(), [])
         source.answer(3.0, 8, "b")
         self.assertEqual([one for one, _ in source.given], waiting)
-        self.assertEqual([found for _, found in source.given], [CachedAnswer(8, "b", False, 0.0)] * 3)
+        self.assertEqual([found for _, found in source.given], [CachedResponse(8, "b", False, 0.0)] * 3)
         self.assertIs(source.given[0][1], source.given[2][1])
         self.assertEqual(source.cache.counts["miss_block", "polled"], 3)
 
@@ -161,7 +161,7 @@ class RefreshingTests(SynchronousTestCase):
         self.assertIsNone(source.cache.time_up(waiter, 5.0))
         source.answer(6.0, 7, "a")
         waiter = source.ask(6.0, min_index=7)
-        self.assertEqual(source.cache.time_up(waiter, 9.0), CachedAnswer(7, "a", False, 0.0))
+        self.assertEqual(source.cache.time_up(waiter, 9.0), CachedResponse(7, "a", False, 0.0))
         gone = source.ask(9.0, min_index=7)
         source.cache.gone(gone)
         source.answer(10.0, 8, "b")
@@ -184,11 +184,11 @@ class RefreshingTests(SynchronousTestCase):
         source.fail(60.0)
         self.assertEqual(source.given, [(waiting, BROKEN)])  # the blocking query fails
         self.assertEqual(source.ask(60.0).age, 0.0)
-        self.assertEqual(source.ask(100.0), CachedAnswer(7, "a", True, 40.0))
+        self.assertEqual(source.ask(100.0), CachedResponse(7, "a", True, 40.0))
         source.fail(100.0)
         self.assertEqual(source.ask(110.0).age, 50.0)
         source.answer(120.0, 8, "b")
-        self.assertEqual(source.ask(130.0), CachedAnswer(8, "b", True, 0.0))
+        self.assertEqual(source.ask(130.0), CachedResponse(8, "b", True, 0.0))
 
     def test_connectedAgain(self) -> None:
         """A fetch that has blocked long enough has reached a server: the age is reset without a new value."""
@@ -300,15 +300,15 @@ class SimpleTests(SynchronousTestCase):
     def test_anyAge(self) -> None:
         """By default, any age is accepted; nothing runs in the background."""
         self.assertEqual(self.source.fetches, [])
-        self.assertEqual(self.source.ask(7200.0, kind=SIMPLE), CachedAnswer(1, "a", True, 7200.0))
+        self.assertEqual(self.source.ask(7200.0, kind=SIMPLE), CachedResponse(1, "a", True, 7200.0))
 
     def test_maxAge(self) -> None:
         """If the value is too old for a request, it is fetched again, also for later ones."""
         self.assertTrue(self.source.ask(30.0, kind=SIMPLE, max_age=30.0).hit)
         self.assertIsInstance(self.source.ask(31.0, kind=SIMPLE, max_age=30.0), Waiter)
         self.source.answer(32.0, 1, "b")
-        self.assertEqual([found for _, found in self.source.given], [CachedAnswer(1, "b", False, 0.0)])
-        self.assertEqual(self.source.ask(33.0, kind=SIMPLE), CachedAnswer(1, "b", True, 1.0))
+        self.assertEqual([found for _, found in self.source.given], [CachedResponse(1, "b", False, 0.0)])
+        self.assertEqual(self.source.ask(33.0, kind=SIMPLE), CachedResponse(1, "b", True, 1.0))
 
     def test_revalidate(self) -> None:
         """A request can force a new fetch, whatever the age; two concurrent ones share it."""
@@ -329,7 +329,7 @@ class SimpleTests(SynchronousTestCase):
         too_strict = self.source.ask(65.0, kind=SIMPLE, revalidate=True, stale_if_error=60.0)
         self.source.fail(66.0)
         self.assertEqual(
-            self.source.given, [(patient, CachedAnswer(1, "a", True, 66.0)), (strict, BROKEN), (too_strict, BROKEN)]
+            self.source.given, [(patient, CachedResponse(1, "a", True, 66.0)), (strict, BROKEN), (too_strict, BROKEN)]
         )
         self.assertEqual((self.source.fetches, self.source.ask(67.0, kind=SIMPLE).value), ([], "a"))
 

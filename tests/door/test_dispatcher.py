@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import SECOND, Served
 from txconsul.codec.gomsgpack import decode
-from txconsul.door.method_registry import Answer, Rule
+from txconsul.door.method_registry import ReadResponse, Rule
 from txconsul.door.request_routing import AgentStatus, Destination, place
 from txconsul.errors import (
     BadRequest,
@@ -75,7 +75,7 @@ class DoorTests(SynchronousTestCase):
     def test_nowIsNow(self) -> None:
         """An immediate answer is no Deferred."""
         served = Served()
-        self.assertEqual(served.call("KVS.Get", get(b"a")), Answer(1, None))
+        self.assertEqual(served.call("KVS.Get", get(b"a")), ReadResponse(1, None))
         self.successResultOf(served.call("KVS.Apply", put(b"a")))
         answer = served.call("KVS.Get", get(b"a"))
         self.assertEqual((answer.index, answer.value.value), (1, b"v"))
@@ -130,7 +130,7 @@ class DoorTests(SynchronousTestCase):
         served.consensus.leased = False
         served.consensus.unverified = Deferred()
         self.assertIsInstance(served.call("KVS.Get", get(b"a")), Deferred)
-        self.assertIsInstance(served.call("KVS.Get", get(b"a", allow_stale=True)), Answer)
+        self.assertIsInstance(served.call("KVS.Get", get(b"a", allow_stale=True)), ReadResponse)
 
     def test_follower(self) -> None:
         """A stale read at a follower has the age of its state."""
@@ -210,19 +210,19 @@ class BlockingTests(SynchronousTestCase):
         """Change a key."""
         self.successResultOf(self.served.call("KVS.Apply", put(key, value)))
 
-    def woken(self, method: str, request: KeyRequest | KeyListRequest, *, elsewhere: bytes, by: bytes) -> Answer:
+    def woken(self, method: str, request: KeyRequest | KeyListRequest, *, elsewhere: bytes, by: bytes) -> ReadResponse:
         """The answer of a read that a write elsewhere leaves waiting, and a write of the key C{by} ends."""
         answer = self.served.call(method, request)
         self.write(elsewhere, b"x")
         self.assertNoResult(answer)
         self.write(by, b"2")
-        found: Answer = self.successResultOf(answer)
+        found: ReadResponse = self.successResultOf(answer)
         return found
 
     def test_passedAlready(self) -> None:
         """An index that the answer has passed is answered now."""
         self.write(b"a", b"2")
-        self.assertIsInstance(self.served.call("KVS.Get", get(b"a", min_query_index=1)), Answer)
+        self.assertIsInstance(self.served.call("KVS.Get", get(b"a", min_query_index=1)), ReadResponse)
 
     def test_woken(self) -> None:
         """A change of the key answers; one of another key does not."""

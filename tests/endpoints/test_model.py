@@ -35,7 +35,7 @@ from tests.state.sequences import (
     session_row,
     settled,
 )
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.records.catalog.requests import (
     ChecksInStateRequest,
     DCSpecificRequest,
@@ -218,7 +218,7 @@ class Compared:
 
     def check(self, question: Question, answer: Any, command: tuple[Any, ...]) -> None:
         """An answer is the model's."""
-        assert isinstance(answer, Answer)
+        assert isinstance(answer, ReadResponse)
         index, wanted, _ = self.model.ask(*question)
         if question[0] in ("instances", "proxies"):
             wanted = [(node[:2], service) for node, service in wanted]

@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.door.request_routing import Destination
 from txconsul.errors import Unreachable
 from txconsul.records.catalog.nodes import RegisterRequest
@@ -27,7 +27,7 @@ class FarAway:
         assert (where, method, request.global_) == (Destination.DATACENTER, "Operator.Usage", False)
         self.tokens.append(context.token)
         if request.datacenter == "dc2":
-            return succeed(Answer(5, {"dc2": ServiceUsage(nodes=7)}))
+            return succeed(ReadResponse(5, {"dc2": ServiceUsage(nodes=7)}))
         return fail(Unreachable())
 
 

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.rpc.linked import Agent, Known, datacenter
 from txconsul.codec.config_entry import entry_from
 from txconsul.codec.gomsgpack import pack
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import (
     BadRequest,
     CallLost,
@@ -93,7 +93,7 @@ class LeaderTests(SynchronousTestCase):
     def test_staleIsAnsweredHere(self) -> None:
         """A stale read is answered locally, with its age."""
         self.follower.consensus.contact = 0.25
-        self.assertEqual(self.follower.call("KVS.Get", get(allow_stale=True)), Answer(1, None, 0.25, True))
+        self.assertEqual(self.follower.call("KVS.Get", get(allow_stale=True)), ReadResponse(1, None, 0.25, True))
         self.assertEqual(self.follower.calls.made, [])
 
     def test_maxStale(self) -> None:
@@ -296,7 +296,7 @@ class ClientTests(SynchronousTestCase):
             one.lead()  # any of them answers itself
         asked = self.client.call("KVS.Get", get())
         self.client.clock.advance(1.0)
-        self.assertIsInstance(self.successResultOf(asked), Answer)
+        self.assertIsInstance(self.successResultOf(asked), ReadResponse)
         self.assertNotEqual(self.client.router.local(), dead)
 
     def test_twoHops(self) -> None:

@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import vectors
 from tests.rpc.grpc_client import Client, framed
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import NoLeader
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import (
@@ -59,8 +59,8 @@ class Door:
     """Replaces the endpoint: queries wait until the test answers them."""
 
     def __init__(self) -> None:
-        self.answer: Answer | None = None
-        self.waiting: list[Deferred[Answer]] = []
+        self.answer: ReadResponse | None = None
+        self.waiting: list[Deferred[ReadResponse]] = []
         self.cancelled = 0
         self.asked: list[Any] = []
 
@@ -78,7 +78,7 @@ class Door:
 
     def change(self, index: int, *rows: CheckServiceNode) -> None:
         """Set the current instances."""
-        self.answer = Answer(index=index, value=rows)
+        self.answer = ReadResponse(index=index, value=rows)
         waiting, self.waiting = self.waiting, []
         for one in waiting:
             one.callback(self.answer)

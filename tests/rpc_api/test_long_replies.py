@@ -9,7 +9,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.driver import finish
 from txconsul.endpoints.ui import node_rows
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
@@ -56,7 +56,7 @@ class LongReplyTests(SynchronousTestCase):
 
     def encoded(self, form: Any, value: Any) -> bytes:
         """The body, of which no piece is more than a third."""
-        body: Iterator[bytes] = form.encode(Answer(7, value, 0.5, True, hidden=True), None)
+        body: Iterator[bytes] = form.encode(ReadResponse(7, value, 0.5, True, hidden=True), None)
         self.assertNotIsInstance(body, bytes)
         pieces = [*body]
         self.assertLess(max(map(len, pieces)), sum(map(len, pieces)) / 3)
@@ -92,7 +92,7 @@ class LongReplyTests(SynchronousTestCase):
     def test_shortEntries(self) -> None:
         """Entries that are encoded in steps may still be a short string."""
         form = config_entry_bodies.ENTRIES
-        body = b"".join(form.encode(Answer(7, ENTRIES[:30]), None))  # type: ignore[arg-type]
+        body = b"".join(form.encode(ReadResponse(7, ENTRIES[:30]), None))  # type: ignore[arg-type]
         self.assertEqual((body[0], form.decode(body, None).value), (0xDA, ENTRIES[:30]))
 
     def test_everyMethod(self) -> None:

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.vectors import data, load
 from txconsul.codec.gomsgpack import BadMessage, pack, unpack, unpack_first
 from txconsul.door.cached_reads import View
-from txconsul.door.method_registry import Answer, Rule
+from txconsul.door.method_registry import ReadResponse, Rule
 from txconsul.endpoints.methods import METHODS as ENDPOINTS
 from txconsul.records.catalog.nodes import Node
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
@@ -203,10 +203,10 @@ class FormTests(SynchronousTestCase):
         row = SERVED["KVS.Get"]
         entry = DirEntry(key=b"a", value=b"b", create_index=3, modify_index=3)
         asked, request = row.request.encode(KeyRequest(key=b"a"), "secret"), KeyRequest(key=b"a")
-        encoded = row.reply.encode(Answer(3, entry), request)
+        encoded = row.reply.encode(ReadResponse(3, entry), request)
         self.assertIs(row.request.decode(asked)[0], row.request.decode(asked)[0])
         self.assertIs(row.reply.decode(encoded, request), row.reply.decode(encoded, request))
-        self.assertEqual(row.reply.decode(encoded, request), Answer(3, entry))
+        self.assertEqual(row.reply.decode(encoded, request), ReadResponse(3, entry))
         change = SERVED["KVS.Apply"].request
         written = change.encode(KVSRequest(op="set", dir_ent=entry), "")
         self.assertIsNot(change.decode(written)[0], change.decode(written)[0])
@@ -271,7 +271,7 @@ class FormTests(SynchronousTestCase):
     def test_meta(self) -> None:
         """The metadata of an answer is transmitted, to the nanosecond."""
         reply = SERVED["KVS.Get"].reply
-        for answer in (Answer(7, DirEntry(key=b"a", value=b"v")), Answer(1 << 40, None, 0.25, False)):
+        for answer in (ReadResponse(7, DirEntry(key=b"a", value=b"v")), ReadResponse(1 << 40, None, 0.25, False)):
             self.assertEqual(reply.decode(reply.encode(answer, None), None), answer)
 
     def test_keptBytes(self) -> None:
@@ -279,10 +279,10 @@ class FormTests(SynchronousTestCase):
         grown: list[int] = []
         view = View([Node(node="a")], lambda view, more: grown.append(more))
         reply = SERVED["Catalog.ListNodes"].reply
-        first = reply.encode(Answer(1, view.value, 0.0, True, view), None)
-        second = reply.encode(Answer(2, view.value, 0.0, True, view), None)
+        first = reply.encode(ReadResponse(1, view.value, 0.0, True, view), None)
+        second = reply.encode(ReadResponse(2, view.value, 0.0, True, view), None)
         self.assertEqual(len(grown), 1)
-        self.assertEqual(reply.decode(first, None), Answer(1, [Node(node="a")]))
+        self.assertEqual(reply.decode(first, None), ReadResponse(1, [Node(node="a")]))
         self.assertEqual(reply.decode(second, None).index, 2)
 
     def test_nodes(self) -> None:
@@ -290,13 +290,13 @@ class FormTests(SynchronousTestCase):
         value = (Node(node="a"), {"web1": NodeService(id="web1", service="web")})
         for name in ("Catalog.NodeServices", "Catalog.NodeServiceList"):
             reply = SERVED[name].reply
-            self.assertEqual(reply.decode(reply.encode(Answer(3, value), None), None), Answer(3, value))
-            self.assertEqual(reply.decode(reply.encode(Answer(3, None), None), None), Answer(3, None))
+            self.assertEqual(reply.decode(reply.encode(ReadResponse(3, value), None), None), ReadResponse(3, value))
+            self.assertEqual(reply.decode(reply.encode(ReadResponse(3, None), None), None), ReadResponse(3, None))
 
     def test_names(self) -> None:
         """Names of services are sorted."""
         reply = SERVED["Catalog.ServiceList"].reply
-        body = reply.encode(Answer(3, {"web": ["a"], "db": []}), None)
+        body = reply.encode(ReadResponse(3, {"web": ["a"], "db": []}), None)
         self.assertEqual(unpack(body)[b"Services"], [{b"Name": b"db"}, {b"Name": b"web"}])
 
     def test_transactions(self) -> None:
@@ -304,14 +304,14 @@ class FormTests(SynchronousTestCase):
         reply = SERVED["Txn.Read"].reply
         request = TxnReadRequest()
         for carried_out in (True, False):
-            answer = Answer(1, (TxnResponse(), carried_out), 0.0, carried_out)
+            answer = ReadResponse(1, (TxnResponse(), carried_out), 0.0, carried_out)
             self.assertEqual(reply.decode(reply.encode(answer, request), request), answer)
 
     def test_usage(self) -> None:
         """The usage is by datacenter."""
         reply = SERVED["Operator.Usage"].reply
         request = OperatorUsageRequest(datacenter="dc1")
-        answer = Answer(9, {"dc1": ServiceUsage(services=1, connect_service_instances={"a": 1})})
+        answer = ReadResponse(9, {"dc1": ServiceUsage(services=1, connect_service_instances={"a": 1})})
         body = reply.encode(answer, request)
         self.assertEqual([*unpack(body)[b"Usage"]], [b"dc1"])
         self.assertEqual(reply.decode(body, request), answer)

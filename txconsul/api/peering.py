@@ -24,7 +24,7 @@ from txconsul.api.route_definition import (
     render_nothing,
     text,
 )
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import BadRequest, NotFound
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -121,13 +121,13 @@ def _peering_json(peering: Peering) -> dict[str, Any]:
     }
 
 
-def _render_all(api: API, call: Call, result: Answer) -> Response:
+def _render_all(api: API, call: Call, result: ReadResponse) -> Response:
     return json_value(
         api.settings, [_peering_json(peering) for peering in result.value], call.pretty, meta_head(result)
     )
 
 
-def _render_one(api: API, call: Call, result: Answer) -> Response:
+def _render_one(api: API, call: Call, result: ReadResponse) -> Response:
     if not result.value:
         raise NotFound(f"Peering not found for {quote(call.prepared.name)}")
     (peering,) = result.value

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from txconsul.api.request_dispatch import API
     from txconsul.api.route_definition import Call
     from txconsul.api.settings import HTTPSettings
-    from txconsul.door.method_registry import Answer, CacheStatus, LocalAnswer
+    from txconsul.door.method_registry import AgentResponse, CacheStatus, ReadResponse
     from txconsul.records.query import QueryOptions
 
 JSON = b"Content-Type: application/json\r\n"
@@ -54,7 +54,7 @@ HIDDEN = b"X-Consul-Results-Filtered-By-Acls: true\r\n"
 NO_META = _META % (1, b"false", 0)
 
 
-def meta_head(result: Answer) -> bytes:
+def meta_head(result: ReadResponse) -> bytes:
     """The header lines with the metadata of a read."""
     known = b"true" if result.known_leader else b"false"
     head = _META % (result.index, known, int(result.last_contact * 1000))
@@ -63,12 +63,12 @@ def meta_head(result: Answer) -> bytes:
     return head if result.cached is None else head + cache_head(result.cached)
 
 
-def gzip_meta_head(call: Call, result: Answer) -> bytes:
+def gzip_meta_head(call: Call, result: ReadResponse) -> bytes:
     """L{meta_head} for the few responses in which Consul sends it only to clients that accept gzip."""
     return meta_head(result) if call.accepts_gzip else b""
 
 
-def filtered_head(result: LocalAnswer) -> bytes:
+def filtered_head(result: AgentResponse) -> bytes:
     """The header line that reports hidden rows of an agent's response."""
     return HIDDEN if result.hidden else b""
 
@@ -78,12 +78,12 @@ def cache_head(cached: CacheStatus) -> bytes:
     return b"X-Cache: HIT\r\nAge: %.0f\r\n" % cached.age if cached.hit else b"X-Cache: MISS\r\n"
 
 
-def consistency_head(options: QueryOptions, result: Answer) -> bytes:
+def consistency_head(options: QueryOptions, result: ReadResponse) -> bytes:
     """The header line with the consistency mode of a read."""
     return b"X-Consul-Effective-Consistency: %b\r\n" % consistency(options, result).encode()
 
 
-def consistency(options: QueryOptions, result: Answer) -> str:
+def consistency(options: QueryOptions, result: ReadResponse) -> str:
     """The consistency mode of a read."""
     return (
         "stale"
@@ -118,7 +118,9 @@ def body(settings: HTTPSettings, data: bytes, pretty: bool) -> bytes:
     return json.indent(data) if settings.always_pretty else data
 
 
-def view_response(api: API, call: Call, result: Answer, show: Callable[[Any], Any], head: bytes = b"") -> Response:
+def view_response(
+    api: API, call: Call, result: ReadResponse, show: Callable[[Any], Any], head: bytes = b""
+) -> Response:
     """
     The value of a read as JSON, which is cached with the value.
 

@@ -16,7 +16,7 @@ from twisted.internet.defer import Deferred
 from txconsul.api.request_target import Target, cache_control, read_options, with_cache_control
 from txconsul.api.responses import JSON, filtered_head, json_value, meta_head, value
 from txconsul.codec import json
-from txconsul.door.method_registry import Answer, LocalAnswer
+from txconsul.door.method_registry import AgentResponse, ReadResponse
 from txconsul.errors import BadRequest
 from txconsul.metrics.instruments import Counter, Sample
 from txconsul.records.base import Record
@@ -216,9 +216,9 @@ def prepared(api: API, call: Call, request: Request) -> Any:
 
 def render_value(api: API, call: Call, result: object) -> Response:
     """A value as JSON, with the headers of its freshness."""
-    if type(result) is Answer:
+    if type(result) is ReadResponse:
         return json_value(api.settings, result.value, call.pretty, meta_head(result))
-    if type(result) is LocalAnswer:
+    if type(result) is AgentResponse:
         return json_value(api.settings, result.value, call.pretty, filtered_head(result))
     return json_value(api.settings, result, call.pretty)
 

@@ -25,7 +25,7 @@ from txconsul.api.route_definition import (
 )
 from txconsul.api.txn_input import OpInput, read_operation
 from txconsul.codec import json
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.kv.keys import STORING_VERBS
 from txconsul.endpoints.txn import writes
 from txconsul.errors import BadRequest, TooLarge
@@ -99,7 +99,7 @@ def _render_applied(api: API, call: Call, response: TxnResponse) -> Response:
     return _with_status(json_value(api.settings, response, call.pretty), response.errors)
 
 
-def _render_read(api: API, call: Call, result: Answer) -> Response:
+def _render_read(api: API, call: Call, result: ReadResponse) -> Response:
     response, carried_out = result.value
     known = result.known_leader and carried_out
     contact = result.last_contact if carried_out else 0.0

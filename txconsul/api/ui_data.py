@@ -33,7 +33,7 @@ from txconsul.api.route_definition import (
     reads,
 )
 from txconsul.codec.json_pieces import each
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.ui import behind_gateway
 from txconsul.errors import BadRequest, NotFound
 from txconsul.http.request import Request
@@ -72,7 +72,7 @@ def _of_topology(api: API, target: Target, rest: bytes) -> ServiceSpecificReques
 # ---- what is answered ----
 
 
-def _render_rows(api: API, call: Call, result: Answer) -> Response:
+def _render_rows(api: API, call: Call, result: ReadResponse) -> Response:
     return view_response(api, call, result, _rows_json, meta_head(result))
 
 
@@ -89,7 +89,7 @@ def _is_there(row: object) -> bool:
     return row is not None
 
 
-def _render_nodes(api: API, call: Call, result: Answer) -> Response:
+def _render_nodes(api: API, call: Call, result: ReadResponse) -> Response:
     versions = _versions(api)
 
     def show(row: Any) -> Any:
@@ -115,14 +115,14 @@ def _with_version(node: Any, versions: dict[str, str]) -> Any:
     return msgspec.structs.replace(node, meta={**(node.meta or {}), _VERSION: version})
 
 
-def _render_node(api: API, call: Call, result: Answer) -> Response:
+def _render_node(api: API, call: Call, result: ReadResponse) -> Response:
     if result.value is None:
         return empty(api.settings, 404, gzip_meta_head(call, result))
     node = _with_version(result.value, _versions(api))
     return cached_json_response(api, call, node, lambda: node, meta_head(result))
 
 
-def _render_topology(api: API, call: Call, result: Answer) -> Response:
+def _render_topology(api: API, call: Call, result: ReadResponse) -> Response:
     return view_response(api, call, result, _part if result.hidden else _only, meta_head(result))
 
 
@@ -130,12 +130,12 @@ def _only(values: Sequence[Any]) -> Any:
     return values[0]
 
 
-def _render_behind(api: API, call: Call, result: Answer) -> Response:
+def _render_behind(api: API, call: Call, result: ReadResponse) -> Response:
     services = behind_gateway(result.value, datacenter(api, call.target), api.settings.domains)
     return json_value(api.settings, services, call.pretty, meta_head(result))
 
 
-def _render_exported(api: API, call: Call, result: Answer) -> Response:
+def _render_exported(api: API, call: Call, result: ReadResponse) -> Response:
     """These services have only a name."""
     there = datacenter(api, call.target)
     listings = [ServiceListing(name=service.name, datacenter=there) for service in result.value]

@@ -23,7 +23,7 @@ from msgspec import Struct
 
 from txconsul.caching.entry import (
     CONNECTED_SECONDS,
-    CachedAnswer,
+    CachedResponse,
     CachedType,
     CacheOptions,
     Entry,
@@ -64,7 +64,7 @@ class Deliver(Struct, frozen=True):
     """Respond to these waiting requests."""
 
     waiters: tuple[Waiter, ...]
-    found: CachedAnswer
+    found: CachedResponse
 
 
 class DeliverError(Struct, frozen=True):
@@ -121,7 +121,7 @@ class Cache:
 
     def ask(
         self, key: Hashable, kind: CachedType, request: object, options: CacheOptions, now: float
-    ) -> CachedAnswer | Waiter:
+    ) -> CachedResponse | Waiter:
         """
         Return the cached response for a key, if it is good enough; otherwise a waiter, which a later L{Deliver} or
         L{DeliverError} contains.
@@ -138,7 +138,7 @@ class Cache:
         self._schedule_fetch(entry, now, now)
         return waiter
 
-    def time_up(self, waiter: Waiter, now: float) -> CachedAnswer | None:
+    def time_up(self, waiter: Waiter, now: float) -> CachedResponse | None:
         """A waiting request timed out: return the present response, if there is one."""
         waiter.entry.waiters.pop(waiter, None)
         return waiter.entry.found(False, now) if waiter.entry.index else None

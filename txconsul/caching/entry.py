@@ -59,7 +59,7 @@ class CacheOptions(Struct, frozen=True):
     stale_if_error: float = 0.0
 
 
-class CachedAnswer(Struct, frozen=True):
+class CachedResponse(Struct, frozen=True):
     """
     A cached response.
 
@@ -163,9 +163,9 @@ class Entry:
             return now - self.fetched_at
         return 0.0 if self.lost_at is None else now - self.lost_at
 
-    def found(self, hit: bool, now: float) -> CachedAnswer:
+    def found(self, hit: bool, now: float) -> CachedResponse:
         """The present value."""
-        return CachedAnswer(self.index, self.value, hit, self.age(now))
+        return CachedResponse(self.index, self.value, hit, self.age(now))
 
     def ready_at(self, limits: FetchLimits, now: float) -> float:
         """When the rate limit allows a fetch."""

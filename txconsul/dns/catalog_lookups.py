@@ -13,7 +13,7 @@ from twisted.internet.defer import Deferred
 
 from txconsul.dns.query_names import ParsedName
 from txconsul.dns.settings import DNSSettings
-from txconsul.door.method_registry import Answer, Method, call_method
+from txconsul.door.method_registry import Method, ReadResponse, call_method
 from txconsul.endpoints.catalog import dns_lookups, query_execution, reads
 from txconsul.endpoints.mesh import gateways
 from txconsul.errors import TxconsulError, UnknownMethod
@@ -104,7 +104,9 @@ class Lookups:
         self.is_stale = False
         self.is_random = False
 
-    async def _read(self, method: Method[Request, Answer[Value]], request: Request, expression: str = "") -> Value:
+    async def _read(
+        self, method: Method[Request, ReadResponse[Value]], request: Request, expression: str = ""
+    ) -> Value:
         """
         The value of a read. If it is too far behind the leader, it is read again there.
 
@@ -119,7 +121,7 @@ class Lookups:
         self.reads.append((method.name, request))
         # not call_method: a response that is there at once needs no Deferred
         result = self._door.call(method.name, request, Context(source="dns"))
-        response: Answer[Value] = await result if isinstance(result, Deferred) else result
+        response: ReadResponse[Value] = await result if isinstance(result, Deferred) else result
         if stale and response.last_contact > self._settings.max_stale:
             is_cacheable = False
             request = msgspec.structs.replace(request, options=QueryOptions(filter=expression))
@@ -130,7 +132,7 @@ class Lookups:
         return response.value
 
     async def _read_own_method(
-        self, method: Method[Request, Answer[CatalogName | None]], request: Request
+        self, method: Method[Request, ReadResponse[CatalogName | None]], request: Request
     ) -> CatalogName | None:
         """
         L{_read} for a method that Consul and older releases do not have.

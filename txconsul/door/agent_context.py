@@ -12,7 +12,7 @@ import msgspec
 from twisted.internet.defer import Deferred, succeed
 
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import Unavailable
 from txconsul.interfaces import ICaller
 from txconsul.metrics.metrics import Exposed
@@ -245,7 +245,9 @@ class OwnTokens(Protocol):
 class Leaves(Protocol):
     """Leaf certificates; L{txconsul.agent.mesh.leaf_certificates.LeafCertificates} holds them for an agent."""
 
-    def of_service(self, name: str, token: str, min_index: int, seconds: float) -> Answer | Deferred[Answer]:
+    def of_service(
+        self, name: str, token: str, min_index: int, seconds: float
+    ) -> ReadResponse | Deferred[ReadResponse]:
         """
         A service's certificate with its key: an L{IssuedCert}.
 

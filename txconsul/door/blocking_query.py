@@ -16,7 +16,7 @@ from twisted.internet.interfaces import IDelayedCall
 from twisted.python.failure import Failure
 
 from txconsul.door.authorizer import TokenUnresolved
-from txconsul.door.method_registry import Answer, Read
+from txconsul.door.method_registry import Read, ReadResponse
 from txconsul.errors import RequestRefused, TxconsulError
 from txconsul.language.duration import SECOND
 
@@ -47,7 +47,7 @@ def wait_seconds(asked: int, default: float, longest: float, rng: Random) -> flo
 
 class BlockingQuery:
     """
-    One read that waits. C{done} fires with an L{Answer}; cancelling it frees everything.
+    One read that waits. C{done} fires with a L{ReadResponse}; cancelling it frees everything.
 
     After each change it reads again: a response whose index is greater than C{min_query_index} is returned; otherwise
     it waits on. When the time is up, the server stops, or the whole state was replaced, the present response is
@@ -91,7 +91,7 @@ class BlockingQuery:
         self._tables = server.store.tables
         self._handle: Any = None
         self._reading: Deferred[Found] | None = None
-        self.done: Deferred[Answer] = Deferred(self._cancelled)
+        self.done: Deferred[ReadResponse] = Deferred(self._cancelled)
         wait = wait_seconds(options.max_query_time, server.default_query_time, server.max_query_time, server.rng)
         self._timer: IDelayedCall | None = server.clock.callLater(wait, self._time_up)
         server.blocking += 1

@@ -21,7 +21,7 @@ from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.blocking_query import BlockingQuery
 from txconsul.door.cached_reads import Found
 from txconsul.door.door_context import SLICE_SECONDS, DoorContext
-from txconsul.door.method_registry import Answer, Endpoint, NoCommit, Read, Rule, ServerMethod, Write
+from txconsul.door.method_registry import Endpoint, NoCommit, Read, ReadResponse, Rule, ServerMethod, Write
 from txconsul.door.request_metrics import RequestMetrics, measured
 from txconsul.door.request_routing import Destination, place
 from txconsul.door.retries import Retry, blocking_seconds, may_repeat
@@ -90,7 +90,7 @@ class Door:
         """
         Call a method; see L{ICaller}.
 
-        @return: for a read, an L{Answer}; for others, their value; or a Deferred of it.
+        @return: for a read, a L{ReadResponse}; for others, their value; or a Deferred of it.
         """
         endpoint = self._methods.get(method)
         if endpoint is None:
@@ -242,7 +242,7 @@ class Door:
             return replace(response, from_leader=True)
 
         def check(response: Any) -> Any:
-            if type(response) is not Answer or response.last_contact <= at_most:
+            if type(response) is not ReadResponse or response.last_contact <= at_most:
                 return response
             fresh = replace(request, options=replace(options, allow_stale=False))
             from_leader = self._place(endpoint, fresh, context, None)

@@ -66,7 +66,7 @@ class CacheStatus(msgspec.Struct, frozen=True):
     age: float
 
 
-class Answer(msgspec.Struct, Generic[Value], frozen=True):
+class ReadResponse(msgspec.Struct, Generic[Value], frozen=True):
     """
     What a read returns.
 
@@ -87,7 +87,7 @@ class Answer(msgspec.Struct, Generic[Value], frozen=True):
     hidden: bool = False
 
 
-class LocalAnswer(msgspec.Struct, frozen=True):
+class AgentResponse(msgspec.Struct, frozen=True):
     """
     What an agent returns about itself.
 
@@ -279,7 +279,7 @@ class Read(Declaration):
     def __call__(
         self,
         function: Callable[[Store, Request, Authorizer], tuple[int, Value] | Generator[None, None, tuple[int, Value]]],
-    ) -> Method[Request, Answer[Value]]:
+    ) -> Method[Request, ReadResponse[Value]]:
         """Declare the method."""
         return self._declare(function)
 

@@ -18,7 +18,7 @@ from txconsul.door.cached_reads import View
 from txconsul.door.door_context import DoorContext
 from txconsul.door.instance_selection import Selections
 from txconsul.door.leader_context import LeaderContext
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.records.kv.replication import KeyReplicationStatus
 from txconsul.records.mesh.ca import CAConfiguration
 from txconsul.records.mesh.certificate_requests import IssuedCert
@@ -219,9 +219,9 @@ class ServerContext(DoorContext):
         self.selections = Selections()
         self.overview = Overview(self.clock.seconds())
 
-    def answer(self, index: int, value: Any, view: View | None = None, hidden: bool = False) -> Answer:
+    def answer(self, index: int, value: Any, view: View | None = None, hidden: bool = False) -> ReadResponse:
         """The response to a read, with what is known of its freshness. Its index is at least 1."""
         if self.status.is_leader:
-            return Answer(index or 1, value, 0.0, True, view, None, False, hidden)
+            return ReadResponse(index or 1, value, 0.0, True, view, None, False, hidden)
         contact = self.consensus.last_contact() or 0.0
-        return Answer(index or 1, value, contact, self.status.leader_known, view, None, False, hidden)
+        return ReadResponse(index or 1, value, contact, self.status.leader_known, view, None, False, hidden)

@@ -15,7 +15,7 @@ from twisted.internet.defer import Deferred
 from txconsul.connect.peering_token import check_peer_name, read_token
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.leader_context import LeaderContext
-from txconsul.door.method_registry import Answer, NoCommit, Rows, Rule, read, server, write
+from txconsul.door.method_registry import NoCommit, ReadResponse, Rows, Rule, read, server, write
 from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.errors import InvalidRequest
@@ -149,7 +149,9 @@ def trusted(store: Store, request: DCSpecificRequest, authorizer: Authorizer) ->
 
 
 @server("Peering.List", PeeringQuery, Rule.WRITE, changes=False, reply=Rows("Peerings", Peering))
-def list_(server: ServerContext, request: PeeringQuery, authorizer: Authorizer) -> Answer | Deferred[Answer]:
+def list_(
+    server: ServerContext, request: PeeringQuery, authorizer: Authorizer
+) -> ReadResponse | Deferred[ReadResponse]:
     """One peering, or all, with what goes on at the moment, which only the leader knows. Nobody is woken by that."""
     authorizer.require("read", "peering")
     response: Any = server.ask("Peering.Stored", request, ITSELF)
@@ -158,5 +160,5 @@ def list_(server: ServerContext, request: PeeringQuery, authorizer: Authorizer) 
     return _with_stream_status(response, server)
 
 
-def _with_stream_status(response: Answer, server: ServerContext) -> Answer:
+def _with_stream_status(response: ReadResponse, server: ServerContext) -> ReadResponse:
     return replace(response, value=[server.peering.shown(peering) for peering in response.value])

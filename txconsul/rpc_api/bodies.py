@@ -25,7 +25,7 @@ import msgspec
 from txconsul.codec.gomsgpack import BadMessage, compiled_map, decoder, encoder, from_wire, pack, unpack
 from txconsul.codec.json_pieces import PIECE_BYTES, weigh
 from txconsul.codec.msgpack_pieces import StepReader, Steps, encode_record, pieces
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.language.duration import SECOND
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Kind, Shape, fields_of
@@ -164,7 +164,7 @@ class ValueReply:
 
     @param outward: C{(value, request) -> plain values}.
     @param inward: C{(plain value, request) -> value}, strings as bytes; it raises L{BadMessage}.
-    @param answers: the endpoint returns the value in an L{Answer}.
+    @param answers: the endpoint returns the value in a L{ReadResponse}.
     """
 
     def __init__(
@@ -174,12 +174,12 @@ class ValueReply:
 
     def encode(self, response: Any, request: Any) -> bytes:
         """Only the value."""
-        return pack(self._outward(response.value if type(response) is Answer else response, request))
+        return pack(self._outward(response.value if type(response) is ReadResponse else response, request))
 
     def decode(self, body: bytes, request: Any) -> Any:
         """The value, with an unknown index."""
         value = self._inward(unpack(body), request)
-        return Answer(1, value) if self._answers else value
+        return ReadResponse(1, value) if self._answers else value
 
 
 class RecordReply:
@@ -206,7 +206,7 @@ class RecordReply:
 
     def encode(self, response: Any, request: Any) -> Body:
         """Only the record."""
-        if type(response) is not Answer:
+        if type(response) is not ReadResponse:
             return encode_record(response)
         value = response.value
         if self._knows:
@@ -221,7 +221,7 @@ class RecordReply:
         return encode_record(value)
 
     def decode(self, body: bytes, request: Any) -> Any:
-        """The record, or an L{Answer} if it has metadata."""
+        """The record, or a L{ReadResponse} if it has metadata."""
         return self._with_metadata(self._read(unpack(body)))
 
     def reading(self, body: bytes) -> Steps:
@@ -234,7 +234,7 @@ class RecordReply:
         if not self._knows:
             return value
         hidden = self._hides and value.results_filtered_by_acls
-        return Answer(value.index, value, value.last_contact / SECOND, value.known_leader, hidden=hidden)
+        return ReadResponse(value.index, value, value.last_contact / SECOND, value.known_leader, hidden=hidden)
 
 
 #: The metadata of a response without any.
@@ -299,7 +299,7 @@ class IndexedReply:
     def _read(self) -> Callable[[Any], Any]:
         return decoder(self._shape)
 
-    def encode(self, response: Answer, request: Any) -> Body:
+    def encode(self, response: ReadResponse, request: Any) -> Body:
         """Encode the map. If the value is cached, its bytes are cached, too."""
         view = response.view
         value = self._written(response.value) if view is None else view.rendering(self, self._written)
@@ -308,7 +308,7 @@ class IndexedReply:
         before, _, after = self._around(response, _PLACE).partition(_PLACE)
         return chain((before,), value, (after,))
 
-    def _around(self, response: Answer, value: bytes) -> bytes:
+    def _around(self, response: ReadResponse, value: bytes) -> bytes:
         return self._layout % {
             b"value": value,
             b"index": pack(response.index),
@@ -321,11 +321,11 @@ class IndexedReply:
         value = self._outward(value)
         return pack(self._write(value)) if weigh(value) <= PIECE_BYTES else pieces(self._shape, value)
 
-    def decode(self, body: bytes, request: Any) -> Answer:
+    def decode(self, body: bytes, request: Any) -> ReadResponse:
         """Decode the response with its metadata."""
         return _indexed(self, body) if len(body) <= _REMEMBERED_BYTES_MAX else self.read(body)
 
-    def read(self, body: bytes) -> Answer:
+    def read(self, body: bytes) -> ReadResponse:
         """Decode a body without the cache."""
         fields = _fields(unpack(body))
         return self._made(self._inward(self._read(fields.get(self._field))), fields)
@@ -341,14 +341,14 @@ class IndexedReply:
             return (yield from reader.items(self._shape, self._inward))
         return self._inward((yield from reader.value(self._shape)))
 
-    def _made(self, value: Any, fields: dict[bytes, Any]) -> Answer:
+    def _made(self, value: Any, fields: dict[bytes, Any]) -> ReadResponse:
         contact = _number(fields.get(b"LastContact")) / SECOND
         known, hidden = (fields.get(name) is True for name in (b"KnownLeader", b"ResultsFilteredByACLs"))
-        return Answer(_number(fields.get(b"Index")), value, contact, known, hidden=hidden)
+        return ReadResponse(_number(fields.get(b"Index")), value, contact, known, hidden=hidden)
 
 
 @lru_cache(_REMEMBERED)
-def _indexed(form: IndexedReply, body: bytes) -> Answer:
+def _indexed(form: IndexedReply, body: bytes) -> ReadResponse:
     return form.read(body)
 
 

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from txconsul.codec.config_entry import packing, read_entry, read_request, request_content, write_entry
 from txconsul.codec.gomsgpack import BadMessage, pack, unpack
 from txconsul.codec.msgpack_pieces import StepReader, Steps, list_header, map_header
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.driver import finish
 from txconsul.language.duration import SECOND
 from txconsul.records.config_entry.base import ConfigEntry
@@ -43,7 +43,7 @@ class _Change(RequestForm):
         return request, request.token
 
 
-def _known(response: Answer) -> dict[str, Any]:
+def _known(response: ReadResponse) -> dict[str, Any]:
     """Return the metadata of a response."""
     return {
         "Backend": 0,
@@ -56,12 +56,12 @@ def _known(response: Answer) -> dict[str, Any]:
     }
 
 
-def _answer(value: Any, known: Any) -> Answer:
+def _answer(value: Any, known: Any) -> ReadResponse:
     index, contact = (known.get(name) for name in (b"Index", b"LastContact")) if type(known) is dict else (None, None)
     if type(index) is not int or type(contact) is not int:
         raise BadMessage("expected the metadata of an answer")
     hidden = known.get(b"ResultsFilteredByACLs") is True
-    return Answer(index, value, contact / SECOND, known.get(b"KnownLeader") is True, hidden=hidden)
+    return ReadResponse(index, value, contact / SECOND, known.get(b"KnownLeader") is True, hidden=hidden)
 
 
 def _reader(body: bytes) -> StepReader:
@@ -84,7 +84,7 @@ class _Entry:
         encoded = pack("") if entry is None else pack(entry.KIND) + _packed(entry, entry.KIND)
         return pack(encoded + pack(_known(response)))
 
-    def decode(self, body: bytes, request: Any) -> Answer:
+    def decode(self, body: bytes, request: Any) -> ReadResponse:
         reader = _reader(body)
         kind = reader.plain()
         entry = None if kind == b"" else read_entry(kind, reader.plain())
@@ -125,7 +125,7 @@ class _Entries:
     def encode(self, response: Any, request: Any) -> Body:
         return _in_string(self._parts(response), len(response.value))
 
-    def _parts(self, response: Answer) -> Iterator[bytes]:
+    def _parts(self, response: ReadResponse) -> Iterator[bytes]:
         entries: list[ConfigEntry] = response.value
         kinds = {entry.KIND for entry in entries}
         kind = kinds.pop() if len(kinds) == 1 else ""
@@ -138,8 +138,8 @@ class _Entries:
             else:
                 yield pack(name) + pack(value)
 
-    def decode(self, body: bytes, request: Any) -> Answer:
-        response: Answer = finish(self.reading(body))
+    def decode(self, body: bytes, request: Any) -> ReadResponse:
+        response: ReadResponse = finish(self.reading(body))
         return response
 
     def reading(self, body: bytes) -> Steps:
@@ -165,8 +165,8 @@ class _AllEntries:
         entries = (pack(entry.KIND) + _packed(entry, entry.KIND) for entry in response.value)
         return _in_string(chain([pack(count)], entries, [pack(_known(response))]), count)
 
-    def decode(self, body: bytes, request: Any) -> Answer:
-        response: Answer = finish(self.reading(body))
+    def decode(self, body: bytes, request: Any) -> ReadResponse:
+        response: ReadResponse = finish(self.reading(body))
         return response
 
     def reading(self, body: bytes) -> Steps:

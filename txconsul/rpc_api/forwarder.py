@@ -15,7 +15,7 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.door.request_routing import Destination
 from txconsul.door.retries import blocking_seconds
 from txconsul.errors import (
@@ -213,7 +213,7 @@ def _reading(form: LongReplyForm, body: bytes, row: Method) -> Generator[None, N
 
 def _without_filtered_flag(response: Any) -> Any:
     """The anonymous token never learns that results were filtered, even if the server is one that reports it."""
-    if type(response) is not Answer or not response.hidden:
+    if type(response) is not ReadResponse or not response.hidden:
         return response
     value = response.value
     if getattr(value, "results_filtered_by_acls", False):

@@ -17,7 +17,7 @@ from twisted.python.failure import Failure
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peering import coder
 from txconsul.codec.protobuf import Coder, declare_messages, writer
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import BadRequest, Unavailable
 from txconsul.grpc.server import Serve, Stream
 from txconsul.interfaces import ICaller
@@ -111,7 +111,7 @@ class GRPCMethods:
         return UnaryAnswer(stream, response.addCallback(self._encoded, row, stream))
 
     def _encoded(self, response: Any, row: _Row, stream: Stream) -> bytes:
-        if isinstance(response, Answer):
+        if isinstance(response, ReadResponse):
             stream.headers += _known(response)
             response = response.value
         return row.write(response)
@@ -129,7 +129,7 @@ def _options(metadata: dict[str, str]) -> QueryOptions:
         raise BadRequest(str(error)) from None
 
 
-def _known(response: Answer) -> list[tuple[str, str]]:
+def _known(response: ReadResponse) -> list[tuple[str, str]]:
     """Return the metadata of a response as headers."""
     return [
         ("index", str(response.index)),

@@ -17,7 +17,7 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import BadRequest, Unavailable
 from txconsul.grpc.server import Aborted, Serve, Stream
 from txconsul.interfaces import ICaller
@@ -108,7 +108,7 @@ class _Followed:
         self._door = door
         self._question = question
         self._among = among
-        self._waiting: Deferred[Answer] | None = None
+        self._waiting: Deferred[ReadResponse] | None = None
         #: The last computed difference, with the earlier rows: most subscribers need the same.
         self._difference: tuple[Rows | None, list[bytes]] = (None, [])
 
@@ -149,12 +149,12 @@ class _Followed:
             elif not self._take(response):
                 return
 
-    def _answered(self, response: Answer) -> None:
+    def _answered(self, response: ReadResponse) -> None:
         self._waiting = None
         if self._take(response):
             self.ask()
 
-    def _take(self, response: Answer) -> bool:
+    def _take(self, response: ReadResponse) -> bool:
         """Handle a response. Return false if this service has no more subscribers."""
         if response.index < self.index:
             self._fail(Reset())

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from txconsul.codec.gomsgpack import BadMessage, Later, decoder, encoder, from_wire
 from txconsul.codec.msgpack_pieces import StepReader, Steps
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.driver import finish
 from txconsul.endpoints.ui import ServiceRows, node_rows, topologies
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, NodeServices
@@ -199,8 +199,8 @@ NODE_INFO = _row_in_list("Dump", NodeInfo, ImportedDump=None)
 class _UIServices(RecordReply):
     """All instances that another server returned, as rows of the UI."""
 
-    def decode(self, body: bytes, request: Any) -> Answer:
-        response: Answer = finish(self.reading(body))
+    def decode(self, body: bytes, request: Any) -> ReadResponse:
+        response: ReadResponse = finish(self.reading(body))
         return response
 
     def reading(self, body: bytes) -> Steps:
@@ -323,7 +323,7 @@ class TxnRead:
     def reading(self, body: bytes) -> Steps:
         return self._result((yield from self._whole.reading(body)))
 
-    def _result(self, result: Answer) -> Answer:
+    def _result(self, result: ReadResponse) -> ReadResponse:
         """A response always has an index, unless nothing was read."""
         response = TxnResponse(errors=result.value.errors, results=result.value.results)
         return replace(result, index=result.index or 1, value=(response, result.index > 0))

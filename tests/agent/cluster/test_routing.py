@@ -7,7 +7,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.records.query import Context
 from txconsul.records.raft.log import Configuration, Server
@@ -188,7 +188,7 @@ class FollowerTests(ClusterTestCase):
         leader.ask("PUT", "/v1/kv/a", b"1")
         assert leader.agent is not None
         read = KeyRequest(datacenter="dc1", key=b"a")
-        self.assertIsInstance(leader.agent.door.call("KVS.Get", read, Context()), Answer)
+        self.assertIsInstance(leader.agent.door.call("KVS.Get", read, Context()), ReadResponse)
         self.cluster.clock.now += 1.0  # and no timer has run in between
         waiting = leader.agent.door.call("KVS.Get", read, Context())
         self.assertIsInstance(waiting, Deferred)

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.local_agent import LocalAgent
 from txconsul.agent.local.config_entry_merging import FETCH_SECONDS, PAUSE_SECONDS, ServiceEntries
 from txconsul.codec.config_entry import entry_from
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import NoKnownServers
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceConnect, ServiceDefinition
 from txconsul.records.config_entry.requests import ConfigEntryRequest
@@ -88,7 +88,7 @@ class AskingTests(SynchronousTestCase):
         self.entries.startService()
         fetched = self.entries.fetched()
         assert fetched is not None
-        self.door.asked[0][1].callback(Answer(7, ServiceConfigResponse(mode="transparent")))
+        self.door.asked[0][1].callback(ReadResponse(7, ServiceConfigResponse(mode="transparent")))
         self.successResultOf(fetched)
         self.assertIsNone(self.entries.fetched())
         self.assertEqual([one.proxy.mode for one in self.changed], ["transparent"])

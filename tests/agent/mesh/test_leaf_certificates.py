@@ -18,7 +18,7 @@ from txconsul.agent.mesh.leaf_certificates import KEPT_SECONDS, LeafCertificates
 from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import nanoseconds, read_certificate, read_key, root_record
 from txconsul.connect.leaf_signing_requests import read_leaf_subject
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.mesh.ca import SigningTooOften
 from txconsul.errors import NoKnownServers, PermissionDenied
 from txconsul.language.go.time import pack_time
@@ -56,7 +56,7 @@ class Authority:
         self.roots = IndexedCARoots(active_root_id=record.id, roots=(record,), trust_domain=TRUST)
         news, self._news = self._news, []
         for one in news:
-            one.callback(Answer(self.index, self.roots))
+            one.callback(ReadResponse(self.index, self.roots))
 
     def call(self, method: str, request: Any, context: Context) -> Any:
         """See L{ICaller}."""
@@ -64,7 +64,7 @@ class Authority:
             raise self.refused
         if method == "ConnectCA.Roots":
             if request.options.min_query_index < self.index:
-                return Answer(self.index, self.roots)
+                return ReadResponse(self.index, self.roots)
             self._news.append(Deferred())
             return self._news[-1]
         self.signed.append(context.token)
@@ -96,13 +96,13 @@ class LeavesTests(SynchronousTestCase):
         self.leaves.startService()
         self.addCleanup(self.leaves.stopService)
 
-    def get(self, name: str = "web", min_index: int = 0, token: str = "") -> Answer:
+    def get(self, name: str = "web", min_index: int = 0, token: str = "") -> ReadResponse:
         """Return a certificate that is available in this turn."""
         found = self.leaves.of_service(name, token, min_index, 0.0)
         if isinstance(found, Deferred):
             self.clock.advance(0)
             found = self.successResultOf(found)
-        assert isinstance(found, Answer)
+        assert isinstance(found, ReadResponse)
         return found
 
     def pass_days(self, days: float) -> None:

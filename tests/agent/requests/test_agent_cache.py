@@ -13,7 +13,7 @@ from tests.agent.caching import CachedServer
 from txconsul.agent.requests.agent_cache import FETCH_SECONDS, NothingKept
 from txconsul.agent.requests.cache_settings import CACHED
 from txconsul.caching.entry import FAILURES_FREE, FetchLimits
-from txconsul.door.method_registry import Answer, Read
+from txconsul.door.method_registry import Read, ReadResponse
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import InvalidRequest, NoLeader, PermissionDenied, TooManyRequests
 from txconsul.language.duration import SECOND
@@ -35,17 +35,17 @@ class SubscriptionTests(SynchronousTestCase):
         self.server = CachedServer()
         self.server.register("n1")
 
-    def first(self, method: str = HEALTH, request: Any = WEB, **options: Any) -> Answer:
+    def first(self, method: str = HEALTH, request: Any = WEB, **options: Any) -> ReadResponse:
         """The answer to a request that is not in the cache."""
         waiting = self.server.ask(method, request, **options)
         self.assertIsInstance(waiting, Deferred)
         self.server.turn()
         return self.successResultOf(waiting)  # type: ignore[no-any-return]
 
-    def hit(self, method: str = HEALTH, request: Any = WEB, **options: Any) -> Answer:
+    def hit(self, method: str = HEALTH, request: Any = WEB, **options: Any) -> ReadResponse:
         """Return the cached answer."""
         answer = self.server.ask(method, request, **options)
-        assert type(answer) is Answer
+        assert type(answer) is ReadResponse
         assert answer.cached is not None
         self.assertTrue(answer.cached.hit)
         return answer
@@ -346,7 +346,7 @@ class _Follower:
         else:
             self._take(answer)
 
-    def _take(self, answer: Answer) -> None:
+    def _take(self, answer: ReadResponse) -> None:
         self.asking = False
         self.backwards = self.backwards or answer.index < self._index
         self._index = answer.index

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.agent.requests import long_replies
 from txconsul.agent.requests.long_replies import LONG_ROWS, LOOK_SECONDS, LongReplies
 from txconsul.door.long_reads import Steps
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.testing import MemoryCluster
 
 
@@ -31,9 +31,9 @@ class FreeingTests(SynchronousTestCase):
             def __del__(self) -> None:
                 case.freed += 1
 
-        def steps() -> Steps[Answer]:
+        def steps() -> Steps[ReadResponse]:
             yield from ()
-            return Answer(1, [Row() for _ in range(LONG_ROWS)])
+            return ReadResponse(1, [Row() for _ in range(LONG_ROWS)])
 
         rows: list[Any] = self.replies.decode(steps()).value
         return rows

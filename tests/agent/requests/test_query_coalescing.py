@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.requests.query_coalescing import QueryCoalescer
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.door.request_routing import Destination
 from txconsul.errors import CallLost, NoLeader
 from txconsul.language.duration import SECOND
@@ -76,7 +76,7 @@ class SharedWaitsTests(SynchronousTestCase):
 
     def ask(
         self, index: int = 7, service: str = "web", context: Context = ANONYMOUS, **options: Any
-    ) -> Deferred[Answer]:
+    ) -> Deferred[ReadResponse]:
         """Wait for a service."""
         request = ServiceSpecificRequest(service_name=service, options=QueryOptions(min_query_index=index, **options))
         return self.waits.send(Destination.SERVER, HEALTH, request, context)
@@ -87,7 +87,7 @@ class SharedWaitsTests(SynchronousTestCase):
         self.clock.advance(0)
         ((request, answer),) = self.servers.calls
         self.assertEqual((request.options.min_query_index, request.options.max_query_time), (7, 60 * SECOND))
-        answer.callback(Answer(8, ["a"]))
+        answer.callback(ReadResponse(8, ["a"]))
         answers = [self.successResultOf(one) for one in asked]
         self.assertIs(answers[0], answers[1])
         assert answers[0].view is not None
@@ -115,12 +115,12 @@ class SharedWaitsTests(SynchronousTestCase):
         self.clock.advance(1)
         short = self.ask(max_query_time=8 * SECOND)
         self.clock.advance(0)
-        self.servers.calls[1][1].callback(Answer(7, "then"))
+        self.servers.calls[1][1].callback(ReadResponse(7, "then"))
         self.clock.advance(8)
         self.assertEqual(len(self.servers.calls), 2)
         self.clock.advance(0.6)
         self.assertEqual(self.servers.calls[2][0].options, QueryOptions())
-        self.servers.calls[2][1].callback(Answer(7, "now"))
+        self.servers.calls[2][1].callback(ReadResponse(7, "now"))
         self.assertEqual(self.successResultOf(short).value, "now")
         self.assertNoResult(long)
 

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.agent.configuration.sections.cluster import ACL
 from txconsul.agent.requests.remote_token_resolver import DISABLED_SECONDS, RemoteTokenResolver
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenUnresolved
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.errors import InvalidRequest, NoKnownServers, PermissionDenied, TxconsulError
 from txconsul.language.go.time import pack_time
@@ -45,13 +45,15 @@ class _Servers:
         self.asked: list[str] = []
 
     def call(self, method: str, request: Any, context: Context) -> Any:
-        """Answer."""
+        """ReadResponse."""
         self.asked.append(method)
         if self.problem is not None:
             raise self.problem
         if method == "ACL.TokenRead":
-            return Answer(1, ACLTokenResponse(token=self.token, source_datacenter="dc1"))
-        return Answer(1, [ACLRole(id="r", policies=(ACLLink(id="p"),))] if method == "ACL.RoleResolve" else [POLICY])
+            return ReadResponse(1, ACLTokenResponse(token=self.token, source_datacenter="dc1"))
+        return ReadResponse(
+            1, [ACLRole(id="r", policies=(ACLLink(id="p"),))] if method == "ACL.RoleResolve" else [POLICY]
+        )
 
 
 class RemoteTokensTests(SynchronousTestCase):
@@ -94,7 +96,7 @@ class RemoteTokensTests(SynchronousTestCase):
     def test_sharedQuestion(self) -> None:
         """Concurrent requests with the same token wait for one answer."""
         tokens = self.make()
-        answer: Deferred[Answer] = Deferred()
+        answer: Deferred[ReadResponse] = Deferred()
         self.servers.call = lambda *asked: answer  # type: ignore[method-assign]
         first = self.assertRaises(TokenUnresolved, tokens.authorizer, "secret")
         second = self.assertRaises(TokenUnresolved, tokens.authorizer, "secret")

@@ -21,7 +21,7 @@ from txconsul.agent.local_state import LocalState
 from txconsul.connect.peering_token import encode_token
 from txconsul.connect.spiffe import ServiceID
 from txconsul.door.agent_context import AgentContext
-from txconsul.door.method_registry import Answer, LocalAnswer, Write
+from txconsul.door.method_registry import AgentResponse, ReadResponse, Write
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import PermissionDenied, TxconsulError
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES, MANAGEMENT
@@ -295,7 +295,7 @@ class _Showing:
 
 def text_of(answer: Any) -> str:
     """Return the whole answer as text."""
-    while isinstance(answer, Answer | LocalAnswer):
+    while isinstance(answer, ReadResponse | AgentResponse):
         answer = answer.value
     if isinstance(answer, list):
         return repr([getattr(one, "record", one) for one in answer])

@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import tries
 from tests.endpoints.serving import Served
 from txconsul.door.instance_selection import Selections, select
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.driver import TimeSlicer, finish
 from txconsul.endpoints.catalog.prepared_queries import QueryNotFound
 from txconsul.endpoints.catalog.query_execution import failover_targets
@@ -68,11 +68,11 @@ class Querying(Served):
         assert isinstance(response, PreparedQueryExecuteResponse)
         return response
 
-    def answer(self, name: str, **fields: Any) -> Answer:
+    def answer(self, name: str, **fields: Any) -> ReadResponse:
         """The door's answer for an executed query."""
         request = PreparedQueryExecuteRequest(datacenter="dc1", query_id_or_name=name, **fields)
         answer = self.result("PreparedQuery.Execute", request)
-        assert isinstance(answer, Answer)
+        assert isinstance(answer, ReadResponse)
         return answer
 
     def instance(self, number: int, status: str = "passing", **fields: Any) -> None:
@@ -541,7 +541,7 @@ class FailoverTests(SynchronousTestCase):
         """Datacenters are tried until one has instances. Unreachable ones count as failovers, too."""
         served, asked = Querying(), []
         served.context.other_datacenters = lambda: ["dc2", "dc3", "dc4"]
-        found = Answer(9, PreparedQueryExecuteResponse(datacenter="dc3", nodes=(CheckServiceNode(),)))
+        found = ReadResponse(9, PreparedQueryExecuteResponse(datacenter="dc3", nodes=(CheckServiceNode(),)))
 
         def ask(method: str, request: PreparedQueryExecuteRemoteRequest, context: Any) -> Any:
             asked.append((method, request.datacenter, request.limit, request.query.name, context.token))

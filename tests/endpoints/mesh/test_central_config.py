@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
 from txconsul.codec.config_entry import entry_from
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.requests import NodeSpecificRequest, ServiceSpecificRequest
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, Upstream
@@ -60,8 +60,8 @@ class CentralConfigTests(SynchronousTestCase):
                 values |= {"merge_central_config": True, "options": options}
                 return self.served.call(method, type(request)(**values))
 
-            before: Answer = ask(0)
-            waiting: Deferred[Answer] = ask(before.index)
+            before: ReadResponse = ask(0)
+            waiting: Deferred[ReadResponse] = ask(before.index)
             self.put("service-defaults", "other", Protocol="http")
             self.assertNoResult(waiting)
             self.put("service-defaults", "db", Protocol="http")

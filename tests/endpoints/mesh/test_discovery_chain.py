@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.endpoints.serving import Served
 from txconsul.codec.config_entry import entry_from
 from txconsul.door.dispatcher import Door
-from txconsul.door.method_registry import Answer, without
+from txconsul.door.method_registry import ReadResponse, without
 from txconsul.endpoints.mesh.ca import ConnectDisabled
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import InvalidRequest
@@ -49,9 +49,9 @@ class DiscoveryChainTests(SynchronousTestCase):
         A blocking query is answered after changes of the chain's config entries, also of new ones, and of no others.
         """
         self.put("service-resolver", "old", Redirect={"Service": "web"})
-        first: Answer = self.ask("old")
+        first: ReadResponse = self.ask("old")
         self.assertEqual([*first.value[0].targets], ["web.default.default.dc1"])
-        waiting: Deferred[Answer] = self.ask("old", first.index)
+        waiting: Deferred[ReadResponse] = self.ask("old", first.index)
         self.put("service-defaults", "other", Protocol="http")
         self.assertNoResult(waiting)
         self.put("service-resolver", "web", Redirect={"Service": "new"})

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.gossiping import Gossiping
 from tests.endpoints.serving import Served
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import InvalidRequest, NoPathToDatacenter, Unavailable
 from txconsul.records.operator.keyring import KeyringRequest, KeyringResponse, KeyringResponses
 from txconsul.serf.keyring_file import read_keyring
@@ -108,11 +108,11 @@ class KeyringTests(SynchronousTestCase):
         there = KeyringResponse(datacenter="dc2", keys={OLD_TEXT: 5}, num_nodes=5)
         asked: list[tuple[KeyringRequest, str]] = []
 
-        def ask(method: str, request: KeyringRequest, context: Any) -> Deferred[Answer]:
+        def ask(method: str, request: KeyringRequest, context: Any) -> Deferred[ReadResponse]:
             asked.append((request, context.token))
             if request.datacenter == "dc3":
                 return fail(NoPathToDatacenter())
-            return succeed(Answer(0, KeyringResponses(responses=(there,))))
+            return succeed(ReadResponse(0, KeyringResponses(responses=(there,))))
 
         member.context.ask = ask
         member.context.other_datacenters = lambda: ["dc2"]

@@ -18,7 +18,7 @@ from twisted.internet.task import deferLater
 
 from txconsul.agent.local_state import LocalState
 from txconsul.agent.timers import cancel
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.records.catalog.requests import NodeSpecificRequest
@@ -163,7 +163,7 @@ class NodeAlias:
         cancel(self._following)
 
     async def _follow(self) -> None:
-        checks: Answer | None = None
+        checks: ReadResponse | None = None
         with suppress(CancelledError):
             while self._running:
                 try:
@@ -177,7 +177,7 @@ class NodeAlias:
                 if self._running:
                     await deferLater(self._clock, pause)
 
-    async def _report_and_wait(self, checks: Answer | None) -> Answer | None:
+    async def _report_and_wait(self, checks: ReadResponse | None) -> ReadResponse | None:
         """
         Report the current result, and wait for a change.
 
@@ -188,7 +188,7 @@ class NodeAlias:
             checks = await self._query(_CHECKS)
         if any(self._service_id in ("", check.service_id) for check in checks.value):
             self._report("", checks)
-            changed: Answer = await self._query(_CHECKS, checks.index)
+            changed: ReadResponse = await self._query(_CHECKS, checks.index)
             return changed
         # The node or service has no checks, or does not exist. Only the node's services tell which.
         services = await self._query(_SERVICES)
@@ -202,13 +202,13 @@ class NodeAlias:
         request = NodeSpecificRequest(datacenter=self._datacenter, node=self._node, options=options)
         return maybeDeferred(self._door.call, method, request, self._context)
 
-    def _missing_output(self, services: Answer) -> str:
+    def _missing_output(self, services: ReadResponse) -> str:
         if not self._service_id:
             return f"Node {self._node} could not be found" if services.value is None else ""
         exists = services.value is not None and self._service_id in services.value[1]
         return "" if exists else _missing(self._service_id, self._node)
 
-    def _report(self, missing: str, checks: Answer) -> None:
+    def _report(self, missing: str, checks: ReadResponse) -> None:
         owners = ("", self._service_id)
         result = alias_result(
             missing, [check for check in checks.value if check.service_id in owners and check.type != "alias"]

@@ -18,7 +18,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.connect.service_config import resolve
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.mesh.central_config import asked_for, is_merged, merged_proxy
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import ICaller
@@ -162,7 +162,7 @@ class ServiceEntries(Service):
             options = QueryOptions(min_query_index=index, max_query_time=_WAIT_SECONDS * SECOND)
             request = replace(registration.request, options=options)
             try:
-                response: Answer = await maybeDeferred(
+                response: ReadResponse = await maybeDeferred(
                     self._door.call, "ConfigEntry.ResolveServiceConfig", request, Context(token=registration.token)
                 )
             except TxconsulError as error:

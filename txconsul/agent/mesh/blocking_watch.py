@@ -11,7 +11,7 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from txconsul.agent.timers import in_background
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import PermissionDenied, TxconsulError
 
 #: Pause in seconds after a failed query, or after a response without a change.
@@ -57,7 +57,7 @@ class BlockingWatch:
         index = 0
         while not self._is_stopped:
             try:
-                response: Answer = await maybeDeferred(self._ask, index)
+                response: ReadResponse = await maybeDeferred(self._ask, index)
             except Exception as error:
                 if self._is_stopped:
                     raise CancelledError() from None

@@ -34,7 +34,7 @@ from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import authority_key_id, read_certificate
 from txconsul.connect.leaf_renewal import Leaf, RequestLeaf
 from txconsul.connect.spiffe import AgentID, ServiceID, SpiffeID
-from txconsul.door.method_registry import Answer, CacheStatus, call_method
+from txconsul.door.method_registry import CacheStatus, ReadResponse, call_method
 from txconsul.driver import Driver
 from txconsul.endpoints.mesh import ca
 from txconsul.errors import TxconsulError
@@ -113,7 +113,7 @@ class _Held:
         self.issued: IssuedCert | None = None
         self.issued_at = 0.0
         self.asked_at = 0.0
-        self.waiting: dict[Deferred[Answer[IssuedCert]], tuple[int, IDelayedCall]] = {}
+        self.waiting: dict[Deferred[ReadResponse[IssuedCert]], tuple[int, IDelayedCall]] = {}
         self.changed: Callable[[IssuedCert, IndexedCARoots], object] | None = None
 
     @property
@@ -176,7 +176,7 @@ class LeafCertificates(Service):
 
     def get(
         self, subject: Subject, min_index: int = 0, seconds: float = 0.0
-    ) -> Answer[IssuedCert] | Deferred[Answer[IssuedCert]]:
+    ) -> ReadResponse[IssuedCert] | Deferred[ReadResponse[IssuedCert]]:
         """
         Return a certificate with its private key: L{IssuedCert}.
 
@@ -197,14 +197,14 @@ class LeafCertificates(Service):
             held.driver.schedule_drain()
             if held.issued is not None and held.life.good(now):
                 return _response(held.issued)
-        done: Deferred[Answer[IssuedCert]] = Deferred(partial(self._remove_waiter, held))
+        done: Deferred[ReadResponse[IssuedCert]] = Deferred(partial(self._remove_waiter, held))
         timer = self._clock.callLater(seconds or self._wait, self._time_up, held, done)
         held.waiting[done] = (min_index, timer)
         return done
 
     def of_service(
         self, name: str, token: str, min_index: int, seconds: float
-    ) -> Answer[IssuedCert] | Deferred[Answer[IssuedCert]]:
+    ) -> ReadResponse[IssuedCert] | Deferred[ReadResponse[IssuedCert]]:
         """Return the certificate of a service, as L{get} does."""
         return self.get(Subject(service=name, token=token), min_index, seconds)
 
@@ -220,11 +220,11 @@ class LeafCertificates(Service):
         held.changed = changed
         self._store(held, issued)
 
-    def _remove_waiter(self, held: _Held, done: Deferred[Answer[IssuedCert]]) -> None:
+    def _remove_waiter(self, held: _Held, done: Deferred[ReadResponse[IssuedCert]]) -> None:
         _, timer = held.waiting.pop(done)
         cancel(timer)
 
-    def _time_up(self, held: _Held, done: Deferred[Answer[IssuedCert]]) -> None:
+    def _time_up(self, held: _Held, done: Deferred[ReadResponse[IssuedCert]]) -> None:
         self._follow_time_of_day()
         if held.life.valid(self._clock.seconds()):
             self._respond(held, done)
@@ -232,7 +232,7 @@ class LeafCertificates(Service):
             held.waiting.pop(done)
             done.errback(TxconsulError("no certificate was issued in time"))
 
-    def _respond(self, held: _Held, done: Deferred[Answer[IssuedCert]]) -> None:
+    def _respond(self, held: _Held, done: Deferred[ReadResponse[IssuedCert]]) -> None:
         assert held.issued is not None
         self._remove_waiter(held, done)
         done.callback(_response(held.issued))
@@ -352,5 +352,5 @@ def _key_and_request(id: SpiffeID, subject: Subject, entropy: Callable[[int], by
     return signing.new_request(id, key, subject.names, subject.addresses), pem
 
 
-def _response(issued: IssuedCert, cached: CacheStatus = CacheStatus(False, 0.0)) -> Answer[IssuedCert]:  # noqa: B008  # it is immutable
-    return Answer(issued.modify_index, issued, cached=cached)
+def _response(issued: IssuedCert, cached: CacheStatus = CacheStatus(False, 0.0)) -> ReadResponse[IssuedCert]:  # noqa: B008  # it is immutable
+    return ReadResponse(issued.modify_index, issued, cached=cached)

@@ -21,7 +21,7 @@ from txconsul.connect.sni import name_within
 from txconsul.door.agent_context import Leaves, LocalServices
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import Steps
-from txconsul.door.method_registry import Answer, Method, call_method
+from txconsul.door.method_registry import Method, ReadResponse, call_method
 from txconsul.endpoints.catalog import reads
 from txconsul.endpoints.mesh import ca, config_entries, discovery_chain, federation, gateways
 from txconsul.endpoints.mesh.central_config import asked_for, merged_proxy, resolve_service_config
@@ -170,7 +170,7 @@ class ProxyState:
             yield None
 
     def _result(
-        self, name: str, ask: Callable[[int], Answer[T] | Awaitable[Answer[T]]], request: Hashable = None
+        self, name: str, ask: Callable[[int], ReadResponse[T] | Awaitable[ReadResponse[T]]], request: Hashable = None
     ) -> T | None:
         """
         Return the result of a query, which is started if needed; None if there is none.
@@ -186,11 +186,15 @@ class ProxyState:
         value: T | None = watch.value
         return value
 
-    def _reader(self, method: Method[Request, Answer[T]], request: Request) -> Callable[[int], Deferred[Answer[T]]]:
+    def _reader(
+        self, method: Method[Request, ReadResponse[T]], request: Request
+    ) -> Callable[[int], Deferred[ReadResponse[T]]]:
         """Return a function that sends a blocking query with a minimum index."""
         return partial(self._read, method, request)
 
-    def _read(self, method: Method[Request, Answer[T]], request: Request, index: int) -> Deferred[Answer[T]]:
+    def _read(
+        self, method: Method[Request, ReadResponse[T]], request: Request, index: int
+    ) -> Deferred[ReadResponse[T]]:
         options = QueryOptions(
             use_cache=True,
             min_query_index=index,
@@ -300,8 +304,8 @@ class ProxyState:
         """Return a tuple with the entry, or with None if it does not exist."""
         request = ConfigEntryQuery(datacenter=self._sources.datacenter, kind=kind, name=name)
 
-        async def ask(index: int) -> Answer:
-            response: Answer = await self._read(config_entries.get, request, index)
+        async def ask(index: int) -> ReadResponse:
+            response: ReadResponse = await self._read(config_entries.get, request, index)
             return replace(response, value=(response.value,))
 
         return self._result(f"the {kind} entry {name}", ask)
@@ -314,7 +318,7 @@ class ProxyState:
         request, clock = DCSpecificRequest(datacenter=self._sources.datacenter), self._sources.clock
         are_none = False
 
-        async def ask(index: int) -> Answer[list[PeerTrust]]:
+        async def ask(index: int) -> ReadResponse[list[PeerTrust]]:
             nonlocal are_none
             if are_none:  # Consul's servers log an error for each such request
                 await deferLater(clock, _WAIT_SECONDS)
@@ -323,7 +327,7 @@ class ProxyState:
             except TxconsulError as error:
                 if _UNKNOWN in str(error) or PeeringDisabled.text in str(error):
                     are_none = True
-                    return Answer(0, [])
+                    return ReadResponse(0, [])
                 raise
 
         return tuple(self._result("the cluster peers", ask) or ())

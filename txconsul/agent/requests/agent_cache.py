@@ -20,11 +20,11 @@ from zope.interface import implementer
 
 from txconsul.agent.timers import cancel
 from txconsul.caching.core import Cache, CancelFetch, Changed, Deliver, DeliverError, Fetch
-from txconsul.caching.entry import CachedAnswer, CachedType, CacheOptions, Entry, FetchLimits, Waiter
+from txconsul.caching.entry import CachedResponse, CachedType, CacheOptions, Entry, FetchLimits, Waiter
 from txconsul.codec.gomsgpack import encode
 from txconsul.door.blocking_query import bounded_seconds
 from txconsul.door.cached_reads import View
-from txconsul.door.method_registry import Answer, CacheStatus
+from txconsul.door.method_registry import CacheStatus, ReadResponse
 from txconsul.driver import Driver
 from txconsul.errors import RequestRefused, TooManyRequests, TxconsulError, Unavailable
 from txconsul.interfaces import ICaller
@@ -112,7 +112,8 @@ class AgentCache:
         """
         Call a method; see L{ICaller}.
 
-        @return: for a method whose answers are cached, an L{Answer} with its C{cached} status, or a Deferred of one.
+        @return: for a method whose answers are cached, a L{ReadResponse} with its C{cached} status, or a Deferred of
+            one.
         """
         kind = self._kinds.get(method)
         if kind is None or not request.options.use_cache or self._closed:
@@ -126,7 +127,7 @@ class AgentCache:
             _cache_options(options),
             self._clock.seconds(),
         )
-        if type(cached) is CachedAnswer:
+        if type(cached) is CachedResponse:
             return _cached_response(cached)
         assert isinstance(cached, Waiter)
         waiting = self._wait(cached, options)
@@ -186,14 +187,14 @@ class AgentCache:
             plain = msgspec.structs.replace(plain, service_tags=tuple(sorted(tags)))
         return method, encode(plain), token
 
-    def _wait(self, waiter: Waiter, options: QueryOptions) -> Deferred[Answer]:
+    def _wait(self, waiter: Waiter, options: QueryOptions) -> Deferred[ReadResponse]:
         """
         Answer when a newer value comes, or when the time is up. A request without an index does not wait for a newer
         value.
         """
         asked = options.max_query_time if options.min_query_index else 0
         seconds = bounded_seconds(asked, self._default_query_time, self._max_query_time)
-        done: Deferred[Answer] = Deferred(lambda _: self._gone(waiter))
+        done: Deferred[ReadResponse] = Deferred(lambda _: self._gone(waiter))
         waiter.asker = (done, self._clock.callLater(seconds, self._time_up, waiter))
         return done
 
@@ -236,8 +237,8 @@ class AgentCache:
         return result
 
     def _fetched(self, response: Any, fetch: Fetch) -> None:
-        if type(response) is not Answer:
-            response = Answer(1, response)
+        if type(response) is not ReadResponse:
+            response = ReadResponse(1, response)
         view, size = None, ENTRY_BYTES
         if isinstance(response.value, Sized):
             # Its renderings are shared, and dropped with it.
@@ -249,7 +250,7 @@ class AgentCache:
         self._core.fetched(fetch.entry, fetch.number, response.index, response, size, self._clock.seconds())
         self._driver.drain()
 
-    def _grown(self, entry: Entry, response: Answer, more: int) -> None:
+    def _grown(self, entry: Entry, response: ReadResponse, more: int) -> None:
         self._core.grown(entry, response, more, self._clock.seconds())
         self._driver.schedule_drain()
 
@@ -323,7 +324,7 @@ def _cache_options(options: QueryOptions) -> CacheOptions:
     )
 
 
-def _cached_response(found: CachedAnswer) -> Answer:
+def _cached_response(found: CachedResponse) -> ReadResponse:
     """A cached value as a response."""
-    response: Answer = found.value
+    response: ReadResponse = found.value
     return msgspec.structs.replace(response, cached=CacheStatus(found.hit, found.age), from_leader=False)

@@ -22,7 +22,7 @@ from txconsul.door.blocking_query import bounded_seconds
 from txconsul.door.cached_reads import View
 from txconsul.door.door_context import SLICE_SECONDS
 from txconsul.door.long_reads import Steps
-from txconsul.door.method_registry import Answer, Read
+from txconsul.door.method_registry import Read, ReadResponse
 from txconsul.door.request_routing import Destination
 from txconsul.door.retries import RequestForwarder, blocking_seconds
 from txconsul.driver import Driver, TimeSlicer
@@ -135,7 +135,7 @@ class QueryCoalescer:
 
         self._slices.result(steps())
 
-    def _on_response(self, response: Answer, ask: SendQuery) -> None:
+    def _on_response(self, response: ReadResponse, ask: SendQuery) -> None:
         self._calls.pop(ask, None)
         self._core.answered(ask, response.index, response)
         self._driver.drain()

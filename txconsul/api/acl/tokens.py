@@ -33,7 +33,7 @@ from txconsul.api.route_definition import (
     text,
 )
 from txconsul.codec import json
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.acl.tokens import BOOTSTRAP_REFUSED
 from txconsul.errors import BadRequest, NotFound, PermissionDenied, TxconsulError
 from txconsul.http.request import Request
@@ -76,19 +76,19 @@ def body_of(record: type[R], what: str, body: bytes, ignored: tuple[str, ...] = 
     return read_body(record, body, what, change, explains_namespaces=True)
 
 
-def _not_found(api: API, call: Call, result: Answer, missing: str) -> Response:
+def _not_found(api: API, call: Call, result: ReadResponse, missing: str) -> Response:
     message = f"Requested {missing} does not exist: ACL not found"
     return plain(api.settings, 404, message, gzip_meta_head(call, result))
 
 
-def found_or(missing: str) -> Callable[[API, Call, Answer], Response]:
+def found_or(missing: str) -> Callable[[API, Call, ReadResponse], Response]:
     """
     The value as JSON.
 
     @param missing: names it in the error if there is none.
     """
 
-    def render(api: API, call: Call, result: Answer) -> Response:
+    def render(api: API, call: Call, result: ReadResponse) -> Response:
         if result.value is None:
             return _not_found(api, call, result, missing)
         return render_value(api, call, result)
@@ -159,7 +159,7 @@ def _token(api: API, target: Target, rest: bytes) -> ACLTokenGetRequest:
     )
 
 
-def _render_token(api: API, call: Call, result: Answer) -> Response:
+def _render_token(api: API, call: Call, result: ReadResponse) -> Response:
     token_response = result.value
     if token_response.token is None:
         return _not_found(api, call, result, "token")

@@ -15,7 +15,7 @@ from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target, read_wait
 from txconsul.api.responses import HIDDEN, json_value
 from txconsul.api.route_definition import IGNORED, Call, Route, asks, datacenter, named, reads
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -54,7 +54,7 @@ def _list(api: API, target: Target, rest: bytes) -> EventListRequest:
     return EventListRequest(name=target.get("name"), options=QueryOptions(min_query_index=index, max_query_time=wait))
 
 
-def _render_list(api: API, call: Call, result: Answer) -> Response:
+def _render_list(api: API, call: Call, result: ReadResponse) -> Response:
     """The agent's own events have only an index, and no other headers."""
     head = b"X-Consul-Index: %d\r\n" % result.index
     return json_value(api.settings, result.value, call.pretty, head + HIDDEN if result.hidden else head)

@@ -31,7 +31,7 @@ from txconsul.api.route_definition import (
     text,
 )
 from txconsul.codec.json import BadJSON, parse
-from txconsul.door.method_registry import LocalAnswer
+from txconsul.door.method_registry import AgentResponse
 from txconsul.endpoints.agent.services import Verdict
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
@@ -153,7 +153,7 @@ def _maintenance(api: API, call: Call, request: Request) -> MaintenanceRequest:
 # ---- responses ----
 
 
-def _render_checks(api: API, call: Call, result: LocalAnswer) -> Response:
+def _render_checks(api: API, call: Call, result: AgentResponse) -> Response:
     """Checks, whose lists are never null."""
     body = {
         id: msgspec.structs.replace(service, service_tags=()) if service.service_tags is None else service

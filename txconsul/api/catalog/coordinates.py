@@ -31,7 +31,7 @@ from txconsul.api.route_definition import (
     render_nothing,
     text,
 )
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import TxconsulError
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -76,11 +76,11 @@ def _of_segment(target: Target, coordinates: Iterable[Coordinate]) -> list[Coord
     return [entry for entry in coordinates if entry.segment == segment]
 
 
-def _render_all(api: API, call: Call, result: Answer) -> Response:
+def _render_all(api: API, call: Call, result: ReadResponse) -> Response:
     return json_value(api.settings, _of_segment(call.target, result.value), call.pretty, meta_head(result))
 
 
-def _render_node(api: API, call: Call, result: Answer) -> Response:
+def _render_node(api: API, call: Call, result: ReadResponse) -> Response:
     """The coordinates of a node; status 404 if it has none, as in Consul."""
     coordinates = _of_segment(call.target, result.value)
     if not coordinates:

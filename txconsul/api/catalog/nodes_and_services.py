@@ -45,7 +45,7 @@ from txconsul.api.route_definition import (
 )
 from txconsul.api.wan_addresses import is_far, reached, showing
 from txconsul.codec.json_pieces import Members, each
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import BadRequest, InvalidRequest, NoLeader, NoPathToDatacenter, RemoteError, Unavailable
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -69,20 +69,20 @@ _FRESHNESS = frozenset({"stale", "consistent", "leader", "cached", "max_stale"})
 _BLOCKING, _STREAMING = b"Query-Backend: blocking-query", b"Query-Backend: streaming"
 
 
-def _consistency_head(call: Call, result: Answer) -> bytes:
+def _consistency_head(call: Call, result: ReadResponse) -> bytes:
     """The headers with the freshness of the response, and the consistency mode of the read."""
     return meta_head(result) + consistency_head(call.prepared.options, result)
 
 
-def _render(api: API, call: Call, result: Answer) -> Response:
+def _render(api: API, call: Call, result: ReadResponse) -> Response:
     return view_response(api, call, result, _as_it_is, _consistency_head(call, result))
 
 
-def _render_nodes(api: API, call: Call, result: Answer) -> Response:
+def _render_nodes(api: API, call: Call, result: ReadResponse) -> Response:
     return _show_rows(api, call, result, _as_it_is)
 
 
-def _show_rows(api: API, call: Call, result: Answer, show: Callable[[Any], Any]) -> Response:
+def _show_rows(api: API, call: Call, result: ReadResponse, show: Callable[[Any], Any]) -> Response:
     show = showing(api.settings, call.prepared.datacenter, show)
     return view_response(api, call, result, show, _consistency_head(call, result))
 
@@ -93,12 +93,12 @@ def _as_it_is(value: object) -> Any:
 
 def _render_datacenters(api: API, call: Call, result: object) -> Response:
     """Names, without an index."""
-    if type(result) is Answer and result.cached is not None:
+    if type(result) is ReadResponse and result.cached is not None:
         return json_value(api.settings, result.value, call.pretty, cache_head(result.cached))
     return json_value(api.settings, result, call.pretty)
 
 
-def _render_checks(api: API, call: Call, result: Answer) -> Response:
+def _render_checks(api: API, call: Call, result: ReadResponse) -> Response:
     return view_response(api, call, result, _show_checks, _consistency_head(call, result))
 
 
@@ -111,7 +111,7 @@ def _show_check(check: HealthCheck) -> HealthCheck:
     return _fill_empty(check, service_tags=())  # type: ignore[no-any-return]
 
 
-def _render_instances(api: API, call: Call, result: Answer) -> Response:
+def _render_instances(api: API, call: Call, result: ReadResponse) -> Response:
     return _show_rows(api, call, result, _show_instances)
 
 
@@ -120,7 +120,7 @@ def _show_instances(instances: Iterable[ServiceNode]) -> Iterable[ServiceNode]:
     return each(lambda instance: _fill_empty(instance, service_tags=(), service_meta={}), instances)
 
 
-def _render_health(api: API, call: Call, result: Answer) -> Response:
+def _render_health(api: API, call: Call, result: ReadResponse) -> Response:
     head = _consistency_head(call, result)
     how = _show_health
     if _uses_streaming(api, call):
@@ -197,7 +197,7 @@ def _fill_empty(record: Any, **empties: Any) -> Any:
     return msgspec.structs.replace(record, **missing) if missing else record
 
 
-def _render_node(api: API, call: Call, result: Answer) -> Response:
+def _render_node(api: API, call: Call, result: ReadResponse) -> Response:
     """A node with its services by ID; null if there is none."""
 
     def make() -> Any:
@@ -213,7 +213,7 @@ def _render_node(api: API, call: Call, result: Answer) -> Response:
     return cached_json_response(api, call, result.value, make, _consistency_head(call, result))
 
 
-def _render_node_list(api: API, call: Call, result: Answer) -> Response:
+def _render_node_list(api: API, call: Call, result: ReadResponse) -> Response:
     """A node with a list of its services."""
     node, services = result.value or (None, {})
     services_json = each(lambda service: _service_json(api, call, service), services.values())

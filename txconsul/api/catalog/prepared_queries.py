@@ -36,7 +36,7 @@ from txconsul.api.route_definition import (
 )
 from txconsul.api.wan_addresses import is_far, reached
 from txconsul.codec import json
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import InvalidRequest, MethodNotAllowed, NotFound
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -56,7 +56,7 @@ _EXECUTE, _EXPLAIN = b"/execute", b"/explain"
 # ---- all queries ----
 
 
-def _render_queries(api: API, call: Call, result: Answer) -> Response:
+def _render_queries(api: API, call: Call, result: ReadResponse) -> Response:
     head = meta_head(result) + consistency_head(call.prepared.options, result)
     return json_value(api.settings, result.value, call.pretty, head)
 
@@ -151,12 +151,12 @@ def _asker(request: Request) -> str:
     return request.client.rpartition(":")[0].strip("[]")
 
 
-def _render_one(api: API, call: Call, result: Answer) -> Response:
+def _render_one(api: API, call: Call, result: ReadResponse) -> Response:
     head = meta_head(result) + consistency_head(call.prepared.record.options, result)
     return json_value(api.settings, result.value, call.pretty, head)
 
 
-def _with_query_meta(call: Call, result: Answer, **changed: Any) -> tuple[bytes, Any]:
+def _with_query_meta(call: Call, result: ReadResponse, **changed: Any) -> tuple[bytes, Any]:
     """Return the headers and the value of a result, both with its query metadata."""
     options = call.prepared.record.options
     value = replace(
@@ -171,7 +171,7 @@ def _with_query_meta(call: Call, result: Answer, **changed: Any) -> tuple[bytes,
     return meta_head(replace(result, index=result.index or 1)) + consistency_head(options, result), value
 
 
-def _render_explained(api: API, call: Call, result: Answer) -> Response:
+def _render_explained(api: API, call: Call, result: ReadResponse) -> Response:
     head, value = _with_query_meta(call, result)
     return json_value(api.settings, value, call.pretty, head)
 
@@ -181,7 +181,7 @@ _rendered = RenderedInstances()
 WHOLE_INSTANCES_MAX = 50
 
 
-def _render_executed(api: API, call: Call, result: Answer) -> Response:
+def _render_executed(api: API, call: Call, result: ReadResponse) -> Response:
     """Render an executed query. The order differs each time, so only the JSON of single instances is cached."""
     head, executed = _with_query_meta(call, result, nodes=None)
     if len(result.value.nodes or ()) > WHOLE_INSTANCES_MAX:

@@ -23,7 +23,7 @@ from txconsul.api.route_definition import (
     options_of,
 )
 from txconsul.codec.json_pieces import each
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.kv.keys import EXPIRY_CONDITION
 from txconsul.endpoints.kv.pages import PAGE_KEYS_MAX
 from txconsul.errors import BadRequest, NotYetUpgraded, TxconsulError
@@ -98,7 +98,7 @@ def _get(api: API, call: Call, request: Request) -> Response | Deferred[Response
     return done(api, result, call, _render_page)
 
 
-def _render_page(api: API, call: Call, result: Answer) -> Response:
+def _render_page(api: API, call: Call, result: ReadResponse) -> Response:
     page: KeyPage = result.value
     page_request: KeyPageRequest = call.prepared
     head, last = meta_head(result), page.entries[-1].key if page.entries and page.more else b""

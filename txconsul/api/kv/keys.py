@@ -38,7 +38,7 @@ from txconsul.api.route_definition import (
 )
 from txconsul.codec import json
 from txconsul.codec.json_pieces import each
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -81,7 +81,7 @@ def _get(api: API, call: Call, request: Request) -> Response | Deferred[Response
     return done(api, result, call, _RENDER[read.method])
 
 
-def _render_entry(api: API, call: Call, result: Answer) -> Response:
+def _render_entry(api: API, call: Call, result: ReadResponse) -> Response:
     entry: DirEntry | None = result.value
     head = meta_head(result)
     if entry is None:
@@ -98,14 +98,14 @@ def _render_entry(api: API, call: Call, result: Answer) -> Response:
     return value(api.settings, data, head + JSON)
 
 
-def _render_entries(api: API, call: Call, result: Answer) -> Response:
+def _render_entries(api: API, call: Call, result: ReadResponse) -> Response:
     rows = result.value
     if not rows:
         return empty(api.settings, 404, meta_head(result))
     return cached_json_response(api, call, rows, lambda: rows, meta_head(result))
 
 
-def _render_keys(api: API, call: Call, result: Answer) -> Response:
+def _render_keys(api: API, call: Call, result: ReadResponse) -> Response:
     keys = result.value
     if not keys and call.prepared.record.prefix:
         return empty(api.settings, 404, meta_head(result))

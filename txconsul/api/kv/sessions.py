@@ -28,7 +28,7 @@ from txconsul.api.route_definition import (
     text,
 )
 from txconsul.codec import json
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -143,7 +143,7 @@ def _list(api: API, target: Target, rest: bytes) -> SessionSpecificRequest:
     return SessionSpecificRequest(options=options_of(api, target), datacenter=datacenter(api, target))
 
 
-def _render_renewed(api: API, call: Call, result: Answer) -> Response:
+def _render_renewed(api: API, call: Call, result: ReadResponse) -> Response:
     if not result.value:
         raise NotFound(f"Session id '{text(call.path_suffix)}' not found")
     return json_value(api.settings, result.value, call.pretty)

@@ -32,7 +32,7 @@ from txconsul.api.route_definition import (
     render_value,
     text,
 )
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.mesh.ca import StateReadOnly
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
@@ -62,7 +62,7 @@ def _wants_pem(target: Target) -> bool:
         raise BadRequest("The 'pem' query parameter must be a boolean value") from None
 
 
-def _render_roots(api: API, call: Call, result: Answer) -> Response:
+def _render_roots(api: API, call: Call, result: ReadResponse) -> Response:
     if not _wants_pem(call.target):
         return render_value(api, call, result)
     roots: IndexedCARoots = result.value
@@ -87,7 +87,7 @@ def _with_token(api: API, call: Call, request: Request) -> LeafRequest:
     return msgspec.structs.replace(leaf_request, token=token) if token else leaf_request
 
 
-def _render_leaf(api: API, call: Call, result: Answer) -> Response:
+def _render_leaf(api: API, call: Call, result: ReadResponse) -> Response:
     assert result.cached is not None
     head = b"X-Consul-Index: %d\r\n" % result.index
     return json_value(api.settings, result.value, call.pretty, head + cache_head(result.cached))

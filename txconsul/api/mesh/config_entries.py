@@ -31,7 +31,7 @@ from txconsul.api.route_definition import (
 from txconsul.codec import json
 from txconsul.codec.config_entry import entry_steps
 from txconsul.door.long_reads import Steps, make
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -139,7 +139,7 @@ def _read(api: API, call: Call, request: Request) -> Response | Deferred[Respons
     return done(api, api.door.call("ConfigEntry.Get", call.prepared, call.context), call, _render_entry)
 
 
-def _render_entry(api: API, call: Call, result: Answer) -> Response:
+def _render_entry(api: API, call: Call, result: ReadResponse) -> Response:
     if result.value is not None:
         return render_value(api, call, result)
     query: ConfigEntryQuery = call.prepared

@@ -16,7 +16,7 @@ from txconsul.api.request_target import Target
 from txconsul.api.responses import consistency_head, failure, meta_head, view_response
 from txconsul.api.route_definition import Action, Call, Route, datacenter, done, named, options_of, reads
 from txconsul.codec import json
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -66,7 +66,7 @@ def _with_overrides(request: DiscoveryChainRequest, body: bytes) -> DiscoveryCha
     return replace(request, **{name: getattr(given, name) for name in given.__struct_fields__})
 
 
-def _render(api: API, call: Call, result: Answer) -> Response:
+def _render(api: API, call: Call, result: ReadResponse) -> Response:
     head = meta_head(result) + consistency_head(call.prepared.options, result)
     return view_response(api, call, result, _show, head)
 

@@ -11,7 +11,7 @@ from txconsul.api.request_target import Target
 from txconsul.api.responses import empty, gzip_meta_head, json_value, meta_head
 from txconsul.api.route_definition import IGNORED, Call, Route, datacenter, named, of_datacenter, options_of, reads
 from txconsul.codec.json import to_json
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.http.response import Response
 from txconsul.language.duration import SECOND
 from txconsul.records.mesh.federation import FederationState, FederationStateOf
@@ -22,7 +22,7 @@ def _of_one(api: API, target: Target, rest: bytes) -> FederationStateOf:
     return FederationStateOf(options=options_of(api, target), datacenter=datacenter(api, target), name=name)
 
 
-def _render_one(api: API, call: Call, result: Answer) -> Response:
+def _render_one(api: API, call: Call, result: ReadResponse) -> Response:
     """Render a federation state, with the query metadata in the body as well as in the headers."""
     if result.value is None:
         return empty(api.settings, 404, gzip_meta_head(call, result))

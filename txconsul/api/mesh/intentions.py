@@ -33,7 +33,7 @@ from txconsul.api.route_definition import (
     text,
 )
 from txconsul.codec.json_pieces import each
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -163,16 +163,16 @@ def _for_json(intention: Intention) -> Intention:
     return replace(intention, **times) if times else intention
 
 
-def render_intentions(api: API, call: Call, result: Answer) -> Response:
+def render_intentions(api: API, call: Call, result: ReadResponse) -> Response:
     """A list of them, with its headers."""
     return json_value(api.settings, each(_for_json, result.value), call.pretty, meta_head(result))
 
 
-def _render_one(api: API, call: Call, result: Answer) -> Response:
+def _render_one(api: API, call: Call, result: ReadResponse) -> Response:
     return json_value(api.settings, _for_json(result.value[0]), call.pretty)
 
 
-def _render_matches(api: API, call: Call, result: Answer) -> Response:
+def _render_matches(api: API, call: Call, result: ReadResponse) -> Response:
     names = call.target.query["name"]
     matches = {
         name: [_for_json(intention) for intention in some] or None
@@ -254,7 +254,7 @@ def _authorize(api: API, call: Call, request: Request) -> Response | Deferred[Re
     return done(api, api.door.call("Agent.ConnectAuthorize", authorize_request, call.context), call, _render_verdict)
 
 
-def _render_verdict(api: API, call: Call, result: Answer) -> Response:
+def _render_verdict(api: API, call: Call, result: ReadResponse) -> Response:
     head = b"" if result.cached is None else cache_head(result.cached)
     return json_value(api.settings, result.value, call.pretty, head)
 

@@ -28,7 +28,7 @@ from txconsul.api.route_definition import (
     reads,
     render_nothing,
 )
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -130,7 +130,7 @@ def _usage(api: API, call: Call, request: Request) -> OperatorUsageRequest:
     return msgspec.structs.replace(prepared, token=call.context.token)
 
 
-def _render_usage(api: API, call: Call, result: Answer) -> Response:
+def _render_usage(api: API, call: Call, result: ReadResponse) -> Response:
     options = call.prepared.options
     body = {
         "Usage": result.value,

@@ -12,7 +12,7 @@ from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
 from txconsul.api.responses import json_value
 from txconsul.api.route_definition import IGNORED, Action, Call, Route, asks, read_body, render_nothing
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.errors import BadRequest, InvalidRequest, several
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -88,13 +88,13 @@ def _check(responses: Sequence[KeyringResponse]) -> None:
         raise InvalidRequest(several(problems))
 
 
-def _render_keys(api: API, call: Call, result: Answer) -> Response:
+def _render_keys(api: API, call: Call, result: ReadResponse) -> Response:
     responses = result.value.responses or ()
     _check(responses)
     return json_value(api.settings, responses, call.pretty)
 
 
-def _render_done(api: API, call: Call, result: Answer) -> Response:
+def _render_done(api: API, call: Call, result: ReadResponse) -> Response:
     _check(result.value.responses or ())
     return render_nothing(api, call, result)
 

@@ -14,7 +14,7 @@ from twisted.internet.defer import Deferred
 from txconsul.api.request_dispatch import API
 from txconsul.api.responses import meta_head
 from txconsul.api.route_definition import IGNORED, Action, Call, Route, datacenter, done
-from txconsul.door.method_registry import Answer
+from txconsul.door.method_registry import ReadResponse
 from txconsul.door.server_context import Saved
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -28,7 +28,7 @@ def _save(api: API, call: Call, request: Request) -> Response | Deferred[Respons
 
 def _render_saved(api: API, call: Call, saved: Saved) -> Response:
     head = (
-        meta_head(Answer(saved.index, None, saved.last_contact, saved.known_leader))
+        meta_head(ReadResponse(saved.index, None, saved.last_contact, saved.known_leader))
         + b"Content-Type: application/x-gzip\r\n"
     )
     return Response(200, api.settings.common_head + head, saved.pieces)

@@ -12,7 +12,7 @@ from txconsul.acl.token_policies import policies_of, synthetic
 from txconsul.door.acl_context import at_tokens, enabled
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import Answer, Rows, Rule, server
+from txconsul.door.method_registry import ReadResponse, Rows, Rule, server
 from txconsul.door.server_context import ServerContext
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.errors import BadRequest, PermissionDenied
@@ -49,7 +49,7 @@ def _bearer(store: Store, secret: str) -> ACLToken:
     redirect=at_tokens,
     reply=Rows("Policies", ACLPolicy, True),
 )
-def resolve_policies(server: ServerContext, request: ACLPolicyBatchGetRequest, authorizer: Authorizer) -> Answer:
+def resolve_policies(server: ServerContext, request: ACLPolicyBatchGetRequest, authorizer: Authorizer) -> ReadResponse:
     """
     The requested ones of a token's policies, so that another agent can check requests itself. That agent leaves out
     policies of other datacenters, since its own need not be this one.
@@ -68,7 +68,7 @@ def resolve_policies(server: ServerContext, request: ACLPolicyBatchGetRequest, a
 
 
 @server("ACL.RoleResolve", ACLRoleBatchGetRequest, Rule.READ, redirect=at_tokens, reply=Rows("Roles", ACLRole, True))
-def resolve_roles(server: ServerContext, request: ACLRoleBatchGetRequest, authorizer: Authorizer) -> Answer:
+def resolve_roles(server: ServerContext, request: ACLRoleBatchGetRequest, authorizer: Authorizer) -> ReadResponse:
     """The requested ones of a token's roles."""
     roles = _bearer(server.store, request.token).roles or ()
     roles_by_id = {link.id: server.store.acl_policies.role(link.id)[1] for link in roles}

@@ -18,7 +18,7 @@ from txconsul.door import long_reads
 from txconsul.door.acl_context import ACLDisabled, at_tokens, enabled
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.leader_context import LeaderContext
-from txconsul.door.method_registry import Answer, Rows, Rule, read, server, write
+from txconsul.door.method_registry import ReadResponse, Rows, Rule, read, server, write
 from txconsul.door.server_context import ServerContext
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.objects import stub_of
@@ -131,7 +131,7 @@ def _redact_secret(token: ACLToken, authorizer: Authorizer) -> ACLToken:
 
 
 @server("ACL.TokenRead", ACLTokenGetRequest, Rule.READ, redirect=at_tokens, reply=ACLTokenResponse)
-def token(server: ServerContext, request: ACLTokenGetRequest, authorizer: Authorizer) -> Answer:
+def token(server: ServerContext, request: ACLTokenGetRequest, authorizer: Authorizer) -> ReadResponse:
     """One token: by its accessor ID for those who may read tokens, by its secret for anyone who has that."""
     if request.token_id_type == BY_ACCESSOR:
         authorizer.require("read", "acl")

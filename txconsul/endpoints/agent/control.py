@@ -17,7 +17,7 @@ from txconsul.door import long_reads
 from txconsul.door.agent_context import Pools, needed
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import LocalAnswer, Rule, server
+from txconsul.door.method_registry import AgentResponse, Rule, server
 from txconsul.errors import ACLDisabled, InvalidRequest
 from txconsul.metrics.metrics import Exposed
 from txconsul.records.agent import TokenRequest
@@ -85,13 +85,13 @@ def members(server: DoorContext, request: MembersRequest, authorizer: Authorizer
     """The members of a gossip pool, as this agent knows them."""
     pool_members = server.introspection.members(request.wan)
     if pool_members is None:
-        return LocalAnswer(None)
+        return AgentResponse(None)
     return server.slices.result(_selected_members(pool_members, request, authorizer.for_answer()))
 
 
 def _selected_members(
     known: Iterable[dict[str, Any]], request: MembersRequest, authorizer: Authorizer
-) -> long_reads.Steps[LocalAnswer]:
+) -> long_reads.Steps[AgentResponse]:
     members = yield from long_reads.gather(known)
     members = yield from long_reads.permitted(
         authorizer, members, lambda authorizer, member: authorizer.may("read", "node", member["Name"])
@@ -101,7 +101,7 @@ def _selected_members(
         records = yield from long_reads.make(_member, members)
         names = {member.name for member in (yield from long_reads.choose(chosen, records))}
         members = [member for member in members if member["Name"] in names]
-    return LocalAnswer(members, authorizer.hidden)
+    return AgentResponse(members, authorizer.hidden)
 
 
 def _member(shown: dict[str, Any]) -> Member:

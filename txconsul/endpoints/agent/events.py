@@ -22,7 +22,7 @@ from txconsul.door.agent_context import EventBuffer, needed
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.blocking_query import AgentQuery, bounded_seconds
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import Answer, Rule, server
+from txconsul.door.method_registry import ReadResponse, Rule, server
 from txconsul.errors import (
     InvalidRequest,
     NoKnownServers,
@@ -120,7 +120,7 @@ def _plain(error: PermissionDenied) -> PermissionDenied:
 
 
 @server("Internal.EventFire", EventFireRequest, Rule.READ, changes=True, reply=EventFireResponse)
-def event_fire(server: DoorContext, request: EventFireRequest, authorizer: Authorizer) -> Answer:
+def event_fire(server: DoorContext, request: EventFireRequest, authorizer: Authorizer) -> ReadResponse:
     """Send an event to all agents of the datacenter."""
     authorizer.require("write", "event", request.name)
     _spread(server, request)
@@ -150,13 +150,13 @@ def event_index(id: str) -> int:
     return (whole >> 64) ^ (whole & (1 << 64) - 1)
 
 
-def _readable_events(server: DoorContext, request: EventListRequest, authorizer: Authorizer) -> Answer:
+def _readable_events(server: DoorContext, request: EventListRequest, authorizer: Authorizer) -> ReadResponse:
     """The events that the token may read; without any, the index is 1."""
     authorizer = authorizer.for_answer()
     events = authorizer.permitted(
         _events(server).recent(request.name), lambda authorizer, event: authorizer.may("read", "event", event.name)
     )
-    return Answer(event_index(events[-1].id) if events else 1, events, hidden=authorizer.hidden)
+    return ReadResponse(event_index(events[-1].id) if events else 1, events, hidden=authorizer.hidden)
 
 
 @server("Event.List", EventListRequest, Rule.AGENT)
@@ -164,7 +164,7 @@ def list_(server: DoorContext, request: EventListRequest, authorizer: Authorizer
     """
     The events that the agent keeps, the oldest first.
 
-    @return: an L{Answer} of a list; or a Deferred of one, if its index would be that of the request.
+    @return: a L{ReadResponse} of a list; or a Deferred of one, if its index would be that of the request.
     """
     answer, seen = _readable_events(server, request, authorizer), request.options.min_query_index
     if not seen or answer.index != seen or server.closing:

@@ -16,7 +16,7 @@ from txconsul.door.agent_context import LocalServices, Stored, needed
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.blocking_query import AgentQuery, bounded_seconds
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import LocalAnswer, Rule, server
+from txconsul.door.method_registry import AgentResponse, Rule, server
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.agent.service_content_hash import content_hash
 from txconsul.errors import NotFound
@@ -94,7 +94,7 @@ def _all_shown(kind: type[R], records: tuple[Record, ...] | None) -> tuple[R, ..
 
 
 @server("Agent.Services", LocalRequest, Rule.AGENT)
-def services(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> LocalAnswer:
+def services(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> AgentResponse:
     """All services of the agent, by ID."""
     authorizer = authorizer.for_answer()
     seen = authorizer.permitted(
@@ -104,16 +104,16 @@ def services(server: DoorContext, request: LocalRequest, authorizer: Authorizer)
     by_id = {id: shown_service(service, server.status.datacenter) for id, service in seen}
     expression = request.options.filter
     by_id = filter_for(expression, AgentService).select_values(by_id) if expression else by_id
-    return LocalAnswer(by_id, authorizer.hidden)
+    return AgentResponse(by_id, authorizer.hidden)
 
 
 @server("Agent.Checks", LocalRequest, Rule.AGENT)
-def checks(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> LocalAnswer:
+def checks(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> AgentResponse:
     """All checks of the agent, by ID."""
     authorizer = authorizer.for_answer()
     by_id = dict(authorizer.permitted([*_local(server).checks().items()], _may_see_check))
     expression = request.options.filter
-    return LocalAnswer(select_seen(expression, HealthCheck, by_id) if expression else by_id, authorizer.hidden)
+    return AgentResponse(select_seen(expression, HealthCheck, by_id) if expression else by_id, authorizer.hidden)
 
 
 def _may_see_check(authorizer: Authorizer, pair: tuple[str, HealthCheck]) -> bool:

@@ -21,7 +21,7 @@ from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.cached_reads import Found
 from txconsul.door.door_context import DoorContext
 from txconsul.door.long_reads import Steps
-from txconsul.door.method_registry import METHODS, Answer, Read, Rule, server
+from txconsul.door.method_registry import METHODS, Read, ReadResponse, Rule, server
 from txconsul.door.rtt_sort import distance_of, instance_node
 from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import filters as acl_filters
@@ -52,7 +52,7 @@ _log = Logger("txconsul.prepared_query")
 Instances = list[CheckServiceNode]
 
 #: Before the first datacenter has answered.
-_UNASKED = Answer(0, PreparedQueryExecuteResponse(), 0.0, False)
+_UNASKED = ReadResponse(0, PreparedQueryExecuteResponse(), 0.0, False)
 
 
 @server(
@@ -62,7 +62,7 @@ _UNASKED = Answer(0, PreparedQueryExecuteResponse(), 0.0, False)
     timer="prepared-query.explain",
     reply=PreparedQueryExplainResponse,
 )
-def explain(server: ServerContext, request: PreparedQueryExecuteRequest, authorizer: Authorizer) -> Answer:
+def explain(server: ServerContext, request: PreparedQueryExecuteRequest, authorizer: Authorizer) -> ReadResponse:
     """A L{PreparedQueryExplainResponse}: the query for an ID or a name, with its template rendered."""
     return server.answer(1, PreparedQueryExplainResponse(query=visible(_resolve(server, request), authorizer)))
 
@@ -78,7 +78,7 @@ def explain(server: ServerContext, request: PreparedQueryExecuteRequest, authori
 )
 def execute(
     server: ServerContext, request: PreparedQueryExecuteRequest, authorizer: Authorizer
-) -> Answer | Deferred[Answer]:
+) -> ReadResponse | Deferred[ReadResponse]:
     """A L{PreparedQueryExecuteResponse}: the result of the query for an ID or a name."""
     query = _resolve(server, request)
     if query.service.failover.skip_local_datacenter:
@@ -90,12 +90,12 @@ def execute(
 
 
 def _fail_over(
-    response: Answer,
+    response: ReadResponse,
     server: ServerContext,
     request: PreparedQueryExecuteRequest,
     query: PreparedQuery,
     authorizer: Authorizer,
-) -> Answer | Deferred[Answer]:
+) -> ReadResponse | Deferred[ReadResponse]:
     """The local result or, if that is empty, a Deferred of that of the failover targets."""
     if response.value.nodes:
         return response
@@ -114,7 +114,7 @@ def _fail_over(
 )
 def execute_remote(
     server: ServerContext, request: PreparedQueryExecuteRemoteRequest, authorizer: Authorizer
-) -> Answer | Deferred[Answer]:
+) -> ReadResponse | Deferred[ReadResponse]:
     """The result of another datacenter's query here, without failover or sorting."""
     return _run(server, request.query, request.connect, request.limit, NOWHERE, authorizer)
 
@@ -141,7 +141,7 @@ def _resolve(server: ServerContext, request: PreparedQueryExecuteRequest) -> Pre
     return query
 
 
-def _response(server: ServerContext, query: PreparedQuery, found: Instances, hidden: bool) -> Answer:
+def _response(server: ServerContext, query: PreparedQuery, found: Instances, hidden: bool) -> ReadResponse:
     peer = query.service.peer
     response = PreparedQueryExecuteResponse(
         service=query.service.service,
@@ -158,7 +158,7 @@ def _response(server: ServerContext, query: PreparedQuery, found: Instances, hid
 
 def _execute_here(
     server: ServerContext, request: PreparedQueryExecuteRequest, query: PreparedQuery, authorizer: Authorizer
-) -> Answer | Deferred[Answer]:
+) -> ReadResponse | Deferred[ReadResponse]:
     near = request.source.node or query.service.near
     source = _source(server, request, near) if near else NOWHERE
     return _run(server, query, request.connect, request.limit, source, authorizer)
@@ -166,7 +166,7 @@ def _execute_here(
 
 def _run(
     server: ServerContext, query: PreparedQuery, connect: bool, limit: int, source: QuerySource, authorizer: Authorizer
-) -> Answer | Deferred[Answer]:
+) -> ReadResponse | Deferred[ReadResponse]:
     """
     The result of a query in this datacenter; a Deferred if it takes more than one slice.
 
@@ -182,7 +182,7 @@ def _run(
         connect=service.connect or connect,
     )
 
-    def steps(health: Found) -> Steps[Answer]:
+    def steps(health: Found) -> Steps[ReadResponse]:
         _, instances, _, hidden = health
         if request.connect:  # the permission for the service itself is checked, not only that for its proxies
             recording = authorizer.for_answer()
@@ -265,8 +265,8 @@ async def _execute_elsewhere(
     query: PreparedQuery,
     authorizer: Authorizer,
     targets: list[QueryFailoverTarget],
-    response: Answer,
-) -> Answer:
+    response: ReadResponse,
+) -> ReadResponse:
     """The result of the first target that finds something; C{answer} is the result so far."""
     failovers = 0
     for target in targets:
@@ -294,7 +294,7 @@ async def _execute_elsewhere(
 
 async def _ask(
     server: ServerContext, request: PreparedQueryExecuteRequest, query: PreparedQuery, datacenter: str, token: str
-) -> Answer:
+) -> ReadResponse:
     """The limit is forwarded, so that no more instances are sent than are wanted."""
     remote = PreparedQueryExecuteRemoteRequest(
         datacenter=datacenter, query=query, limit=request.limit, connect=request.connect, options=request.options
@@ -303,5 +303,5 @@ async def _ask(
     response: Any = server.ask("PreparedQuery.ExecuteRemote", remote, context)
     if isinstance(response, Deferred):
         response = await response
-    assert isinstance(response, Answer)
+    assert isinstance(response, ReadResponse)
     return response

@@ -11,7 +11,7 @@ import msgspec
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.leader_context import LeaderContext
-from txconsul.door.method_registry import Answer, NoCommit, Rows, Rule, read, server, write
+from txconsul.door.method_registry import NoCommit, ReadResponse, Rows, Rule, read, server, write
 from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.acl.write_permissions import WritePermissions
@@ -116,7 +116,7 @@ def _check_ttl(text: str, shortest: int) -> None:
 
 
 @server("Session.Renew", SessionSpecificRequest, Rule.WRITE, timer="session.renew", reply=Rows("Sessions", Session))
-def renew(server: ServerContext, request: SessionSpecificRequest, authorizer: Authorizer) -> Answer:
+def renew(server: ServerContext, request: SessionSpecificRequest, authorizer: Authorizer) -> ReadResponse:
     """Restart the TTL of a session. Returns the session, in a list, or an empty list."""
     index, session = server.store.sessions.get(request.session_id or request.session)
     if session is None:

@@ -15,7 +15,7 @@ from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID, trust_domain
 from txconsul.door.agent_context import needed
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import Answer, Rule, read, server
+from txconsul.door.method_registry import ReadResponse, Rule, read, server
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import BadRequest, InvalidRequest, NotYetWritten, Unavailable
 from txconsul.language.duration import SECOND
@@ -138,7 +138,7 @@ def sign_intermediate(server: ServerContext, request: CASignRequest, authorizer:
 
 
 @server("ConnectCA.Leaf", LeafRequest, Rule.AGENT)
-def leaf(server: DoorContext, request: LeafRequest, authorizer: Authorizer) -> Answer | Deferred[Answer]:
+def leaf(server: DoorContext, request: LeafRequest, authorizer: Authorizer) -> ReadResponse | Deferred[ReadResponse]:
     """
     A service's certificate, with its key. The agent may have it already, and the token may have lost its permission
     since; so the permission is checked here, too.

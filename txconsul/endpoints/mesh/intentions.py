@@ -21,7 +21,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.leader_context import LeaderContext
 from txconsul.door.long_reads import Steps
-from txconsul.door.method_registry import Answer, NoCommit, Rule, read, server, write
+from txconsul.door.method_registry import NoCommit, ReadResponse, Rule, read, server, write
 from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.errors import BadRequest, InvalidRequest, NotFound, PermissionDenied, several
@@ -328,7 +328,7 @@ def check(server: ServerContext, request: IntentionQueryRequest, authorizer: Aut
 
 
 @server("Agent.ConnectAuthorize", ConnectAuthorizeRequest, Rule.AGENT)
-def authorize(server: DoorContext, request: ConnectAuthorizeRequest, authorizer: Authorizer) -> Deferred[Answer]:
+def authorize(server: DoorContext, request: ConnectAuthorizeRequest, authorizer: Authorizer) -> Deferred[ReadResponse]:
     """
     Whether the owner of a certificate may connect to a service of this agent. This uses the agent's cached intentions,
     so that the response comes fast, and also while no server can be reached.
@@ -350,11 +350,13 @@ def authorize(server: DoorContext, request: ConnectAuthorizeRequest, authorizer:
         options=QueryOptions(use_cache=True),
     )
     ask = server.ask if server.agent.cache is None else server.agent.cache.call
-    matching: Deferred[Answer] = maybeDeferred(ask, "Intention.Match", wanted, Context(token=request.token))
+    matching: Deferred[ReadResponse] = maybeDeferred(ask, "Intention.Match", wanted, Context(token=request.token))
     return matching.addCallback(_decide_connection, id, server, authorizer)
 
 
-def _decide_connection(response: Answer, source: ServiceID, server: DoorContext, authorizer: Authorizer) -> Answer:
+def _decide_connection(
+    response: ReadResponse, source: ServiceID, server: DoorContext, authorizer: Authorizer
+) -> ReadResponse:
     # intentions are for the default namespace: a service with this name in another one does not match
     matches = response.value[0] if source.namespace == DEFAULT else ()
     match = next(

@@ -17,7 +17,7 @@ from txconsul.door.agent_context import needed
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.leader_context import LeaderContext
-from txconsul.door.method_registry import Answer, Rule, read, server, write
+from txconsul.door.method_registry import ReadResponse, Rule, read, server, write
 from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.operator.diagnosis_rules import diagnose
 from txconsul.errors import InvalidRequest, NotYetWritten, RequestRefused
@@ -165,7 +165,7 @@ def usage_here(store: Store, request: OperatorUsageRequest, authorizer: Authoriz
 
 
 @server("Operator.Usage", OperatorUsageRequest)
-async def usage(server: ServerContext, request: OperatorUsageRequest, authorizer: Authorizer) -> Answer:
+async def usage(server: ServerContext, request: OperatorUsageRequest, authorizer: Authorizer) -> ReadResponse:
     """
     What is registered, by datacenter: in this one, or with C{?global} in all that answer. Any server returns its own
     count, even without a leader.
@@ -181,7 +181,9 @@ async def usage(server: ServerContext, request: OperatorUsageRequest, authorizer
     options = request.options
     if not options.require_consistent:
         options = replace(options, allow_stale=True)
-    here: Answer = await maybeDeferred(server.ask, "Operator.UsageHere", replace(request, options=options), context)
+    here: ReadResponse = await maybeDeferred(
+        server.ask, "Operator.UsageHere", replace(request, options=options), context
+    )
     by_datacenter[server.status.datacenter] = here.value
     return replace(here, value=by_datacenter, view=None)
 

@@ -17,7 +17,7 @@ from twisted.python.failure import Failure
 
 from txconsul.door.agent_context import Pool, Pools, needed
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import Answer, server
+from txconsul.door.method_registry import ReadResponse, server
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import InvalidRequest, RequestRefused
 from txconsul.language.go.base64 import BadBase64, decode_base64
@@ -28,11 +28,11 @@ _CHANGES = ("install", "use", "remove")
 
 
 @server("Internal.KeyringOperation", KeyringRequest, reply=KeyringResponses)
-def keyring_operation(server: ServerContext, request: KeyringRequest, authorizer: Authorizer) -> Deferred[Answer]:
+def keyring_operation(server: ServerContext, request: KeyringRequest, authorizer: Authorizer) -> Deferred[ReadResponse]:
     """
     Change or list keys.
 
-    @return: a Deferred of an L{Answer} of L{KeyringResponses}. Errors of a pool stand in that; it fails if another
+    @return: a Deferred of a L{ReadResponse} of L{KeyringResponses}. Errors of a pool stand in that; it fails if another
         datacenter cannot be reached.
     """
     if request.local_only and request.operation != "list":
@@ -49,13 +49,13 @@ def keyring_operation(server: ServerContext, request: KeyringRequest, authorizer
     return Deferred.fromCoroutine(_together([*_query_pools(server, pools, request)]))
 
 
-async def _together(asked: list[Deferred[list[KeyringResponse]]]) -> Answer:
+async def _together(asked: list[Deferred[list[KeyringResponse]]]) -> ReadResponse:
     try:
         answers = await gatherResults(asked, consumeErrors=True)
     except FirstError as error:
         error.subFailure.raiseException()
     responses = KeyringResponses(responses=tuple([response for answer in answers for response in answer]))
-    return Answer(0, responses, 0.0, False)  # it is not from the state, so there is no index
+    return ReadResponse(0, responses, 0.0, False)  # it is not from the state, so there is no index
 
 
 def _query_pools(
