@@ -115,21 +115,21 @@ class AccessTests(BrowserTestCase):
         self.click("Log out")
         self.log_in(token["SecretID"])
         self.open("dc1/kv/config/a/edit")
-        self.sees('Your token lacks the right key:write for "config/a".')
+        self.sees('Your token lacks the permission key:write for "config/a".')
         self.assertFalse(self.named("Delete").is_enabled())
 
     def test_missingRights(self) -> None:
-        """Who may only read sees which right sessions and peers need."""
+        """Who may only read sees which permission sessions and peers need."""
         rules = 'operator = "read" node_prefix "" { policy = "read" } session_prefix "" { policy = "read" }'
         self.api("PUT", "/v1/acl/policy", {"Name": "reader", "Rules": rules})
         secret = self.api("PUT", "/v1/acl/token", {"Policies": [{"Name": "reader"}]})["SecretID"]
         self.api("PUT", "/v1/session/create", {"Node": "one", "Name": "deploy"})
         self.open("dc1/nodes/one/lock-sessions")
         self.log_in(secret)
-        self.sees("deploy", 'Your token lacks the right session:write for "one".')
+        self.sees("deploy", 'Your token lacks the permission session:write for "one".')
         self.assertFalse(self.named("End").is_enabled())
         self.open("dc1/peers")
-        self.sees("Your token lacks the right peering:write.")
+        self.sees("Your token lacks the permission peering:write.")
         self.assertFalse(self.named("Make a token").is_enabled())
 
     def test_intentions(self) -> None:

@@ -3,7 +3,7 @@ import { storedToken } from "./token.js";
 
 export class APIError extends Error {
   constructor(status, message) {
-    super(message || `The agent answered with status ${status}.`);
+    super(message || `The agent responded with status ${status}.`);
     this.status = status;
   }
 }
@@ -14,10 +14,10 @@ export function url(parts, ...values) {
 }
 
 // Decode JSON. The flags of a key have 64 bits, more than a number of JavaScript, so they become text.
-export const parsed = (text) => JSON.parse(text.replace(/"Flags":\s*(\d+)/g, '"Flags":"$1"'));
+export const parseBody = (text) => JSON.parse(text.replace(/"Flags":\s*(\d+)/g, '"Flags":"$1"'));
 
 // The bytes of a key's value.
-export const bytesOf = (value) => Uint8Array.from(atob(value || ""), (one) => one.charCodeAt(0));
+export const bytesOf = (value) => Uint8Array.from(atob(value || ""), (character) => character.charCodeAt(0));
 
 // Keep the slashes of a key readable. A path with empty or dot segments would be redirected, so it is encoded whole.
 export function keyPath(key) {
@@ -37,13 +37,13 @@ export async function send(path, { method = "GET", body, signal, secret } = {}) 
 }
 
 export async function read(path, options) {
-  return parsed(await (await send(path, options)).text());
+  return parseBody(await (await send(path, options)).text());
 }
 
-// Write and return the answer: JSON, or null where there is none.
+// Write and return the result: JSON, or null where there is none.
 export async function write(method, path, value) {
   const body = value === undefined || typeof value === "string" ? value : JSON.stringify(value);
   const response = await send(path, { method, body });
   const text = await response.text();
-  return text ? parsed(text) : null;
+  return text ? parseBody(text) : null;
 }

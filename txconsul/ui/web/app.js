@@ -80,8 +80,8 @@ function Sidebar({ dc, at }) {
   const [open, setOpen] = useState(false);
   useEffect(() => setOpen(false), [location.pathname]);
   const sections = [...new Set(MENU.map(([section]) => section))];
-  const links = (wanted) =>
-    MENU.filter(([section]) => section === wanted).map(([, path, text]) => {
+  const links = (title) =>
+    MENU.filter(([section]) => section === title).map(([, path, text]) => {
       const to = path === "kv" ? keyAddress(dc, "") : address(dc, ...path.split("/"));
       return html`<a href=${to} aria-current=${at === path ? "page" : null}><${Icon} name=${path} />${text}</a>`;
     });
@@ -90,7 +90,7 @@ function Sidebar({ dc, at }) {
       <button class="menu" aria-expanded=${open} onClick=${() => setOpen(!open)}><${Icon} name="menu" />Menu</button>
         </div>
     <div class="sheet"><${Datacenters} dc=${dc} at=${MENU.some(([, path]) => path === at) ? at : "services"} />
-      <nav aria-label="Pages">${sections.map((one) => html`${one && html`<small>${one}</small>`}${links(one)}`)}</nav>
+      <nav aria-label="Pages">${sections.map((section) => html`${section && html`<small>${section}</small>`}${links(section)}`)}</nav>
       <${Account} /><a class="settings" href=${address("settings")} aria-current=${at === "settings" ? "page" : null}>
         <${Icon} name="settings" />Settings</a></div></aside>`;
 }

@@ -5,11 +5,12 @@ let showQuestion = () => {};
 let showNote = () => {};
 
 // Ask before something is done that cannot be undone. Resolves to true if the user agrees.
-export const confirmed = (title, text, action) =>
+export const askToConfirm = (title, text, action) =>
   new Promise((answer) => showQuestion({ title, text, action, answer }));
 
 // Ask for a text. Resolves to null if the user cancels.
-export const asked = (title, value, action) => new Promise((answer) => showQuestion({ title, value, action, answer }));
+export const askForText = (title, value, action) =>
+  new Promise((answer) => showQuestion({ title, value, action, answer }));
 
 export const notify = (text, kind = "passing") => showNote({ text, kind });
 

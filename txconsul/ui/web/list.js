@@ -38,7 +38,7 @@ export function List({ items, row }) {
     if (!more) return undefined;
     const watcher = new IntersectionObserver(
       (seen) => {
-        if (seen.some((one) => one.isIntersecting)) setCount((before) => before + STEP);
+        if (seen.some((entry) => entry.isIntersecting)) setCount((before) => before + STEP);
       },
       { rootMargin: "600px" },
     );

@@ -1,30 +1,30 @@
 // Data that follow their changes: by blocking queries or, where the API has no index, by asking again.
 import { useEffect, useState } from "./vendor/preact-htm.js";
-import { parsed, send } from "./api.js";
+import { parseBody, send } from "./api.js";
 import { followsChanges } from "./settings.js";
 import { storedToken } from "./token.js";
 
 const RETRY_MS = 2000; // after a lost connection
 const POLL_MS = 10000; // where there is no index, or after a refusal
 const ERROR_MS_MAX = 30000; // the pause doubles with each error, up to this
-const CALM_MS = 250; // between two changes, so that quick ones do not keep the page busy
+const THROTTLE_MS = 250; // between two changes, so that quick ones do not keep the page busy
 const TOO_MANY_REQUESTS = 429;
-const REMEMBERED = 12;
+const CACHED_MAX = 12;
 
-let remembered = new Map(); // the last answers, shown at once when the user comes back to a page
+let cache = new Map(); // the last results, shown at once when the user comes back to a page
 const listeners = new Set();
 const pauses = new Set(); // functions that end them
 let problem = null;
 
-function remember(answers, path, answer) {
-  answers.delete(path);
-  answers.set(path, answer);
-  if (answers.size > REMEMBERED) answers.delete(answers.keys().next().value);
+function remember(results, path, result) {
+  results.delete(path);
+  results.set(path, result);
+  if (results.size > CACHED_MAX) results.delete(results.keys().next().value);
 }
 
-// After a login or logout. An answer that is still under way belongs to the old token, and to the old map.
-export function forgetAnswers() {
-  remembered = new Map();
+// After a login or logout. A result that is still under way belongs to the old token, and to the old map.
+export function clearCache() {
+  cache = new Map();
 }
 
 function report(next) {
@@ -86,7 +86,7 @@ async function ask(path, signal) {
   document.addEventListener("visibilitychange", end);
   try {
     const response = await send(path, { signal: request.signal });
-    return { response, body: parsed(await response.text()) };
+    return { response, body: parseBody(await response.text()) };
   } finally {
     signal.removeEventListener("abort", end);
     document.removeEventListener("visibilitychange", end);
@@ -94,9 +94,9 @@ async function ask(path, signal) {
 }
 
 async function follow(path, polls, signal, show) {
-  const answers = remembered;
+  const results = cache;
   let index = 0;
-  let answered = answers.has(path);
+  let hasResult = results.has(path);
   let errors = 0;
   while (!signal.aborted) {
     await untilVisible(signal);
@@ -112,14 +112,14 @@ async function follow(path, polls, signal, show) {
         // Consul does not tell anonymous requests that something was left out.
         const anonymous = !storedToken() && response.headers.get("X-Consul-Default-Acl-Policy") === "deny";
         const filtered = anonymous || response.headers.get("X-Consul-Results-Filtered-By-ACLs") === "true";
-        const answer = { data: body, filtered };
-        remember(answers, path, answer);
-        answered = true;
-        show(answer);
+        const result = { data: body, filtered };
+        remember(results, path, result);
+        hasResult = true;
+        show(result);
       }
       if (!followsChanges()) return;
       index = next < index ? 0 : next; // an index that went back means a restored cluster
-      await pause(next ? CALM_MS : POLL_MS, signal);
+      await pause(next ? THROTTLE_MS : POLL_MS, signal);
     } catch (error) {
       if (signal.aborted) return;
       if (error.name === "AbortError") continue;
@@ -136,22 +136,22 @@ async function follow(path, polls, signal, show) {
         await pauseFrom(POLL_MS);
       } else {
         report(error.status ? error.message : "The agent cannot be reached.");
-        if (error.status && !answered) show({ error });
+        if (error.status && !hasResult) show({ error });
         await pauseFrom(RETRY_MS);
       }
     }
   }
 }
 
-// The answer at a path: {data}, {error}, or {} while it is loading. data is null where there is nothing.
-// polls: for an answer with parts that change without its index.
+// The result at a path: {data}, {error}, or {} while it is loading. data is null where there is nothing.
+// polls: for a result with parts that change without its index.
 export function useLive(path, { polls = false } = {}) {
-  const [answer, show] = useState(null);
+  const [result, show] = useState(null);
   useEffect(() => {
     if (!path) return undefined;
     const stop = new AbortController();
     follow(path, polls, stop.signal, (next) => show({ ...next, path }));
     return () => stop.abort();
   }, [path]);
-  return answer && answer.path === path ? answer : remembered.get(path) || {};
+  return result && result.path === path ? result : cache.get(path) || {};
 }

@@ -3,7 +3,7 @@ import { html, useEffect, useState } from "./vendor/preact-htm.js";
 import { APIError, read, write } from "./api.js";
 import { Modal, attempt } from "./dialog.js";
 import { forgetDrafts } from "./draft.js";
-import { forgetAnswers } from "./live.js";
+import { clearCache } from "./live.js";
 import { options } from "./options.js";
 import { TOKEN, forgetToken, storeToken, storedToken } from "./token.js";
 
@@ -15,7 +15,7 @@ let showLogin = () => {};
 export const openLogin = () => showLogin(true);
 
 function changed() {
-  forgetAnswers();
+  clearCache();
   for (const listener of listeners) listener({});
 }
 

@@ -7,14 +7,16 @@ const STATUSES = ["critical", "warning", "passing"];
 
 // The worst status of some checks. Without checks, a service counts as passing.
 export const worst = (checks) =>
-  STATUSES.find((status) => (checks || []).some((one) => one.Status === status)) || "passing";
+  STATUSES.find((status) => (checks || []).some((check) => check.Status === status)) || "passing";
 // The same for a service of a list, which has the numbers of its failing checks.
-export const statusOf = (one) => (one.ChecksCritical ? "critical" : one.ChecksWarning ? "warning" : "passing");
+export const statusOf = (service) =>
+  service.ChecksCritical ? "critical" : service.ChecksWarning ? "warning" : "passing";
 export const rank = (status) => STATUSES.indexOf(status);
-export const plural = (count, one, many = `${one}s`) => `${count.toLocaleString("en")} ${count === 1 ? one : many}`;
+export const plural = (count, singular, many = `${singular}s`) =>
+  `${count.toLocaleString("en")} ${count === 1 ? singular : many}`;
 
 // "http 8080, metrics 9102"; empty for a service with one port.
-export const ports = ({ Ports }) => (Ports || []).map((one) => `${one.Name} ${one.Port}`).join(", ");
+export const ports = ({ Ports }) => (Ports || []).map((port) => `${port.Name} ${port.Port}`).join(", ");
 
 // How many fail. all: how many there are, as a number or in words.
 export const attention = (failing, all) =>
@@ -46,11 +48,11 @@ export const Empty = ({ title, children }) => html`<div class="empty"><h2>${titl
 
 // What stands in the place of data that are not there yet, or may not be read. Otherwise the children: a function.
 export function Loaded({ of, what, children }) {
-  const answers = Array.isArray(of) ? of : [of];
-  const error = answers.find((one) => one.error)?.error;
+  const results = Array.isArray(of) ? of : [of];
+  const error = results.find((result) => result.error)?.error;
   if (error) return html`<${Refused} error=${error} what=${what} />`;
-  if (answers.some((one) => one.data === undefined)) return html`<${Loading} />`;
-  return children(...answers.map((one) => one.data));
+  if (results.some((result) => result.data === undefined)) return html`<${Loading} />`;
+  return children(...results.map((result) => result.data));
 }
 
 function Refused({ error, what }) {
@@ -68,7 +70,7 @@ function Refused({ error, what }) {
 const Denied = ({ title, text }) => html`<div class="empty"><h2>${title}</h2><p>${text}</p>
   <button class="main" onClick=${openLogin}>${storedToken() ? "Log in with another token" : "Log in"}</button></div>`;
 
-// Nothing at first, so that a quick answer does not flicker.
+// Nothing at first, so that a quick result does not flicker.
 function Loading() {
   const [slow, setSlow] = useState(false);
   useEffect(() => {
@@ -80,11 +82,11 @@ function Loading() {
 }
 
 // A list is empty because there is nothing, or because the token may read nothing.
-export function Nothing({ answer, title, children }) {
-  if (!answer?.filtered) return html`<${Empty} title=${title}>${children}<//>`;
+export function Nothing({ result, title, children }) {
+  if (!result?.filtered) return html`<${Empty} title=${title}>${children}<//>`;
   return storedToken()
     ? html`<${Denied} title="Nothing that you may read"
-      text="There are entries that your token has no right to read." />`
+      text="There are entries that your token has no permission to read." />`
     : html`<${Denied} title="Log in to see this" text="Access control is on, and you have not logged in." />`;
 }
 

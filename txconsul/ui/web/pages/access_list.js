@@ -1,53 +1,53 @@
 // What the lists and forms of access control share.
 import { html } from "../vendor/preact-htm.js";
 import { url, write } from "../api.js";
-import { attempt, confirmed, notify } from "../dialog.js";
+import { attempt, askToConfirm, notify } from "../dialog.js";
 import { Filters, List, matches } from "../list.js";
-import { forgetAnswers, useLive } from "../live.js";
+import { clearCache, useLive } from "../live.js";
 import { Empty, Heading, Loaded, Nothing } from "../parts.js";
-import { Missing, useRights } from "../rights.js";
+import { Missing, usePermissions } from "../permission_checks.js";
 import { address, go, useRoute } from "../router.js";
 
 // path: of the API. texts: what a search looks at. row: the content of a row. create: the text of the button, if there
 // is one.
-export function AccessList({ dc, title, kind, path, texts, row, create, idOf = (one) => one.ID, about }) {
+export function AccessList({ dc, title, kind, path, texts, row, create, idOf = (item) => item.ID, about }) {
   const { query } = useRoute();
-  const answer = useLive(`/v1/acl/${path}` + url`?dc=${dc}`);
+  const result = useLive(`/v1/acl/${path}` + url`?dc=${dc}`);
   return html`<${Heading} title=${title}>${
-    create && !answer.error && html`<a class="button main" href=${address(dc, "acls", kind, "create")}>${create}</a>`
+    create && !result.error && html`<a class="button main" href=${address(dc, "acls", kind, "create")}>${create}</a>`
   }<//>
-    <${Loaded} of=${answer} what=${title}>${(all) => {
-      const found = (all || []).filter((one) => matches(query.filter, texts(one)));
-      if (!all?.length) return html`<${Nothing} answer=${answer} title=${`No ${title.toLowerCase()}`}>${about}<//>`;
+    <${Loaded} of=${result} what=${title}>${(all) => {
+      const matching = (all || []).filter((item) => matches(query.filter, texts(item)));
+      if (!all?.length) return html`<${Nothing} result=${result} title=${`No ${title.toLowerCase()}`}>${about}<//>`;
       return html`<${Filters} placeholder=${`Search ${title.toLowerCase()}`} />
         ${
-          found.length
-            ? html`<${List} items=${found} row=${(one) => html`<li key=${idOf(one)}>
-            <a class="row access" href=${address(dc, "acls", kind, idOf(one))}>${row(one)}</a></li>`} />`
+          matching.length
+            ? html`<${List} items=${matching} row=${(item) => html`<li key=${idOf(item)}>
+            <a class="row access" href=${address(dc, "acls", kind, idOf(item))}>${row(item)}</a></li>`} />`
             : html`<${Nothing} title="Nothing matches">Change the search.<//>`
         }`;
     }}<//>`;
 }
 
-// The answer for a token, policy or role. What is no ID belongs to none: the API would call it an error.
+// The result for a token, policy or role. What is no ID belongs to none: the API would call it an error.
 export function useStored(dc, what, id) {
   const isID = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i.test(id);
-  const answer = useLive(isID && url`/v1/acl/${what}/${id}?dc=${dc}`);
-  return isID ? answer : { data: null };
+  const result = useLive(isID && url`/v1/acl/${what}/${id}?dc=${dc}`);
+  return isID ? result : { data: null };
 }
 
-// What the page of one object shows, by a function, once it is read. of: its answer, and others that the page needs.
+// What the page of one object shows, by a function, once it is read. of: its result, and others that the page needs.
 export const Stored = ({ dc, kind, what, of, children }) =>
-  html`<${Loaded} of=${of} what=${`The ${what}`}>${(one, ...more) =>
-    one
-      ? children(one, ...more)
+  html`<${Loaded} of=${of} what=${`The ${what}`}>${(item, ...more) =>
+    item
+      ? children(item, ...more)
       : html`<${Empty} title=${`There is no such ${what}`}>It may have been
     deleted. <a href=${address(dc, "acls", kind)}>See the others</a><//>`}<//>`;
 
 // The buttons under a form. saves: whether the object can be changed at all.
 export function Buttons({ dc, kind, draft, saves = true, children }) {
-  const may = useRights(dc, [["acl", "write"]]);
-  return html`<${Missing} right=${may} />
+  const may = usePermissions(dc, [["acl", "write"]]);
+  return html`<${Missing} permission=${may} />
     <fieldset class="actions" disabled=${!may.all}>${children}<i class="space"></i>
       <a class="button" href=${address(dc, "acls", kind)} onClick=${draft.done}>${saves ? "Cancel" : "Back"}</a>${
         saves && html`<button class="main">Save</button>`
@@ -58,7 +58,7 @@ export function Buttons({ dc, kind, draft, saves = true, children }) {
 export async function change(dc, kind, method, path, value, note) {
   return attempt(async () => {
     await write(method, `/v1/acl/${path}` + url`?dc=${dc}`, value);
-    forgetAnswers();
+    clearCache();
     notify(note);
     go(address(dc, "acls", kind));
     return true;
@@ -66,7 +66,7 @@ export async function change(dc, kind, method, path, value, note) {
 }
 
 export async function remove(dc, kind, path, name, text) {
-  if (await confirmed(`Delete ${name}?`, text, "Delete"))
+  if (await askToConfirm(`Delete ${name}?`, text, "Delete"))
     await change(dc, kind, "DELETE", path, undefined, `Deleted ${name}`);
 }
 
@@ -75,35 +75,39 @@ export function Links({ label, path, dc, chosen, onChange }) {
   const all = useLive(`/v1/acl/${path}` + url`?dc=${dc}`).data || [];
   const links = chosen || [];
   const add = (event) => {
-    const one = all.find(({ ID }) => ID === event.target.value);
+    const link = all.find(({ ID }) => ID === event.target.value);
     event.target.value = "";
-    if (one) onChange([...links, { ID: one.ID, Name: one.Name }]);
+    if (link) onChange([...links, { ID: link.ID, Name: link.Name }]);
   };
   return html`<div class="field">${label}<div class="links">
     ${links.map(
-      (one) => html`<span class="link" key=${one.ID}>${one.Name}<button type="button"
-      aria-label=${`Remove ${one.Name}`}
-      onClick=${() => onChange(links.filter(({ ID }) => ID !== one.ID))}>×</button></span>`,
+      (link) => html`<span class="link" key=${link.ID}>${link.Name}<button type="button"
+      aria-label=${`Remove ${link.Name}`}
+      onClick=${() => onChange(links.filter(({ ID }) => ID !== link.ID))}>×</button></span>`,
     )}
     <select aria-label=${`Add to ${label}`} value="" onChange=${add}><option value="">Add…</option>
       ${all
-        .filter((one) => !links.some(({ ID }) => ID === one.ID))
+        .filter((link) => !links.some(({ ID }) => ID === link.ID))
         .map(
-          (one) => html`<option
-        value=${one.ID}>${one.Name}</option>`,
+          (link) => html`<option
+        value=${link.ID}>${link.Name}</option>`,
         )}</select></div></div>`;
 }
 
-// Services whose own rights a token or role has, as text with commas.
+// Services whose own permissions a token or role has, as text with commas.
 export function Identities({ identities, onChange }) {
-  const text = (identities || []).map((one) => one.ServiceName).join(", ");
+  const text = (identities || []).map((identity) => identity.ServiceName).join(", ");
   const set = (event) => {
     const names = event.target.value.split(/[\s,]+/).filter(Boolean);
-    onChange(names.map((name) => (identities || []).find((one) => one.ServiceName === name) || { ServiceName: name }));
+    onChange(
+      names.map(
+        (name) => (identities || []).find((identity) => identity.ServiceName === name) || { ServiceName: name },
+      ),
+    );
   };
-  return html`<label class="field">Service identities <span class="soft">names of services whose rights it has</span>
+  return html`<label class="field">Service identities <span class="soft">names of services whose permissions it has</span>
     <input name="identities" value=${text} onChange=${set} /></label>`;
 }
 
 export const Names = ({ links }) =>
-  html`${(links || []).map((one) => html`<span class="tag">${one.Name || one.ServiceName}</span> `)}`;
+  html`${(links || []).map((link) => html`<span class="tag">${link.Name || link.ServiceName}</span> `)}`;

@@ -9,10 +9,12 @@ import { AccessList, Stored } from "./access_list.js";
 
 export const AuthMethods = ({ dc }) => html`<${AccessList} dc=${dc} title="Auth methods" kind="auth-methods"
   path="auth-methods"
-  idOf=${(one) => one.Name} texts=${(one) => [one.Name, one.DisplayName, one.Type]}
+  idOf=${(authMethod) => authMethod.Name} texts=${(authMethod) => [authMethod.Name, authMethod.DisplayName, authMethod.Type]}
   about="They let users log in with an identity from elsewhere, such as a JWT. Make one with consul acl auth-method create."
-  row=${(one) => html`<div><strong>${one.DisplayName || one.Name}</strong><div class="soft">${one.Description}</div>
-    </div><div><span class="tag">${one.Type}</span></div>`} />`;
+  row=${(
+    authMethod,
+  ) => html`<div><strong>${authMethod.DisplayName || authMethod.Name}</strong><div class="soft">${authMethod.Description}</div>
+    </div><div><span class="tag">${authMethod.Type}</span></div>`} />`;
 
 // The configuration as texts. A list has one entry a line.
 const textOf = (value) =>
@@ -24,12 +26,12 @@ export function AuthMethod({ dc, id }) {
   const method = useLive(url`/v1/acl/auth-method/${id}?dc=${dc}`);
   const rules = useLive(url`/v1/acl/binding-rules?dc=${dc}&authmethod=${id}`);
   return html`<${Heading} title=${id} trail=${[["Auth methods", address(dc, "acls", "auth-methods")]]} />
-    <${Stored} dc=${dc} kind="auth-methods" what="auth method" of=${[method, rules]}>${(one, all) => html`
+    <${Stored} dc=${dc} kind="auth-methods" what="auth method" of=${[method, rules]}>${(authMethod, all) => html`
       <${Facts} facts=${[
-        ["Type", one.Type],
-        ["Description", one.Description],
-        ["Tokens end after", one.MaxTokenTTL],
-        ["Tokens are valid", one.TokenLocality === "global" ? "everywhere" : "in this datacenter"],
+        ["Type", authMethod.Type],
+        ["Description", authMethod.Description],
+        ["Tokens end after", authMethod.MaxTokenTTL],
+        ["Tokens are valid", authMethod.TokenLocality === "global" ? "everywhere" : "in this datacenter"],
       ]} />
       <section><h2>Binding rules</h2>${
         all?.length
@@ -39,7 +41,7 @@ export function AuthMethod({ dc, id }) {
           <div><strong>${rule.BindType} ${rule.BindName}</strong><div class="soft">${rule.Description}</div></div>
             <code>${rule.Selector || "for everybody"}</code></li>`,
         )}</ul>`
-          : html`<p class="soft">There are none, so that nobody gets rights by this method.</p>`
+          : html`<p class="soft">There are none, so that nobody gets permissions by this method.</p>`
       }</section>
-      <${Pairs} title="Configuration" pairs=${shown(one.Config)} />`}<//>`;
+      <${Pairs} title="Configuration" pairs=${shown(authMethod.Config)} />`}<//>`;
 }

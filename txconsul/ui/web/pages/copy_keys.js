@@ -1,7 +1,7 @@
 // Copies or renames a key or a folder. All keys are copied first; a rename then deletes the old ones that have not
 // changed. So an interruption leaves keys in both places, never in none, and the same again goes on from there.
 import { bytesOf, read, send, url, write } from "../api.js";
-import { asked, attempt, messageOf, notify } from "../dialog.js";
+import { askForText, attempt, messageOf, notify } from "../dialog.js";
 import { plural } from "../parts.js";
 import { go, keyAddress } from "../router.js";
 
@@ -17,14 +17,16 @@ const groups = (all) =>
 async function stored(dc, keys) {
   if (!keys.length) return [];
   const operations = keys.map((Key) => ({ KV: { Verb: "get-or-empty", Key } }));
-  const found = await write("PUT", url`/v1/txn?dc=${dc}`, operations);
-  return (found.Results || []).map(({ KV }) => KV).filter((one) => one.ModifyIndex);
+  const response = await write("PUT", url`/v1/txn?dc=${dc}`, operations);
+  return (response.Results || []).map(({ KV }) => KV).filter((entry) => entry.ModifyIndex);
 }
 
 // Carry out all operations, or none. Returns the errors.
 async function transact(dc, operations) {
   // Flags are text here, and a number there.
-  const texts = operations.map((one) => JSON.stringify({ KV: one }).replace(/"Flags":"(\d+)"/, '"Flags":$1'));
+  const texts = operations.map((operation) =>
+    JSON.stringify({ KV: operation }).replace(/"Flags":"(\d+)"/, '"Flags":$1'),
+  );
   try {
     await write("PUT", url`/v1/txn?dc=${dc}`, `[${texts}]`);
     return [];
@@ -60,10 +62,10 @@ async function create(dc, entries) {
 
 // The entries that an interrupted copy has copied. Fails if another key has one of the new names.
 async function alreadyCopied(dc, keys, newName) {
-  const found = [];
+  const copiedEntries = [];
   const sources = new Set(keys);
   for (const some of groups(keys)) {
-    const copies = new Map((await stored(dc, some.map(newName))).map((one) => [one.Key, one]));
+    const copies = new Map((await stored(dc, some.map(newName))).map((entry) => [entry.Key, entry]));
     for (const entry of await stored(
       dc,
       some.filter((key) => copies.has(newName(key))),
@@ -72,19 +74,19 @@ async function alreadyCopied(dc, keys, newName) {
       if (sources.has(Key) || Value !== entry.Value || Flags !== entry.Flags) {
         throw new Error(`${Key} exists already. Nothing was changed.`);
       }
-      found.push({ Key: entry.Key, ModifyIndex: entry.ModifyIndex });
+      copiedEntries.push({ Key: entry.Key, ModifyIndex: entry.ModifyIndex });
     }
   }
-  return found;
+  return copiedEntries;
 }
 
 async function copyAll(dc, keys, newName, copied) {
-  const known = new Set(copied.map((one) => one.Key));
+  const known = new Set(copied.map((entry) => entry.Key));
   for (const some of groups(keys.filter((key) => !known.has(key)))) {
     const entries = await stored(dc, some);
     await create(
       dc,
-      entries.map((one) => ({ ...one, Key: newName(one.Key) })),
+      entries.map((entry) => ({ ...entry, Key: newName(entry.Key) })),
     );
     copied.push(...entries.map(({ Key, ModifyIndex }) => ({ Key, ModifyIndex })));
     if (keys.length > OPERATIONS_MAX) notify(`Copied ${copied.length} of ${plural(keys.length, "key")}…`);
@@ -96,7 +98,7 @@ async function deleteCopied(dc, copied) {
   for (const some of groups(copied)) {
     let left = some.map(({ Key, ModifyIndex }) => ({ Verb: "delete-cas", Key, Index: ModifyIndex }));
     while (left.length) {
-      const refused = new Set((await transact(dc, left)).map((one) => one.OpIndex));
+      const refused = new Set((await transact(dc, left)).map((error) => error.OpIndex));
       if (!refused.size) break;
       left = left.filter((_, i) => !refused.has(i));
     }
@@ -104,7 +106,7 @@ async function deleteCopied(dc, copied) {
 }
 
 async function keysOf(dc, name) {
-  if (!name.endsWith("/")) return (await stored(dc, [name])).map((one) => one.Key);
+  if (!name.endsWith("/")) return (await stored(dc, [name])).map((entry) => entry.Key);
   return read(url`/v1/kv/${name}?dc=${dc}&keys`).catch((error) => {
     if (error.status === 404) return [];
     throw error;
@@ -114,12 +116,12 @@ async function keysOf(dc, name) {
 // from: a key, or a folder with a slash at its end. renames: whether the old keys go. Asks for the new name.
 export async function copyTo(dc, from, renames) {
   const isFolder = from.endsWith("/");
-  const answer = await asked(
+  const input = await askForText(
     renames ? `New name of the ${isFolder ? "folder" : "key"}` : "Name of the copy",
     from,
     renames ? "Rename" : "Copy",
   );
-  const to = answer && isFolder ? answer.replace(/\/*$/, "/") : answer;
+  const to = input && isFolder ? input.replace(/\/*$/, "/") : input;
   if (!to || to === from) return;
   if (isFolder && to.startsWith(from)) {
     notify("A folder cannot be copied into itself.", "critical");

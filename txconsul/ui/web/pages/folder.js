@@ -1,12 +1,12 @@
 // A folder of keys. A search looks at all keys below it, at any depth.
 import { html } from "../vendor/preact-htm.js";
 import { read, url, write } from "../api.js";
-import { attempt, confirmed, notify } from "../dialog.js";
+import { attempt, askToConfirm, notify } from "../dialog.js";
 import { Icon } from "../icons.js";
 import { Filters, List, matches } from "../list.js";
 import { useLive } from "../live.js";
 import { Heading, Loaded, Nothing, plural } from "../parts.js";
-import { Missing, useRights } from "../rights.js";
+import { Missing, usePermissions } from "../permission_checks.js";
 import { go, keyAddress, useRoute } from "../router.js";
 import { copyTo } from "./copy_keys.js";
 
@@ -26,7 +26,7 @@ async function deleteFolder(dc, folder) {
   await attempt(async () => {
     const keys = await read(url`/v1/kv/${folder}?dc=${dc}&keys`);
     if (
-      !(await confirmed(
+      !(await askToConfirm(
         `Delete ${folder}?`,
         `${plural(keys.length, "key")} will be deleted. This cannot be undone.`,
         "Delete all",
@@ -49,7 +49,7 @@ export function Folder({ dc, folder }) {
   const { query } = useRoute();
   const search = query.filter;
   const keys = useLive(url`/v1/kv/${folder}?dc=${dc}&keys` + (search ? "" : "&separator=/"));
-  const may = useRights(dc, [["key", "write", folder]]);
+  const may = usePermissions(dc, [["key", "write", folder]]);
   return html`<${Heading} title=${folder ? folder.replace(/\/$/, "").split("/").pop() || "/" : "Key/Value"}
     trail=${folder && trailOf(dc, folder)}>
       ${
@@ -60,21 +60,21 @@ export function Folder({ dc, folder }) {
         <button class="quiet" disabled=${!may.all} onClick=${() => copyTo(dc, folder, true)}>Rename…</button>`
       }
       <a class="button main" href=${keyAddress(dc, folder, "create")}>New key</a><//>
-    <${Missing} right=${may} />
+    <${Missing} permission=${may} />
     <${Filters} placeholder=${folder ? "Search this folder and all below it" : "Search all keys"} />
     <${Loaded} of=${keys} what="Keys">${(all) => {
-      const here = (all || []).filter((one) => one !== folder);
-      const found = here
-        .filter((one) => matches(search, one.slice(folder.length)))
+      const here = (all || []).filter((key) => key !== folder);
+      const matching = here
+        .filter((key) => matches(search, key.slice(folder.length)))
         .sort((a, b) => b.endsWith("/") - a.endsWith("/") || (a < b ? -1 : 1));
-      if (search && !found.length)
-        return html`<${Nothing} answer=${keys}
+      if (search && !matching.length)
+        return html`<${Nothing} result=${keys}
         title="No key matches">The search looks at the names of keys, not at their values.<//>`;
       if (!here.length)
-        return html`<${Nothing} answer=${keys}
+        return html`<${Nothing} result=${keys}
         title="No keys here">Create the first with "New key".<//>`;
-      return html`${search && html`<p class="soft" role="status">${plural(found.length, "key")} found</p>`}
-        <${List} items=${found} row=${(name) => html`<${Row} key=${name} dc=${dc} name=${name}
+      return html`${search && html`<p class="soft" role="status">${plural(matching.length, "key")} found</p>`}
+        <${List} items=${matching} row=${(name) => html`<${Row} key=${name} dc=${dc} name=${name}
           folder=${folder} />`} />`;
     }}<//>`;
 }

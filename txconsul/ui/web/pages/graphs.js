@@ -44,7 +44,7 @@ const GRAPHS = [
 async function fetchLines(queries) {
   const end = Math.floor(Date.now() / 1000 / STEP_SECONDS) * STEP_SECONDS;
   const start = end - SPAN_SECONDS;
-  const answers = await Promise.all(
+  const results = await Promise.all(
     queries.map((query) =>
       read(
         url`/v1/internal/ui/metrics-proxy/api/v1/query_range?query=${query}&start=${start}&end=${end}&step=${STEP_SECONDS}`,
@@ -54,7 +54,7 @@ async function fetchLines(queries) {
   const times = Array.from({ length: SPAN_SECONDS / STEP_SECONDS + 1 }, (_, i) => start + i * STEP_SECONDS);
   return [
     times,
-    ...answers.map(({ data }) => {
+    ...results.map(({ data }) => {
       const values = new Map((data.result[0]?.values || []).map(([time, value]) => [Math.round(time), Number(value)]));
       return times.map((time) => values.get(time) ?? null);
     }),
@@ -64,19 +64,19 @@ async function fetchLines(queries) {
 const colour = (name) => {
   const probe = document.body.appendChild(document.createElement("i"));
   probe.style.color = `var(${name})`;
-  const found = getComputedStyle(probe).color;
+  const computed = getComputedStyle(probe).color;
   probe.remove();
-  return found;
+  return computed;
 };
 
 function Plot({ data, lines }) {
   const place = useRef();
   const plot = useRef();
   useEffect(() => {
-    let wanted = true;
+    let current = true;
     const fit = () => plot.current?.setSize({ width: place.current.clientWidth, height: 220 });
     import("../vendor/uplot.js").then(({ default: uPlot }) => {
-      if (!wanted) return;
+      if (!current) return;
       const axis = { stroke: colour("--soft"), grid: { stroke: colour("--line"), width: 1 }, ticks: { show: false } };
       const times = { ...axis, values: (_, ticks) => ticks.map((tick) => CLOCK.format(tick * 1000)) };
       plot.current = new uPlot(
@@ -93,7 +93,7 @@ function Plot({ data, lines }) {
     });
     addEventListener("resize", fit);
     return () => {
-      wanted = false;
+      current = false;
       removeEventListener("resize", fit);
       plot.current?.destroy();
     };
@@ -103,18 +103,18 @@ function Plot({ data, lines }) {
 }
 
 function Graph({ dc, service, graph: { title, lines } }) {
-  const [answer, setAnswer] = useState({});
+  const [result, setResult] = useState({});
   useEffect(() => {
     const load = () =>
       fetchLines(lines.map(([, , query]) => query(dc, service))).then(
-        (data) => setAnswer({ data }),
-        (error) => setAnswer({ error }),
+        (data) => setResult({ data }),
+        (error) => setResult({ error }),
       );
     load();
     const timer = setInterval(() => document.hidden || load(), REFRESH_MS);
     return () => clearInterval(timer);
   }, [dc, service]);
-  return html`<section><h2>${title}</h2><${Loaded} of=${answer} what="The graph">${(data) =>
+  return html`<section><h2>${title}</h2><${Loaded} of=${result} what="The graph">${(data) =>
     data.slice(1).some((line) => line.some((value) => value !== null))
       ? html`<div class="card"><${Plot} data=${data} lines=${lines} /></div>`
       : html`<${Nothing}

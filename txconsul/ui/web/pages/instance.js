@@ -7,25 +7,28 @@ import { address, serviceAddress } from "../router.js";
 
 const addresses = (tagged) =>
   Object.fromEntries(
-    Object.entries(tagged || {}).map(([name, one]) => [name, one.Port ? `${one.Address}:${one.Port}` : one.Address]),
+    Object.entries(tagged || {}).map(([name, target]) => [
+      name,
+      target.Port ? `${target.Address}:${target.Port}` : target.Address,
+    ]),
   );
 
 const Exposed = ({ paths }) =>
   paths?.length
     ? html`<section><h2>Exposed paths</h2>
   <${Facts}
-    facts=${paths.map((one) => [
-      one.Path,
-      `port ${one.ListenerPort}, to port ${one.LocalPathPort} (${one.Protocol || "http"})`,
+    facts=${paths.map((path) => [
+      path.Path,
+      `port ${path.ListenerPort}, to port ${path.LocalPathPort} (${path.Protocol || "http"})`,
     ])} /></section>`
     : null;
 
 const Upstreams = ({ proxy }) =>
   proxy?.Upstreams?.length
     ? html`<section><h2>Upstreams</h2>
-  <${Facts} facts=${proxy.Upstreams.map((one) => [
-    one.DestinationName,
-    `${one.LocalBindAddress || "127.0.0.1"}:${one.LocalBindPort}`,
+  <${Facts} facts=${proxy.Upstreams.map((upstream) => [
+    upstream.DestinationName,
+    `${upstream.LocalBindAddress || "127.0.0.1"}:${upstream.LocalBindPort}`,
   ])} /></section>`
     : null;
 
@@ -37,12 +40,12 @@ export function Instance({ dc, peer, name, node, id }) {
     [name, serviceAddress(peer, dc, name, "instances")],
   ];
   return html`<${Heading} title=${id} trail=${trail} />
-    <${Loaded} of=${instances} what="The instance">${(found) => {
-      const one = found?.[0];
-      if (!one)
+    <${Loaded} of=${instances} what="The instance">${(entries) => {
+      const instance = entries?.[0];
+      if (!instance)
         return html`<${Empty} title="This instance is gone">It is not registered any more. <a
         href=${trail[1][1]}>See the other instances</a><//>`;
-      const { Node, Service: service, Checks: checks } = one;
+      const { Node, Service: service, Checks: checks } = instance;
       return html`<${Facts} facts=${[
         ["Status", html`<${Status} status=${worst(checks)} />`],
         ["Node", peer ? Node.Node : html`<a href=${address(dc, "nodes", Node.Node)}>${Node.Node}</a>`],

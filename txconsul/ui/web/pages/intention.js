@@ -1,11 +1,11 @@
 // Create, edit and delete one intention.
 import { html } from "../vendor/preact-htm.js";
 import { url, write } from "../api.js";
-import { attempt, confirmed, notify } from "../dialog.js";
+import { attempt, askToConfirm, notify } from "../dialog.js";
 import { Restored, useFields } from "../draft.js";
 import { useLive } from "../live.js";
 import { Heading, Loaded } from "../parts.js";
-import { Missing, useRights } from "../rights.js";
+import { Missing, usePermissions } from "../permission_checks.js";
 import { address, go } from "../router.js";
 import { accessOf, nameOf } from "./intentions.js";
 import { Permissions } from "./permissions.js";
@@ -37,7 +37,7 @@ function Form({ dc, stored, ends }) {
   const { fields: edited, set } = draft;
   const { access } = edited;
   const names = useLive(ends ? "" : url`/v1/catalog/services?dc=${dc}`).data || {};
-  const may = useRights(dc, edited.DestinationName ? [["intention", "write", edited.DestinationName]] : []);
+  const may = usePermissions(dc, edited.DestinationName ? [["intention", "write", edited.DestinationName]] : []);
   const save = (event) => {
     event.preventDefault();
     return attempt(async () => {
@@ -53,7 +53,7 @@ function Form({ dc, stored, ends }) {
     const text =
       `Connections from ${nameOf(ends.source)} to ${nameOf(ends.destination)} are then decided by the` +
       " next intention that fits, or by the default policy.";
-    if (!(await confirmed("Delete this intention?", text, "Delete"))) return;
+    if (!(await askToConfirm("Delete this intention?", text, "Delete"))) return;
     await attempt(async () => {
       await write("DELETE", exact(dc, ends));
       notify("The intention is deleted.");
@@ -83,7 +83,7 @@ function Form({ dc, stored, ends }) {
     }
     <label class="field">Description<input name="description" value=${edited.Description || ""}
       onInput=${(event) => set({ Description: event.target.value })} /></label>
-    <${Missing} right=${may} />
+    <${Missing} permission=${may} />
     <div class="actions">${
       ends &&
       html`<button type="button" class="quiet danger" disabled=${!may.all}
@@ -95,12 +95,12 @@ function Form({ dc, stored, ends }) {
 
 export function Intention({ dc, id }) {
   const ends = id === "create" ? null : endsOf(id);
-  const answer = useLive(ends && exact(dc, ends));
+  const result = useLive(ends && exact(dc, ends));
   const title = ends ? `${nameOf(ends.source)} → ${nameOf(ends.destination)}` : "New intention";
   return html`<${Heading} title=${title} trail=${[["Intentions", address(dc, "intentions")]]} />
     ${
       ends
-        ? html`<${Loaded} of=${answer} what="The intention">${(stored) =>
+        ? html`<${Loaded} of=${result} what="The intention">${(stored) =>
             stored
               ? html`<${Form} dc=${dc} stored=${stored} ends=${ends} />`
               : html`<p>There is no such intention any more.</p>`}<//>`

@@ -20,17 +20,17 @@ const CHOICES = [
 ];
 
 export const nameOf = (name) => (name === "*" ? "all services" : name);
-export const accessOf = (one) => one.Action || "app-aware";
+export const accessOf = (intention) => intention.Action || "app-aware";
 
 // Consul's UI names an intention by partition, namespace and name of both ends.
-export const idOf = (one) =>
+export const idOf = (intention) =>
   [
-    one.SourcePeer ? `peer:${one.SourcePeer}` : "default",
+    intention.SourcePeer ? `peer:${intention.SourcePeer}` : "default",
     "default",
-    one.SourceName,
+    intention.SourceName,
     "default",
     "default",
-    one.DestinationName,
+    intention.DestinationName,
   ].join(":");
 
 export const Access = ({ access }) => html`<span class=${`state ${
@@ -45,11 +45,16 @@ export function IntentionList({ dc, service }) {
   return html`<${Filters} placeholder="Source, destination or description" choices=${CHOICES} />
     <${Loaded} of=${intentions} what="Intentions">${(all) => {
       const own = (all || []).filter(
-        (one) => !service || [service, "*"].includes(one.SourceName) || [service, "*"].includes(one.DestinationName),
+        (intention) =>
+          !service ||
+          [service, "*"].includes(intention.SourceName) ||
+          [service, "*"].includes(intention.DestinationName),
       );
-      const found = own
-        .filter((one) => !query.access || accessOf(one) === query.access)
-        .filter((one) => matches(query.filter, one.SourceName, one.DestinationName, one.Description))
+      const matching = own
+        .filter((intention) => !query.access || accessOf(intention) === query.access)
+        .filter((intention) =>
+          matches(query.filter, intention.SourceName, intention.DestinationName, intention.Description),
+        )
         .sort(
           (a, b) =>
             b.Precedence - a.Precedence ||
@@ -57,18 +62,19 @@ export function IntentionList({ dc, service }) {
             a.SourceName.localeCompare(b.SourceName),
         );
       if (!own.length)
-        return html`<${Nothing} answer=${intentions}
+        return html`<${Nothing} result=${intentions}
         title="No intentions">They say which services may connect to which. Without one, the default policy of access control decides.<//>`;
-      if (!found.length) return html`<${Nothing} title="No intention matches">Change the search or the filter.<//>`;
-      return html`<${List} items=${found} row=${(one) => html`<li key=${idOf(one)}>
-        <a class="row service intention" href=${address(dc, "intentions", idOf(one))}>
-          <${Access} access=${accessOf(one)} />
-          <div class="name"><strong>${nameOf(one.SourceName)}</strong>${
-            one.SourcePeer && html`<span class="soft"> of ${one.SourcePeer}</span>`
+      if (!matching.length) return html`<${Nothing} title="No intention matches">Change the search or the filter.<//>`;
+      return html`<${List} items=${matching} row=${(intention) => html`<li key=${idOf(intention)}>
+        <a class="row service intention" href=${address(dc, "intentions", idOf(intention))}>
+          <${Access} access=${accessOf(intention)} />
+          <div class="name"><strong>${nameOf(intention.SourceName)}</strong>${
+            intention.SourcePeer && html`<span class="soft"> of ${intention.SourcePeer}</span>`
           }<span class="soft"> → </span>
-            <strong>${nameOf(one.DestinationName)}</strong></div>
+            <strong>${nameOf(intention.DestinationName)}</strong></div>
           <div class="soft">${
-            one.Description || (one.Permissions?.length ? plural(one.Permissions.length, "permission") : "")
+            intention.Description ||
+            (intention.Permissions?.length ? plural(intention.Permissions.length, "permission") : "")
           }</div></a></li>`} />
         <p class="soft below">The first one that fits a connection decides.</p>`;
     }}<//>`;

@@ -1,12 +1,12 @@
 // One key: create, edit, copy or rename, delete. A newer value is never overwritten.
 import { html, useEffect, useState } from "../vendor/preact-htm.js";
 import { bytesOf, url, write } from "../api.js";
-import { attempt, confirmed, notify } from "../dialog.js";
+import { attempt, askToConfirm, notify } from "../dialog.js";
 import { Restored, useFields } from "../draft.js";
 import { LANGUAGES, languageOf, problemOf } from "../languages.js";
 import { useLive } from "../live.js";
 import { Heading, Loaded, Nothing } from "../parts.js";
-import { Missing, useRights } from "../rights.js";
+import { Missing, usePermissions } from "../permission_checks.js";
 import { address, go, keyAddress } from "../router.js";
 import { copyTo } from "./copy_keys.js";
 import { parentOf, trailOf } from "./folder.js";
@@ -30,10 +30,10 @@ function Value({ name, text, onChange, readonly }) {
   const [problem, setProblem] = useState("");
   const language = chosen || languageOf(name, text);
   useEffect(() => {
-    let wanted = true;
-    problemOf(language, text).then((found) => wanted && setProblem(found));
+    let current = true;
+    problemOf(language, text).then((error) => current && setProblem(error));
     return () => {
-      wanted = false;
+      current = false;
     };
   }, [language, text]);
   return html`<label class="field">Value
@@ -52,7 +52,7 @@ function Create({ dc, folder }) {
   const draft = useFields(`${dc} new key in ${folder}`, { name: "", text: "" });
   const { name, text } = draft.fields;
   const key = folder + name;
-  const may = useRights(dc, [["key", "write", key]]);
+  const may = usePermissions(dc, [["key", "write", key]]);
   const create = async (event) => {
     event.preventDefault();
     await attempt(async () => {
@@ -78,21 +78,21 @@ function Create({ dc, folder }) {
         html`<${Value} name=${key} text=${text}
         onChange=${(typed) => draft.set({ text: typed })} />`
       }
-      <${Missing} right=${may} />
+      <${Missing} permission=${may} />
       <div class="actions"><a class="button" href=${keyAddress(dc, folder)} onClick=${draft.done}>Cancel</a>
         <button class="main" disabled=${!may.all}>Create</button></div></form>`;
 }
 
 function Lock({ dc, session }) {
-  const found = useLive(url`/v1/session/info/${session}?dc=${dc}`).data?.[0];
-  const may = useRights(dc, found ? [["session", "write", found.Node]] : []);
-  return html`<div class="note warning"><span>Locked by the session <strong>${found?.Name || session}</strong>
-      ${found && html` of <a href=${address(dc, "nodes", found.Node, "lock-sessions")}>${found.Node}</a>`}</span>
+  const holder = useLive(url`/v1/session/info/${session}?dc=${dc}`).data?.[0];
+  const may = usePermissions(dc, holder ? [["session", "write", holder.Node]] : []);
+  return html`<div class="note warning"><span>Locked by the session <strong>${holder?.Name || session}</strong>
+      ${holder && html` of <a href=${address(dc, "nodes", holder.Node, "lock-sessions")}>${holder.Node}</a>`}</span>
     ${
-      found &&
+      holder &&
       html`<button disabled=${!may.all}
-      onClick=${() => endSession(dc, found)}>End the session</button>`
-    }<${Missing} right=${may} /></div>`;
+      onClick=${() => endSession(dc, holder)}>End the session</button>`
+    }<${Missing} permission=${may} /></div>`;
 }
 
 function Editor({ dc, entry }) {
@@ -103,7 +103,7 @@ function Editor({ dc, entry }) {
   const from = newer ? base : entry; // where only the lock or the flags have changed, the newest ones count
   const stored = textOf(from.Value);
   const text = draft.fields.text ?? stored;
-  const may = useRights(dc, [["key", "write", entry.Key]]);
+  const may = usePermissions(dc, [["key", "write", entry.Key]]);
   const type = (typed) => {
     const next = withLineEndsOf(stored, typed);
     if (next === stored) draft.done();
@@ -123,7 +123,7 @@ function Editor({ dc, entry }) {
     });
   };
   const remove = async () => {
-    if (!(await confirmed(`Delete ${entry.Key}?`, "This cannot be undone.", "Delete"))) return;
+    if (!(await askToConfirm(`Delete ${entry.Key}?`, "This cannot be undone.", "Delete"))) return;
     await attempt(async () => {
       if (!(await write("DELETE", url`/v1/kv/${entry.Key}?dc=${dc}&cas=${entry.ModifyIndex}`))) {
         notify("Not deleted: the key was changed in the meantime.", "critical");
@@ -150,7 +150,7 @@ function Editor({ dc, entry }) {
           ? html`<p>${bytesOf(from.Value).length} bytes that are not text. They can be copied, renamed and deleted here, not edited.</p>`
           : html`<${Value} name=${entry.Key} text=${text} readonly=${!may.all} onChange=${type} />`
       }
-      <${Missing} right=${may} />
+      <${Missing} permission=${may} />
       <div class="actions"><button type="button" class="quiet danger" disabled=${!may.all}
         onClick=${remove}>Delete</button>
         <button type="button" class="quiet" onClick=${() => copyTo(dc, entry.Key, false)}>Copy…</button>
@@ -163,12 +163,12 @@ function Editor({ dc, entry }) {
 }
 
 export function Key({ dc, name, folder = "" }) {
-  const answer = useLive(name && url`/v1/kv/${name}?dc=${dc}`);
+  const result = useLive(name && url`/v1/kv/${name}?dc=${dc}`);
   if (!name) return html`<${Create} dc=${dc} folder=${folder} />`;
   return html`<${Heading} title=${name.slice(parentOf(name).length)} trail=${trailOf(dc, name)} />
-    <${Loaded} of=${answer} what="The key">${(found) =>
-      found?.[0]
-        ? html`<${Editor} dc=${dc} entry=${found[0]} />`
-        : html`<${Nothing} answer=${answer} title="There is no such key">It may have been deleted. <a
+    <${Loaded} of=${result} what="The key">${(entries) =>
+      entries?.[0]
+        ? html`<${Editor} dc=${dc} entry=${entries[0]} />`
+        : html`<${Nothing} result=${result} title="There is no such key">It may have been deleted. <a
         href=${keyAddress(dc, parentOf(name))}>See the folder</a><//>`}<//>`;
 }

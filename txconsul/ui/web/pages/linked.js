@@ -10,15 +10,15 @@ export function Linked({ dc, gateway }) {
   return html`<${Loaded} of=${services} what="Linked services">${(all) =>
     all?.length
       ? html`<ul class="list">${all.map(
-          (one) => html`<li key=${one.Name}>
-      <a class="row service" href=${address(dc, "services", one.Name, "instances")}>
-        <${Status} status=${statusOf(one)} /><div class="name"><strong>${one.Name}</strong>
-          <div class="soft">${plural(one.InstanceCount || 0, "instance")}</div></div>
-        <div>${(one.GatewayConfig?.Addresses || []).map(
+          (service) => html`<li key=${service.Name}>
+      <a class="row service" href=${address(dc, "services", service.Name, "instances")}>
+        <${Status} status=${statusOf(service)} /><div class="name"><strong>${service.Name}</strong>
+          <div class="soft">${plural(service.InstanceCount || 0, "instance")}</div></div>
+        <div>${(service.GatewayConfig?.Addresses || []).map(
           (place) => html`<div class="soft"><code>${place}</code>
           </div>`,
-        )}<${Tags} tags=${one.Tags} /></div></a></li>`,
+        )}<${Tags} tags=${service.Tags} /></div></a></li>`,
         )}</ul>`
-      : html`<${Nothing} answer=${services}
+      : html`<${Nothing} result=${services}
       title="No linked services">A configuration entry of the gateway links them.<//>`}<//>`;
 }

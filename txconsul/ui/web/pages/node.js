@@ -18,27 +18,27 @@ const TABS = [
 
 function Services({ dc, node }) {
   if (!node.Services?.length) return html`<${Empty} title="No services">Nothing is registered on this node.<//>`;
-  const checks = (id) => (node.Checks || []).filter((one) => !one.ServiceID || one.ServiceID === id);
+  const checks = (id) => (node.Checks || []).filter((check) => !check.ServiceID || check.ServiceID === id);
   return html`<ul class="list">${node.Services.map(
-    (one) => html`<li key=${one.ID}>
+    (service) => html`<li key=${service.ID}>
     <a class="row service" href=${address(
       dc,
       "services",
-      one.Service,
+      service.Service,
       "instances",
       node.Node,
-      one.ID,
+      service.ID,
       "health-checks",
     )}>
-      <${Status} status=${worst(checks(one.ID))} /><div class="name"><strong>${one.Service}</strong>
-        <div class="soft">${one.ID}${one.Port ? ` · port ${one.Port}` : ""}</div></div>
-      <div><${Tags} tags=${one.Tags} /></div></a></li>`,
+      <${Status} status=${worst(checks(service.ID))} /><div class="name"><strong>${service.Service}</strong>
+        <div class="soft">${service.ID}${service.Port ? ` · port ${service.Port}` : ""}</div></div>
+      <div><${Tags} tags=${service.Tags} /></div></a></li>`,
   )}</ul>`;
 }
 
 export function Node({ dc, name, tab }) {
-  const answer = useLive(url`/v1/internal/ui/node/${name}?dc=${dc}`);
-  const node = answer.data;
+  const result = useLive(url`/v1/internal/ui/node/${name}?dc=${dc}`);
+  const node = result.data;
   const tabs = TABS.map(([part, text]) => [part, address(dc, "nodes", name, part), text]);
   const parts = {
     "service-instances": () => html`<${Services} dc=${dc} node=${node} />`,
@@ -50,11 +50,11 @@ export function Node({ dc, name, tab }) {
         : html`<${Empty} title="No metadata">The configuration of the node's agent sets it: <code>node_meta</code>.<//>`,
   };
   return html`<${Heading} title=${name} note=${node?.Address} trail=${[["Nodes", address(dc, "nodes")]]} />
-    <${Loaded} of=${answer} what="The node">${() =>
+    <${Loaded} of=${result} what="The node">${() =>
       node
         ? html`<${Tabs} tabs=${tabs} at=${tab} />${(parts[tab] || (() => html`<${Checks} checks=${node.Checks} />`))()}`
         : html`<${Empty} title="There is no such node">It may have left ${dc}${
-            options.accessControl ? ", or you have no right to read it" : ""
+            options.accessControl ? ", or you have no permission to read it" : ""
           }. <a
         href=${address(dc, "nodes")}>See all nodes</a><//>`}<//>`;
 }

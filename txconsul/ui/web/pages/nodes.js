@@ -37,7 +37,7 @@ const ORDERS = {
 
 function Row({ dc, node, leader }) {
   const failing = (node.Checks || [])
-    .filter((one) => one.Status !== "passing")
+    .filter((check) => check.Status !== "passing")
     .sort((a, b) => rank(a.Status) - rank(b.Status));
   return html`<li><a class="row service" href=${address(dc, "nodes", node.Node)}>
     <${Status} status=${worst(node.Checks)} />
@@ -62,24 +62,25 @@ export function Nodes({ dc }) {
   const nodes = useLive(url`/v1/internal/ui/nodes?dc=${dc}`);
   const leader = String(useLive(url`/v1/status/leader?dc=${dc}`).data || "").replace(/:\d+$/, "");
   const all = nodes.data || [];
-  const found = useMemo(
+  const matching = useMemo(
     () =>
       all
-        .filter((one) => !query.status || worst(one.Checks) === query.status)
-        .filter((one) => matches(query.filter, one.Node, one.Address, Object.entries(one.Meta || {})))
+        .filter((node) => !query.status || worst(node.Checks) === query.status)
+        .filter((node) => matches(query.filter, node.Node, node.Address, Object.entries(node.Meta || {})))
         .sort(ORDERS[query.sort] || ORDERS["Status:asc"]),
     [nodes.data, query.status, query.filter, query.sort],
   );
-  const bad = all.filter((one) => worst(one.Checks) !== "passing").length;
-  const isLeader = (node) => node.Address === leader && (node.Services || []).some((one) => one.Service === "consul");
+  const bad = all.filter((node) => worst(node.Checks) !== "passing").length;
+  const isLeader = (node) =>
+    node.Address === leader && (node.Services || []).some((service) => service.Service === "consul");
   return html`<${Heading} title="Nodes" note=${all.length ? attention(bad, all.length) : ""} />
     <${Filters} placeholder="Name, address or metadata" choices=${CHOICES} />
     <${Loaded} of=${nodes} what="Nodes">${() => {
       if (!all.length)
-        return html`<${Nothing} answer=${nodes}
+        return html`<${Nothing} result=${nodes}
         title="No nodes">An agent that joins the cluster is shown here.<//>`;
-      if (!found.length) return html`<${Nothing} title="No node matches">Change the search or the status.<//>`;
-      return html`<${List} items=${found} row=${(one) => html`<${Row} key=${one.Node} dc=${dc} node=${one}
-        leader=${isLeader(one)} />`} />`;
+      if (!matching.length) return html`<${Nothing} title="No node matches">Change the search or the status.<//>`;
+      return html`<${List} items=${matching} row=${(node) => html`<${Row} key=${node.Node} dc=${dc} node=${node}
+        leader=${isLeader(node)} />`} />`;
     }}<//>`;
 }

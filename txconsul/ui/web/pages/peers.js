@@ -1,22 +1,22 @@
 // Peered clusters: make a peering, join one, end one; what is exported and imported.
 import { html, useState } from "../vendor/preact-htm.js";
 import { url, write } from "../api.js";
-import { attempt, confirmed, notify } from "../dialog.js";
+import { attempt, askToConfirm, notify } from "../dialog.js";
 import { List } from "../list.js";
 import { useLive } from "../live.js";
 import { Empty, Facts, Heading, Loaded, Nothing, plural } from "../parts.js";
-import { Missing, useRights } from "../rights.js";
+import { Missing, usePermissions } from "../permission_checks.js";
 import { address, go, serviceAddress } from "../router.js";
 
 const TONES = { ACTIVE: "passing", FAILING: "critical", TERMINATED: "critical" };
 const State = ({ state }) => html`<span class=${`state ${TONES[state] || "warning"}`}>${state.toLowerCase()}</span>`;
 const RIGHT = [["peering", "write"]];
-const imported = (one) => one.StreamStatus?.ImportedServices || [];
-const exported = (one) => one.StreamStatus?.ExportedServices || [];
+const imported = (peering) => peering.StreamStatus?.ImportedServices || [];
+const exported = (peering) => peering.StreamStatus?.ExportedServices || [];
 
 function Add({ dc }) {
   const [made, setMade] = useState("");
-  const may = useRights(dc, RIGHT);
+  const may = usePermissions(dc, RIGHT);
   const invite = (event) => {
     event.preventDefault();
     const PeerName = event.target.elements.name.value.trim();
@@ -36,7 +36,7 @@ function Add({ dc }) {
       event.target.reset();
     });
   };
-  return html`<section><h2>Add a peer</h2><${Missing} right=${may} />
+  return html`<section><h2>Add a peer</h2><${Missing} permission=${may} />
     <fieldset class="pair" disabled=${!may.all}>
     <form class="card" onSubmit=${invite}>
       <p class="soft below">Begin here: make a token, and enter it at the other cluster.</p>
@@ -58,25 +58,25 @@ export function Peers({ dc }) {
   return html`<${Heading} title="Peers" /><${Loaded} of=${peers} what="Peers">${(all) => html`
     ${
       all?.length
-        ? html`<${List} items=${all} row=${(one) => html`<li key=${one.ID}>
-      <a class="row service" href=${address(dc, "peers", one.Name)}>
-        <${State} state=${one.State} /><strong>${one.Name}</strong>
-        <div class="soft">${plural(imported(one).length, "imported service")} · ${plural(
-          exported(one).length,
+        ? html`<${List} items=${all} row=${(peering) => html`<li key=${peering.ID}>
+      <a class="row service" href=${address(dc, "peers", peering.Name)}>
+        <${State} state=${peering.State} /><strong>${peering.Name}</strong>
+        <div class="soft">${plural(imported(peering).length, "imported service")} · ${plural(
+          exported(peering).length,
           "exported service",
         )}</div></a></li>`} />`
-        : html`<${Nothing} answer=${peers}
+        : html`<${Nothing} result=${peers}
         title="No peers">A peered cluster can use services of this one, and the other way round.<//>`
     }
     <${Add} dc=${dc} />`}<//>`;
 }
 
 export function Peer({ dc, name }) {
-  const answer = useLive(url`/v1/peering/${name}?dc=${dc}`, { polls: true });
-  const may = useRights(dc, RIGHT);
+  const result = useLive(url`/v1/peering/${name}?dc=${dc}`, { polls: true });
+  const may = usePermissions(dc, RIGHT);
   const end = async () => {
     if (
-      !(await confirmed(
+      !(await askToConfirm(
         `End the peering with ${name}?`,
         "Services that are imported from it can no longer be reached.",
         "End the peering",
@@ -93,25 +93,25 @@ export function Peer({ dc, name }) {
     html`<section><h2>${title}</h2>${
       names.length
         ? html`<ul class="list">${names.map(
-            (one) => html`<li key=${one}>
-      <a class="row" href=${serviceAddress(peer, dc, one, "instances")}>${one}</a></li>`,
+            (service) => html`<li key=${service}>
+      <a class="row" href=${serviceAddress(peer, dc, service, "instances")}>${service}</a></li>`,
           )}</ul>`
         : html`<p class="soft">${none}</p>`
     }</section>`;
   return html`<${Heading} title=${name} trail=${[["Peers", address(dc, "peers")]]}>
     <button class="quiet danger" disabled=${!may.all} onClick=${end}>End the peering</button><//>
-    <${Missing} right=${may} />
-    <${Loaded} of=${answer} what="The peer">${(one) =>
-      one
+    <${Missing} permission=${may} />
+    <${Loaded} of=${result} what="The peer">${(peering) =>
+      peering
         ? html`
       <${Facts} facts=${[
-        ["State", html`<${State} state=${one.State} />`],
-        ["Server addresses", (one.PeerServerAddresses || []).join(", ")],
+        ["State", html`<${State} state=${peering.State} />`],
+        ["Server addresses", (peering.PeerServerAddresses || []).join(", ")],
       ]} />
-      ${services("Imported services", imported(one), "None. The other cluster exports them.", name)}
+      ${services("Imported services", imported(peering), "None. The other cluster exports them.", name)}
       ${services(
         "Exported services",
-        exported(one),
+        exported(peering),
         "None. A configuration entry of the kind exported-services exports them.",
         "",
       )}`

@@ -17,14 +17,14 @@ function withPath(permission, kind, path) {
 }
 
 export function Permissions({ permissions, onChange }) {
-  const replace = (at, next) => onChange(permissions.map((one, i) => (i === at ? next : one)));
+  const replace = (at, next) => onChange(permissions.map((permission, i) => (i === at ? next : permission)));
   return html`<fieldset><legend>Permissions</legend>
-    ${permissions.map((one, at) => {
-      const http = one.HTTP || {};
+    ${permissions.map((permission, at) => {
+      const http = permission.HTTP || {};
       const kind = kindOf(http);
       const methods = (text) =>
         replace(at, {
-          ...one,
+          ...permission,
           HTTP: {
             ...http,
             Methods: text
@@ -34,16 +34,16 @@ export function Permissions({ permissions, onChange }) {
           },
         });
       return html`<div class="permission" key=${at}>
-        <select aria-label="Access" value=${one.Action}
-          onChange=${(event) => replace(at, { ...one, Action: event.target.value })}>
+        <select aria-label="Access" value=${permission.Action}
+          onChange=${(event) => replace(at, { ...permission, Action: event.target.value })}>
           <option value="allow">Allow</option><option value="deny">Deny</option></select>
         <select aria-label="Path" value=${kind} onChange=${(event) =>
-          replace(at, withPath(one, event.target.value, http[kind] || "/"))}>
+          replace(at, withPath(permission, event.target.value, http[kind] || "/"))}>
           ${PATHS.map(([value, text]) => html`<option value=${value}>${text}</option>`)}</select>
         ${
           kind &&
           html`<input aria-label="Path text" required value=${http[kind]}
-          onInput=${(event) => replace(at, withPath(one, kind, event.target.value))} />`
+          onInput=${(event) => replace(at, withPath(permission, kind, event.target.value))} />`
         }
         <input aria-label="Methods" placeholder="All methods" value=${(http.Methods || []).join(", ")}
           onChange=${(event) => methods(event.target.value)} />

@@ -11,8 +11,8 @@ const BUILT_IN = /^00000000-0000-0000-0000-00000000000[12]$/;
 
 export const Policies = ({ dc }) => html`<${AccessList} dc=${dc} title="Policies" kind="policies" path="policies"
   create="New policy"
-  texts=${(one) => [one.Name, one.Description, one.ID]}
-  row=${(one) => html`<strong>${one.Name}</strong><div class="soft">${one.Description}</div>`} />`;
+  texts=${(policy) => [policy.Name, policy.Description, policy.ID]}
+  row=${(policy) => html`<strong>${policy.Name}</strong><div class="soft">${policy.Description}</div>`} />`;
 
 function Explained({ rules }) {
   const lines = explained(rules);
@@ -65,20 +65,20 @@ function Form({ dc, stored }) {
           "policies",
           url`policy/${id}`,
           stored.Name,
-          "Tokens and roles that use it lose its rights at once.",
+          "Tokens and roles that use it lose its permissions at once.",
         )}>Delete</button>`
     }<//></form>`;
 }
 
 export function Policy({ dc, id }) {
   const isNew = id === "create";
-  const answer = useStored(dc, "policy", id);
-  return html`<${Heading} title=${isNew ? "New policy" : answer.data?.Name || "Policy"}
+  const result = useStored(dc, "policy", id);
+  return html`<${Heading} title=${isNew ? "New policy" : result.data?.Name || "Policy"}
     trail=${[["Policies", address(dc, "acls", "policies")]]} />
     ${
       isNew
         ? html`<${Form} dc=${dc} stored=${{}} />`
-        : html`<${Stored} dc=${dc} kind="policies" what="policy" of=${answer}>${(stored) => html`<${Form} dc=${dc}
+        : html`<${Stored} dc=${dc} kind="policies" what="policy" of=${result}>${(stored) => html`<${Form} dc=${dc}
       stored=${stored} />`}<//>`
     }`;
 }

@@ -8,9 +8,9 @@ import { AccessList, Buttons, Identities, Links, Names, Stored, change, remove, 
 
 export const Roles = ({ dc }) => html`<${AccessList} dc=${dc} title="Roles" kind="roles" path="roles" create="New role"
   about="A role gives a name to some policies, so that many tokens can share them."
-  texts=${(one) => [one.Name, one.Description, (one.Policies || []).map(({ Name }) => Name)]}
-  row=${(one) => html`<div><strong>${one.Name}</strong><div class="soft">${one.Description}</div></div>
-    <div><${Names} links=${[...(one.Policies || []), ...(one.ServiceIdentities || [])]} /></div>`} />`;
+  texts=${(role) => [role.Name, role.Description, (role.Policies || []).map(({ Name }) => Name)]}
+  row=${(role) => html`<div><strong>${role.Name}</strong><div class="soft">${role.Description}</div></div>
+    <div><${Names} links=${[...(role.Policies || []), ...(role.ServiceIdentities || [])]} /></div>`} />`;
 
 function Form({ dc, stored }) {
   const id = stored.ID;
@@ -39,20 +39,20 @@ function Form({ dc, stored }) {
           "roles",
           url`role/${id}`,
           stored.Name,
-          "Tokens that have it lose its rights at once.",
+          "Tokens that have it lose its permissions at once.",
         )}>Delete</button>`
     }<//></form>`;
 }
 
 export function Role({ dc, id }) {
   const isNew = id === "create";
-  const answer = useStored(dc, "role", id);
-  return html`<${Heading} title=${isNew ? "New role" : answer.data?.Name || "Role"}
+  const result = useStored(dc, "role", id);
+  return html`<${Heading} title=${isNew ? "New role" : result.data?.Name || "Role"}
     trail=${[["Roles", address(dc, "acls", "roles")]]} />
     ${
       isNew
         ? html`<${Form} dc=${dc} stored=${{}} />`
-        : html`<${Stored} dc=${dc} kind="roles" what="role" of=${answer}>${(stored) => html`<${Form} dc=${dc}
+        : html`<${Stored} dc=${dc} kind="roles" what="role" of=${result}>${(stored) => html`<${Form} dc=${dc}
       stored=${stored} />`}<//>`
     }`;
 }

@@ -9,13 +9,13 @@ function condition({ Match: match }) {
   const http = match?.HTTP || {};
   const parts = [
     http.PathExact && `path is ${http.PathExact}`,
-    http.PathPrefix && `path begins with ${http.PathPrefix}`,
+    http.PathPrefix && `path starts with ${http.PathPrefix}`,
     http.PathRegex && `path matches ${http.PathRegex}`,
     http.Methods?.length && http.Methods.join(" or "),
-    ...(http.Header || []).map((one) => `header ${one.Name}`),
-    ...(http.QueryParam || []).map((one) => `parameter ${one.Name}`),
+    ...(http.Header || []).map((header) => `header ${header.Name}`),
+    ...(http.QueryParam || []).map((parameter) => `parameter ${parameter.Name}`),
   ].filter(Boolean);
-  return parts.every((one) => one === "path begins with /") ? "all other requests" : parts.join(", ");
+  return parts.every((part) => part === "path starts with /") ? "all other requests" : parts.join(", ");
 }
 
 function Step({ chain, name }) {
@@ -23,15 +23,15 @@ function Step({ chain, name }) {
   if (!node) return null;
   if (node.Type === "router") {
     return html`<ol class="chain">${node.Routes.map(
-      (one) => html`<li>
-      <span class="soft">${condition(one.Definition || {})}</span><${Step} chain=${chain} name=${one.NextNode} />
+      (route) => html`<li>
+      <span class="soft">${condition(route.Definition || {})}</span><${Step} chain=${chain} name=${route.NextNode} />
       </li>`,
     )}</ol>`;
   }
   if (node.Type === "splitter") {
     return html`<ul class="chain">${node.Splits.map(
-      (one) => html`<li><span class="soft">${one.Weight}% of them</span>
-      <${Step} chain=${chain} name=${one.NextNode} /></li>`,
+      (split) => html`<li><span class="soft">${split.Weight}% of them</span>
+      <${Step} chain=${chain} name=${split.NextNode} /></li>`,
     )}</ul>`;
   }
   const target = chain.Targets[node.Resolver.Target] || {};
@@ -43,8 +43,8 @@ function Step({ chain, name }) {
 }
 
 export function Routing({ dc, name }) {
-  const answer = useLive(url`/v1/discovery-chain/${name}?dc=${dc}`);
-  return html`<${Loaded} of=${answer} what="The routing">${({ Chain: chain }) => html`
+  const result = useLive(url`/v1/discovery-chain/${name}?dc=${dc}`);
+  return html`<${Loaded} of=${result} what="The routing">${({ Chain: chain }) => html`
     <${Facts} facts=${[["Protocol", chain.Protocol]]} />
     <section><h2>Where requests go</h2><div class="card"><${Step} chain=${chain} name=${chain.StartNode} /></div>
       </section>`}<//>`;

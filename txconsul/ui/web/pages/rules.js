@@ -28,19 +28,19 @@ function subject(resource, segment) {
 // [[subject, access], ...] of HCL rules. The agent checks them when they are saved; what is not understood
 // here is left out.
 export function explained(rules) {
-  const found = [];
+  const grants = [];
   const text = rules.replace(/("(?:\\.|[^"\\])*")|#.*|\/\/.*|\/\*[^]*?\*\//g, (whole, string) => string || "");
   const rule = /([a-z_]+)\s*(?:"((?:\\.|[^"\\])*)"\s*\{([^}]*)\}|=\s*"([a-z]+)")/g;
   for (const [, resource, segment, body, access] of text.matchAll(rule)) {
     if (access) {
-      if (NAMES[resource]) found.push([subject(resource), access]);
+      if (NAMES[resource]) grants.push([subject(resource), access]);
       continue;
     }
     const name = subject(resource, segment);
     const policy = /(?:^|\s)policy\s*=\s*"([a-z]+)"/.exec(body)?.[1];
     const intentions = /intentions\s*=\s*"([a-z]+)"/.exec(body)?.[1];
-    if (name && policy) found.push([name, policy]);
-    if (name && intentions) found.push([`intentions of ${name}`, intentions]);
+    if (name && policy) grants.push([name, policy]);
+    if (name && intentions) grants.push([`intentions of ${name}`, intentions]);
   }
-  return found;
+  return grants;
 }

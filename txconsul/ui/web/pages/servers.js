@@ -14,7 +14,7 @@ function numbers(catalog) {
   ]
     .filter(([, rows]) => rows?.length)
     .map(([name, rows]) => {
-      const sum = (status) => rows.reduce((all, one) => all + (one[status] || 0), 0);
+      const sum = (status) => rows.reduce((all, row) => all + (row[status] || 0), 0);
       return [name, `${sum("Passing")} passing, ${sum("Warning")} warning, ${sum("Critical")} critical`];
     });
 }
@@ -23,32 +23,32 @@ export function Servers({ dc }) {
   const state = useLive(url`/v1/operator/autopilot/state?dc=${dc}`);
   const catalog = useLive(url`/v1/internal/ui/catalog-overview?dc=${dc}`).data;
   return html`<${Heading} title="Servers" />
-    <${Loaded} of=${state} what="The servers">${(found) => {
-      const servers = Object.values(found.Servers || {}).sort(
+    <${Loaded} of=${state} what="The servers">${(autopilot) => {
+      const servers = Object.values(autopilot.Servers || {}).sort(
         (a, b) => a.Healthy - b.Healthy || a.Name.localeCompare(b.Name),
       );
-      const spare = found.FailureTolerance;
+      const spare = autopilot.FailureTolerance;
       return html`<div class="cards">
-          <div class="card"><${Status} status=${found.Healthy ? "passing" : "critical"} />
-            <strong>${found.Healthy ? "All servers are healthy" : "Some servers are not healthy"}</strong></div>
+          <div class="card"><${Status} status=${autopilot.Healthy ? "passing" : "critical"} />
+            <strong>${autopilot.Healthy ? "All servers are healthy" : "Some servers are not healthy"}</strong></div>
           <div class="card"><${Status} status=${spare ? "passing" : "warning"} />
             <strong>${spare ? `${plural(spare, "server")} can fail` : "No server can fail"}</strong>
             <p class="soft">while the cluster keeps working</p></div></div>
         <section><ul class="list">${servers.map(
-          (one) => html`<li key=${one.ID}>
-          <a class="row service" href=${address(dc, "nodes", one.Name)}>
-          <${Status} status=${one.Healthy ? "passing" : "critical"} />
-          <div class="name"><strong>${one.Name}</strong>${
-            one.ID === found.Leader && html` <span class="tag yours">leader</span>`
-          }<div class="soft">${one.Address}</div></div>
-          <div class="soft">${one.NodeType || one.Status} · ${one.NodeStatus} · Consul ${one.Version}<br />
-            ${one.ID === found.Leader ? "" : `last contact with the leader ${one.LastContact} ago · `}${`index ${one.LastIndex.toLocaleString(
+          (server) => html`<li key=${server.ID}>
+          <a class="row service" href=${address(dc, "nodes", server.Name)}>
+          <${Status} status=${server.Healthy ? "passing" : "critical"} />
+          <div class="name"><strong>${server.Name}</strong>${
+            server.ID === autopilot.Leader && html` <span class="tag yours">leader</span>`
+          }<div class="soft">${server.Address}</div></div>
+          <div class="soft">${server.NodeType || server.Status} · ${server.NodeStatus} · Consul ${server.Version}<br />
+            ${server.ID === autopilot.Leader ? "" : `last contact with the leader ${server.LastContact} ago · `}${`index ${server.LastIndex.toLocaleString(
               "en",
             )}`}
           </div></a></li>`,
         )}</ul></section>
         <section><${Facts} facts=${[
-          ["Voters", String((found.Voters || []).length)],
+          ["Voters", String((autopilot.Voters || []).length)],
           ["Servers", String(servers.length)],
           ...numbers(catalog),
         ]} /></section>`;

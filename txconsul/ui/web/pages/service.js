@@ -29,8 +29,8 @@ const byHealth = (a, b) => rank(worst(a.Checks)) - rank(worst(b.Checks)) || a.No
 const port = (service) => (service.Ports ? ` · ${ports(service)}` : service.Port ? `:${service.Port}` : "");
 
 function Row({ dc, peer, name, entry: { Node: node, Service: service, Checks: checks } }) {
-  const failing = checks.filter((one) => one.Status !== "passing").sort((a, b) => rank(a.Status) - rank(b.Status));
-  const silent = peer ? `${peer} shares the state of its services, not the output of their checks` : "no output";
+  const failing = checks.filter((check) => check.Status !== "passing").sort((a, b) => rank(a.Status) - rank(b.Status));
+  const noOutput = peer ? `${peer} shares the state of its services, not the output of their checks` : "no output";
   return html`<li><a class="row service" href=${serviceAddress(
     peer,
     dc,
@@ -46,7 +46,7 @@ function Row({ dc, peer, name, entry: { Node: node, Service: service, Checks: ch
     <div>${failing.map(
       (check) => html`<div class="reason" key=${check.CheckID}>
       <strong>${check.Name || check.CheckID}</strong>
-        <pre class=${`output ${check.Status}`}>${(check.Output || silent).trim()}</pre></div>`,
+        <pre class=${`output ${check.Status}`}>${(check.Output || noOutput).trim()}</pre></div>`,
     )}
       ${!failing.length && html`<span class="soft">${plural(checks.length, "check")} passing</span> `}<${Tags}
         tags=${service.Tags} /></div></a></li>`;
@@ -57,10 +57,10 @@ function Instances({ dc, peer, name, instances }) {
   return html`<${Filters} placeholder="Instance, node, address, tag or metadata" choices=${CHOICES} />
     <${Loaded} of=${instances} what="Instances">${(all) => {
       if (!all?.length)
-        return html`<${Nothing} answer=${instances}
+        return html`<${Nothing} result=${instances}
         title="No instances">${name} is not registered in ${dc}.<//>`;
-      const found = all
-        .filter((one) => !query.status || worst(one.Checks) === query.status)
+      const matching = all
+        .filter((entry) => !query.status || worst(entry.Checks) === query.status)
         .filter(({ Node: node, Service: service }) =>
           matches(
             query.filter,
@@ -75,24 +75,26 @@ function Instances({ dc, peer, name, instances }) {
           ),
         )
         .sort(byHealth);
-      if (!found.length) return html`<${Nothing} title="No instance matches">Change the search or the status.<//>`;
-      return html`<${List} items=${found} row=${(one) => html`<${Row} key=${`${one.Node.Node} ${one.Service.ID}`}
-        dc=${dc} peer=${peer} name=${name} entry=${one} />`} />`;
+      if (!matching.length) return html`<${Nothing} title="No instance matches">Change the search or the status.<//>`;
+      return html`<${List} items=${matching} row=${(
+        entry,
+      ) => html`<${Row} key=${`${entry.Node.Node} ${entry.Service.ID}`}
+        dc=${dc} peer=${peer} name=${name} entry=${entry} />`} />`;
     }}<//>`;
 }
 
 const TagsPage = ({ instances }) =>
   html`<${Loaded} of=${instances} what="Tags">${(all) => {
-    const tags = [...new Set((all || []).flatMap((one) => one.Service.Tags || []))].sort();
+    const tags = [...new Set((all || []).flatMap((entry) => entry.Service.Tags || []))].sort();
     return tags.length
       ? html`<${Tags} tags=${tags} />`
-      : html`<${Nothing} answer=${instances} title="No tags">No instance has a tag.<//>`;
+      : html`<${Nothing} result=${instances} title="No tags">No instance has a tag.<//>`;
   }}<//>`;
 
 export function Service({ dc, peer, name, tab }) {
   const instances = useLive(url`/v1/health/service/${name}?dc=${dc}` + (peer && url`&peer=${peer}`));
   const all = instances.data || [];
-  const bad = all.filter((one) => worst(one.Checks) !== "passing").length;
+  const bad = all.filter((entry) => worst(entry.Checks) !== "passing").length;
   const to = (part) => serviceAddress(peer, dc, name, part);
   const kind = all[0]?.Service.Kind || "";
   const leads = kind.endsWith("-gateway") && kind !== "mesh-gateway";

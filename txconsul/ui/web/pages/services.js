@@ -50,14 +50,14 @@ const CHOICES = [
 
 // Where services come from, such as Kubernetes or Nomad, if any come from elsewhere.
 function sourceChoice(services) {
-  const names = [...new Set(services.flatMap((one) => one.ExternalSources || []))].sort();
+  const names = [...new Set(services.flatMap((service) => service.ExternalSources || []))].sort();
   return names.length
     ? [{ name: "source", label: "Source", options: [["", "Any source"], ...names.map((name) => [name, name])] }]
     : [];
 }
 
-const inMesh = (one) => one.ConnectedWithProxy || one.ConnectedWithGateway || one.ConnectNative;
-const OF_KIND = { service: (one) => !one.Kind, mesh: inMesh, gateway: (one) => Boolean(one.Kind) };
+const inMesh = (service) => service.ConnectedWithProxy || service.ConnectedWithGateway || service.ConnectNative;
+const OF_KIND = { service: (service) => !service.Kind, mesh: inMesh, gateway: (service) => Boolean(service.Kind) };
 const byName = (a, b) => a.Name.localeCompare(b.Name);
 const ORDERS = {
   "Status:asc": (a, b) => rank(statusOf(a)) - rank(statusOf(b)) || byName(a, b),
@@ -68,16 +68,16 @@ const ORDERS = {
 
 // Failing checks by service. A node's check fails for each service of the node.
 function reasons(checks) {
-  const found = { service: new Map(), node: new Map() };
+  const checksBy = { service: new Map(), node: new Map() };
   for (const check of checks || []) {
-    const [map, name] = check.ServiceName ? [found.service, check.ServiceName] : [found.node, check.Node];
+    const [map, name] = check.ServiceName ? [checksBy.service, check.ServiceName] : [checksBy.node, check.Node];
     if (!map.has(name)) map.set(name, []);
     map.get(name).push(check);
   }
   return (service) =>
     [
-      ...(found.service.get(service.Name) || []),
-      ...(service.Nodes || []).flatMap((node) => found.node.get(node) || []),
+      ...(checksBy.service.get(service.Name) || []),
+      ...(service.Nodes || []).flatMap((node) => checksBy.node.get(node) || []),
     ].sort((a, b) => rank(a.Status) - rank(b.Status));
 }
 
@@ -104,22 +104,27 @@ export function Services({ dc }) {
   const services = useLive(url`/v1/internal/ui/services?dc=${dc}`);
   const checks = useLive(url`/v1/health/state/any?dc=${dc}&filter=${'Status != "passing"'}`);
   const why = useMemo(() => reasons(checks.data), [checks.data]);
-  const all = useMemo(() => (services.data || []).filter((one) => one.Kind !== "connect-proxy"), [services.data]);
-  const found = all
-    .filter((one) => !query.status || statusOf(one) === query.status)
+  const all = useMemo(
+    () => (services.data || []).filter((service) => service.Kind !== "connect-proxy"),
+    [services.data],
+  );
+  const matching = all
+    .filter((service) => !query.status || statusOf(service) === query.status)
     .filter(OF_KIND[query.kind] || (() => true))
-    .filter((one) => !query.source || one.ExternalSources?.includes(query.source))
-    .filter((one) => matches(query.filter, one.Name, one.Tags, one.Nodes))
+    .filter((service) => !query.source || service.ExternalSources?.includes(query.source))
+    .filter((service) => matches(query.filter, service.Name, service.Tags, service.Nodes))
     .sort(ORDERS[query.sort] || ORDERS["Status:asc"]);
-  const bad = all.filter((one) => statusOf(one) !== "passing").length;
+  const bad = all.filter((service) => statusOf(service) !== "passing").length;
   return html`<${Heading} title="Services" note=${all.length ? attention(bad, all.length) : ""} />
     <${Filters} placeholder="Name, tag or node" choices=${[...CHOICES, ...sourceChoice(all)]} />
     <${Loaded} of=${services} what="Services">${() => {
       if (!all.length)
-        return html`<${Nothing} answer=${services}
+        return html`<${Nothing} result=${services}
         title="No services yet">Register one with <code>consul services register</code> or the API.<//>`;
-      if (!found.length) return html`<${Nothing} title="No service matches">Change the search or the filters.<//>`;
-      return html`<${List} items=${found} row=${(one) => html`<${Row} key=${one.Name} dc=${dc} service=${one}
-        failing=${why(one)} />`} />`;
+      if (!matching.length) return html`<${Nothing} title="No service matches">Change the search or the filters.<//>`;
+      return html`<${List} items=${matching} row=${(
+        service,
+      ) => html`<${Row} key=${service.Name} dc=${dc} service=${service}
+        failing=${why(service)} />`} />`;
     }}<//>`;
 }

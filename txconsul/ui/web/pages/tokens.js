@@ -9,23 +9,23 @@ import { address, go } from "../router.js";
 import { storedToken } from "../token.js";
 import { AccessList, Buttons, Identities, Links, Names, Stored, change, remove, useStored } from "./access_list.js";
 
-const nameOf = (one) => one.Description || one.AccessorID;
+const nameOf = (token) => token.Description || token.AccessorID;
 const MANAGEMENT = "00000000-0000-0000-0000-000000000001";
 
 export const Tokens = ({ dc }) => html`<${AccessList} dc=${dc} title="Tokens" kind="tokens" path="tokens"
   create="New token"
-  idOf=${(one) => one.AccessorID}
-  texts=${(one) => [
-    one.Description,
-    one.AccessorID,
-    [...(one.Policies || []), ...(one.Roles || [])].map(({ Name }) => Name),
-    one.AuthMethod,
+  idOf=${(token) => token.AccessorID}
+  texts=${(token) => [
+    token.Description,
+    token.AccessorID,
+    [...(token.Policies || []), ...(token.Roles || [])].map(({ Name }) => Name),
+    token.AuthMethod,
   ]}
-  row=${(one) => html`<div><strong>${nameOf(one)}</strong>${
-    one.AccessorID === storedToken()?.AccessorID && html` <span class="tag yours">yours</span>`
+  row=${(token) => html`<div><strong>${nameOf(token)}</strong>${
+    token.AccessorID === storedToken()?.AccessorID && html` <span class="tag yours">yours</span>`
   }
-      <div class="soft"><code>${one.AccessorID}</code></div></div>
-    <div><${Names} links=${[...(one.Policies || []), ...(one.Roles || []), ...(one.ServiceIdentities || [])]} />
+      <div class="soft"><code>${token.AccessorID}</code></div></div>
+    <div><${Names} links=${[...(token.Policies || []), ...(token.Roles || []), ...(token.ServiceIdentities || [])]} />
       </div>`} />`;
 
 function Secret({ secret }) {
@@ -52,15 +52,15 @@ function Form({ dc, stored }) {
   };
   const clone = () =>
     attempt(async () => {
-      const made = await write("PUT", url`/v1/acl/token/${id}/clone?dc=${dc}`, {
+      const copy = await write("PUT", url`/v1/acl/token/${id}/clone?dc=${dc}`, {
         Description: `Copy of ${nameOf(stored)}`,
       });
       notify("This is the copy.");
-      go(address(dc, "acls", "tokens", made.AccessorID));
+      go(address(dc, "acls", "tokens", copy.AccessorID));
     });
   const text = stored.Policies?.some(({ ID }) => ID === MANAGEMENT)
     ? "It may manage everything. Make sure that you have another such token."
-    : "Programs that use it lose their rights at once.";
+    : "Programs that use it lose their permissions at once.";
   return html`<form class="card" onSubmit=${save}><${Restored} draft=${draft} />
     ${
       id &&
@@ -93,15 +93,15 @@ function Form({ dc, stored }) {
 
 export function Token({ dc, id }) {
   const isNew = id === "create";
-  const answer = useStored(dc, "token", id);
-  // The API answers 403 for a token that is not there, and 404 for other objects.
-  const isMissing = /^token (does not exist|has expired)/.test(answer.error?.message);
-  return html`<${Heading} title=${isNew ? "New token" : answer.data ? nameOf(answer.data) : "Token"}
+  const result = useStored(dc, "token", id);
+  // The API responds with 403 for a token that is not there, and 404 for other objects.
+  const isMissing = /^token (does not exist|has expired)/.test(result.error?.message);
+  return html`<${Heading} title=${isNew ? "New token" : result.data ? nameOf(result.data) : "Token"}
     trail=${[["Tokens", address(dc, "acls", "tokens")]]} />
     ${
       isNew
         ? html`<${Form} dc=${dc} stored=${{}} />`
         : html`<${Stored} dc=${dc} kind="tokens" what="token"
-      of=${isMissing ? { data: null } : answer}>${(stored) => html`<${Form} dc=${dc} stored=${stored} />`}<//>`
+      of=${isMissing ? { data: null } : result}>${(stored) => html`<${Form} dc=${dc} stored=${stored} />`}<//>`
     }`;
 }

@@ -17,10 +17,10 @@ const Column = ({ dc, title, note, services, none }) => html`<section><h2>${titl
   ${
     services?.length
       ? html`<ul class="list">${services.map(
-          (one) => html`<li key=${one.Name}>
-      <a class="row neighbour" href=${address(one.Datacenter || dc, "services", one.Name, "topology")}>
-        <${Status} status=${statusOf(one)} /><div><strong>${one.Name}</strong>
-          <${Allowed} intention=${one.Intention} /></div></a></li>`,
+          (service) => html`<li key=${service.Name}>
+      <a class="row neighbour" href=${address(service.Datacenter || dc, "services", service.Name, "topology")}>
+        <${Status} status=${statusOf(service)} /><div><strong>${service.Name}</strong>
+          <${Allowed} intention=${service.Intention} /></div></a></li>`,
         )}</ul>`
       : html`<p class="soft">${none}</p>`
   }</section>`;
@@ -31,10 +31,10 @@ export function Topology({ dc, name, kind }) {
       kind === "ingress-gateway" || kind === "api-gateway" ? kind : ""
     }`,
   );
-  return html`<${Loaded} of=${topology} what="The topology">${(found) => html`<div class="topology">
-    <${Column} dc=${dc} title="Downstreams" note="They call this service." services=${found?.Downstreams}
+  return html`<${Loaded} of=${topology} what="The topology">${(neighbours) => html`<div class="topology">
+    <${Column} dc=${dc} title="Downstreams" note="They call this service." services=${neighbours?.Downstreams}
       none="None is known." />
     <div class="middle"><strong>${name}</strong></div>
-    <${Column} dc=${dc} title="Upstreams" note="This service calls them." services=${found?.Upstreams}
+    <${Column} dc=${dc} title="Upstreams" note="This service calls them." services=${neighbours?.Upstreams}
       none="None is known." /></div>`}<//>`;
 }
