@@ -1,1 +1,0 @@
-`snapshot_agent.backup_destinations` writes scheduled snapshots to several directories and buckets.

@@ -1,1 +1,0 @@
-Bash, zsh and fish complete commands, flags, keys, services and nodes after `txconsul -autocomplete-install`.

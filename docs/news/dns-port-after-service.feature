@@ -1,1 +1,0 @@
-DNS also finds a named port at `NAME.service.PORT.port.consul`.

@@ -1,1 +1,0 @@
-`kv_replication` keeps copies of another datacenter's keys, as consul-replicate does.

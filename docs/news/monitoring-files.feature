@@ -1,1 +1,0 @@
-A Grafana dashboard and Prometheus alert rules are in `contrib/`.

@@ -1,1 +1,0 @@
-New metrics under their names in Consul, among them those of its Grafana dashboards: `raft.leader.lastContact`, `raft.fsm.apply`, `acl.ResolveToken`, `leader.reconcile`, `xds.server.*`, and the expiry of the certificates of the mesh.

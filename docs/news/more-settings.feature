@@ -1,1 +1,0 @@
-These settings have their effect now: `raft_logstore`, `raft_prevote_disabled`, `disable_host_node_id`, `rpc.enable_streaming`, `xds.update_max_per_second`, and `connect.default_deregister_critical_service_after`.

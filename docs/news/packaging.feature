@@ -1,1 +1,0 @@
-`contrib/` has a systemd unit, a Dockerfile and a Kubernetes StatefulSet.

@@ -1,1 +1,0 @@
-With `telemetry.retry_failed_connection = false`, the agent does not start if a server for metrics cannot be reached.

@@ -1,1 +1,0 @@
-`enable_syslog` and `syslog_facility` send the log to syslog.

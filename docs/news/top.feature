@@ -1,1 +1,0 @@
-`txconsul top` shows which endpoints and clients keep an agent busy.
