@@ -21,7 +21,9 @@ from txconsul.records.catalog.coordinates import DatacenterMap, Position
 from txconsul.records.catalog.services import NodeService, ServiceDefinition
 from txconsul.records.event import UserEvent
 from txconsul.records.health import HealthCheck
+from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.operator.doctor import AgentReport, Examination, RequestCounts
+from txconsul.serf.keyring_queries import KeyResults
 
 
 class Pool(Protocol):
@@ -38,12 +40,11 @@ class Pool(Protocol):
         @raise RequestRefused: name and payload are too long.
         """
 
-    def change_keys(self, operation: str, key: bytes = b"", *, relay_factor: int = 0) -> Deferred[Any]:
+    def change_keys(self, operation: str, key: bytes = b"", *, relay_factor: int = 0) -> Deferred[KeyResults]:
         """
         Change or list the gossip keys of all members.
 
         @param operation: C{install}, C{use}, C{remove} or C{list}.
-        @return: a Deferred of L{txconsul.serf.keyring_queries.KeyResults}.
         """
 
     def do(self, verb: Callable[[Any, float], Any]) -> Any:
@@ -247,9 +248,9 @@ class Leaves(Protocol):
 
     def of_service(
         self, name: str, token: str, min_index: int, seconds: float
-    ) -> ReadResponse | Deferred[ReadResponse]:
+    ) -> ReadResponse[IssuedCert] | Deferred[ReadResponse[IssuedCert]]:
         """
-        A service's certificate with its key: an L{IssuedCert}.
+        A service's certificate with its key.
 
         @param token: the token of the request.
         @param min_index: wait for a certificate that is newer than this; 0 for the present one.

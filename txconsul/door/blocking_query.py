@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall
@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from txconsul.door.door_context import DoorContext
     from txconsul.door.server_context import ServerContext
     from txconsul.records.query import Context
+
+R = TypeVar("R")
 
 #: The random part of a wait, at most, as a share of it.
 JITTER_SHARE = 1 / 16
@@ -209,7 +211,7 @@ class BlockingQuery:
             self._reading.cancel()
 
 
-class AgentQuery:
+class AgentQuery(Generic[R]):
     """
     One request about the agent itself that waits. C{done} fires with the response; cancelling it frees everything.
 
@@ -221,8 +223,8 @@ class AgentQuery:
         server: DoorContext,
         seconds: float,
         watch: Callable[[Callable[[], object]], Callable[[], None]],
-        read: Callable[[], Any],
-        is_new: Callable[[Any], bool],
+        read: Callable[[], R],
+        is_new: Callable[[R], bool],
     ) -> None:
         """
         @param watch: calls back at each change, until its result is called.
@@ -231,7 +233,7 @@ class AgentQuery:
         self._server = server
         self._read = read
         self._is_new = is_new
-        self.done: Deferred[Any] = Deferred(lambda _: self._end())
+        self.done: Deferred[R] = Deferred(lambda _: self._end())
         self._stop = watch(self._look)
         self._timer = server.clock.callLater(seconds, self._look, True)
 

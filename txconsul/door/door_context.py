@@ -16,7 +16,7 @@ from twisted.internet.interfaces import IReactorTime
 from txconsul.door.agent_context import AgentContext, AgentIntrospection
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenResolver
 from txconsul.door.cached_reads import View, Views
-from txconsul.door.method_registry import Endpoint, ReadResponse
+from txconsul.door.method_registry import Endpoint, ReadResponse, T
 from txconsul.door.request_routing import AgentStatus
 from txconsul.door.retries import RequestForwarder
 from txconsul.driver import TimeSlicer
@@ -119,6 +119,6 @@ class DoorContext:
             return ALLOW_ALL
         return self.authorizer(context.token)
 
-    def answer(self, index: int, value: Any, view: View | None = None, hidden: bool = False) -> ReadResponse:
+    def answer(self, index: int, value: T, view: View | None = None, hidden: bool = False) -> ReadResponse[T]:
         """The response to a read. Its index is at least 1."""
         return ReadResponse(index or 1, value, 0.0, self.status.leader_known, view, None, False, hidden)

@@ -13,17 +13,20 @@ from heapq import merge
 from itertools import islice
 from operator import itemgetter
 from random import Random
-from typing import Any, TypeVar
+from typing import Any, TypeVar, overload
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.rtt_sort import distance_of
 from txconsul.records.base import Record
+from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.filter import Filter, filter_for
+from txconsul.records.query import ReadRequest
 from txconsul.state.db.sorted_rows import Range
 from txconsul.state.store import Store
 
 R = TypeVar("R")
+T = TypeVar("T")
 
 #: Rows in one step.
 STEP_ROWS = 100
@@ -33,7 +36,9 @@ _SORTED_ROWS = 1000
 #: Long work, with the type of its result.
 Steps = Generator[None, None, R]
 #: The same for a read: C{(index, value)}.
-Rows = Steps[tuple[int, Any]]
+Rows = Steps[tuple[int, R]]
+_Stored = list[R] | Range[R]
+_Visible = Callable[[Authorizer, R], bool]
 
 
 def in_steps(rows: Iterable[R]) -> Iterator[list[R]]:
@@ -53,7 +58,7 @@ def gather(rows: Iterable[R]) -> Steps[list[R]]:
     return gathered
 
 
-def make(convert: Callable[[Any], R], rows: Iterable[Any]) -> Steps[list[R]]:
+def make(convert: Callable[[T], R], rows: Iterable[T]) -> Steps[list[R]]:
     """The result of a function for each row."""
     if isinstance(rows, list) and len(rows) <= STEP_ROWS:
         return [*map(convert, rows)]
@@ -96,18 +101,24 @@ def by_id(services: Range[NodeService]) -> Steps[dict[str, NodeService]]:
     return services_by_id
 
 
-def permitted(authorizer: Authorizer, rows: Any, visible: Callable[[Authorizer, Any], bool]) -> Steps[Any]:
+@overload
+def permitted(authorizer: Authorizer, rows: list[R], visible: _Visible[R]) -> Steps[list[R]]: ...
+@overload
+def permitted(authorizer: Authorizer, rows: _Stored[R], visible: _Visible[R]) -> Steps[_Stored[R]]: ...
+@overload
+def permitted(authorizer: Authorizer, rows: Iterable[R], visible: _Visible[R]) -> Steps[Iterable[R]]: ...
+def permitted(authorizer: Authorizer, rows: Iterable[R], visible: _Visible[R]) -> Steps[Iterable[R]]:
     """The rows that may be read; see L{Authorizer.permitted}. The order stays."""
     if authorizer.reads_all:
         return rows
-    readable: list[Any] = []
+    readable: list[R] = []
     for some in in_steps(rows):
         readable += authorizer.permitted(some, visible)
         yield
     return readable
 
 
-def filter_of(request: Any, record: type[Record]) -> Filter | None:
+def filter_of(request: ReadRequest, record: type[Record]) -> Filter | None:
     """
     The request's filter, for rows of this class.
 
@@ -142,7 +153,7 @@ def choose_values(chosen: Filter | None, rows: dict[str, R]) -> Steps[dict[str, 
 
 
 def nearest(
-    store: Store, request: Any, chosen: Filter | None, rows: Iterable[R], node: Callable[[R], str]
+    store: Store, request: DCSpecificRequest, chosen: Filter | None, rows: Iterable[R], node: Callable[[R], str]
 ) -> Steps[list[R]]:
     """
     The rows that a filter selects, the nearest to the request's C{source} first; see L{txconsul.door.rtt_sort}.

@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 else:
     Value = TypeVar("Value", covariant=True)
 
+T = TypeVar("T")
 Request = TypeVar("Request", contravariant=True)
 Result = TypeVar("Result", covariant=True)
 #: C{(request, server) -> request}: called before a request is placed. It may choose the datacenter, or refuse.
@@ -86,22 +87,28 @@ class ReadResponse(msgspec.Struct, Generic[Value], frozen=True):
     from_leader: bool = False
     hidden: bool = False
 
+    def with_value(self, value: T) -> ReadResponse[T]:
+        """A response with the same metadata and another value, which has no view."""
+        return ReadResponse(
+            self.index, value, self.last_contact, self.known_leader, None, self.cached, self.from_leader, self.hidden
+        )
 
-class AgentResponse(msgspec.Struct, frozen=True):
+
+class AgentResponse(msgspec.Struct, Generic[Value], frozen=True):
     """
     What an agent returns about itself.
 
     @ivar hidden: something was left out that the token may not read.
     """
 
-    value: Any
+    value: Value
     hidden: bool = False
 
 
 class NoCommit(msgspec.Struct, frozen=True):
     """The reply of a write that needs no commit."""
 
-    value: Any
+    value: object
 
 
 class Group(NamedTuple):

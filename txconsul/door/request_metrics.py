@@ -10,7 +10,7 @@ Source: Consul's "Agent telemetry reference".
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from txconsul.door.method_registry import Rule
 from txconsul.metrics.instruments import CounterFamily, Sample
@@ -29,9 +29,9 @@ if TYPE_CHECKING:
 def measured(read: Read, timer: Sample, seconds: Callable[[], float]) -> Read:
     """The same long read, which also measures how long it takes. Other reads have no cost from this."""
 
-    def function(store: Store, request: Any, authorizer: Authorizer) -> Rows:
+    def function(store: Store, request: object, authorizer: Authorizer) -> Rows[object]:
         started = seconds()
-        result: tuple[int, Any] = yield from read.function(store, request, authorizer)
+        result: tuple[int, object] = yield from read.function(store, request, authorizer)
         timer.add((seconds() - started) * 1000)
         return result
 
@@ -53,7 +53,7 @@ class ServiceQueries:
             metrics.counters(f"{name}.not-found", "service"),
         )
 
-    def count(self, request: ServiceSpecificRequest, found: Any) -> None:
+    def count(self, request: ServiceSpecificRequest, rows: object) -> None:
         """Count a request and its result."""
         asked = self._connect if request.connect else self._ingress if request.ingress else self._service
         query, query_tags, not_found = asked
@@ -61,7 +61,7 @@ class ServiceQueries:
         query.add(name)
         if request.service_tags:
             query_tags.add(name, ",".join(request.service_tags))
-        if not found:
+        if not rows:
             not_found.add(name)
 
 

@@ -18,7 +18,7 @@ from txconsul.door.cached_reads import View
 from txconsul.door.door_context import DoorContext
 from txconsul.door.instance_selection import Selections
 from txconsul.door.leader_context import LeaderContext
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.method_registry import ReadResponse, T
 from txconsul.records.kv.replication import KeyReplicationStatus
 from txconsul.records.mesh.ca import CAConfiguration
 from txconsul.records.mesh.certificate_requests import IssuedCert
@@ -56,7 +56,7 @@ class Consensus(Protocol):
     def propose(self, data: bytes, record: object) -> Deferred[Any]:
         """Commit a command and apply it; see L{txconsul.consensus.Consensus.propose}."""
 
-    def verify(self) -> Deferred[Any] | None:
+    def verify(self) -> Deferred[None] | None:
         """Make sure that this server is still the leader; None if that is certain now."""
 
     def lease_valid(self) -> bool:
@@ -219,7 +219,7 @@ class ServerContext(DoorContext):
         self.selections = Selections()
         self.overview = Overview(self.clock.seconds())
 
-    def answer(self, index: int, value: Any, view: View | None = None, hidden: bool = False) -> ReadResponse:
+    def answer(self, index: int, value: T, view: View | None = None, hidden: bool = False) -> ReadResponse[T]:
         """The response to a read, with what is known of its freshness. Its index is at least 1."""
         if self.status.is_leader:
             return ReadResponse(index or 1, value, 0.0, True, view, None, False, hidden)

@@ -7,7 +7,6 @@ Source: Consul's documentation of cluster peering and its HTTP API.
 from __future__ import annotations
 
 from types import NoneType
-from typing import Any
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
@@ -37,6 +36,8 @@ from txconsul.state.catalog.metadata_validation import check_service_metadata
 from txconsul.state.db.watches import table
 from txconsul.state.mesh.exported_services import EXPORTED, exported
 from txconsul.state.store import Store
+
+Peerings = ReadResponse[list[Peering]]
 
 
 class PeeringDisabled(InvalidRequest):
@@ -149,16 +150,14 @@ def trusted(store: Store, request: DCSpecificRequest, authorizer: Authorizer) ->
 
 
 @server("Peering.List", PeeringQuery, Rule.WRITE, changes=False, reply=Rows("Peerings", Peering))
-def list_(
-    server: ServerContext, request: PeeringQuery, authorizer: Authorizer
-) -> ReadResponse | Deferred[ReadResponse]:
+def list_(server: ServerContext, request: PeeringQuery, authorizer: Authorizer) -> Peerings | Deferred[Peerings]:
     """One peering, or all, with what goes on at the moment, which only the leader knows. Nobody is woken by that."""
     authorizer.require("read", "peering")
-    response: Any = server.ask("Peering.Stored", request, ITSELF)
+    response: Peerings | Deferred[Peerings] = server.ask(stored.name, request, ITSELF)
     if isinstance(response, Deferred):
         return response.addCallback(_with_stream_status, server)
     return _with_stream_status(response, server)
 
 
-def _with_stream_status(response: ReadResponse, server: ServerContext) -> ReadResponse:
+def _with_stream_status(response: Peerings, server: ServerContext) -> Peerings:
     return replace(response, value=[server.peering.shown(peering) for peering in response.value])

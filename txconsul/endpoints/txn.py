@@ -6,7 +6,7 @@ Source: Consul's documentation of the transaction HTTP API.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 import msgspec
@@ -167,7 +167,7 @@ def _prepare_all(
 class _Seen:
     """The results that the token may read: C{count} of them."""
 
-    def __init__(self, results: Any, authorizer: Authorizer, count: int) -> None:
+    def __init__(self, results: Iterable[TxnResult], authorizer: Authorizer, count: int) -> None:
         self._results = results
         self._authorizer = authorizer
         self._count = count
@@ -204,7 +204,9 @@ def apply(store: Store, request: TxnRequest, authorizer: Authorizer, leader: Lea
 
 
 @read("Txn.Read", TxnReadRequest, lambda request: (), timer="txn.read")
-def read_all(store: Store, request: TxnReadRequest, authorizer: Authorizer) -> long_reads.Rows:
+def read_all(
+    store: Store, request: TxnReadRequest, authorizer: Authorizer
+) -> long_reads.Rows[tuple[TxnResponse, bool]]:
     """
     Operations that only read; returns C{(response, whether they were carried out)}.
 

@@ -114,7 +114,7 @@ def _behind_gateways(store: Store, authorizer: Authorizer) -> list[GatewayServic
 
 
 @read("UI.Nodes", DCSpecificRequest, _everything, view_index=_kept_filtered, of_peer=True)
-def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
+def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[Row]]:
     """Rows of all nodes, each with its services and checks."""
     selecting = long_reads.filter_of(request, NodeInfo)
     yield from store.listings.nodes.making()
@@ -132,7 +132,7 @@ def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> l
 
 
 @read("UI.Node", NodeSpecificRequest, lambda request: (node_key(request.node),), of_peer=True)
-def node(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
+def node(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[NodeInfo | None]:
     """One node with its services and checks; None if there is none."""
     info = yield from store.listings.node(request.node)
     index = store.catalog.everything_index()
@@ -142,7 +142,7 @@ def node(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> 
 
 
 @read("UI.Services", DCSpecificRequest, _everything, view_index=_kept_filtered, of_peer=True)
-def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
+def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[Row]]:
     """Rows of all services, each a summary; a filter selects their instances."""
     chosen = long_reads.filter_of(request, CheckServiceNode)
     if chosen is None and authorizer.reads_all:
@@ -196,7 +196,7 @@ def neighbours(store: Store, request: ServiceSpecificRequest, authorizer: Author
 
 
 @read("Internal.ServiceDump", ServiceDumpBody, _with_entries, of_peer=True)
-def service_dump(store: Store, request: ServiceDumpBody, authorizer: Authorizer) -> long_reads.Rows:
+def service_dump(store: Store, request: ServiceDumpBody, authorizer: Authorizer) -> long_reads.Rows[InstanceDump]:
     """The instances of all services, or of those of one kind, and the services behind gateways."""
     chosen = long_reads.filter_of(request, CheckServiceNode)
     instances = yield from store.listings.instances()

@@ -181,7 +181,7 @@ async def logout(server: ServerContext, request: ACLLogoutRequest, authorizer: A
     if not token.auth_method:
         raise PermissionDenied("Permission denied: token wasn't created via login")
     if server.primary and not token.local:
-        return bool(await in_primary(server, "ACL.Logout", request))
+        return bool(await in_primary(server, logout, request))
     command = ACLTokenBatchDeleteRequest(token_ids=(token.accessor_id,))
     await propose(server, Command.ACL_TOKEN_DELETE, command, "token delete")
     return True

@@ -6,7 +6,8 @@ Source: Consul's documentation of the ACL HTTP API.
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Callable
+from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -34,8 +35,10 @@ from txconsul.records.command import Command
 from txconsul.state.acl.hashes import policy_hash, role_hash
 from txconsul.state.store import Store
 
+R = TypeVar("R", ACLPolicy, ACLRole)
 
-def _present(kind: str, given: ACLPolicy | ACLRole, find: Find, find_named: Find) -> Any:
+
+def _present(kind: str, given: R, find: Callable[[str], tuple[int, R | None]], find_named: Find) -> R | None:
     """
     The policy or role that a request changes; None if it creates one.
 

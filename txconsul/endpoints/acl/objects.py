@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from txconsul.door import long_reads
 from txconsul.door.acl_context import enabled, with_tokens
@@ -28,6 +28,8 @@ from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.state.db.watches import Key, table
 from txconsul.state.store import Store
+
+R = TypeVar("R", bound=Record)
 
 
 class ACLObject(NamedTuple):
@@ -57,10 +59,10 @@ class ACLObject(NamedTuple):
     tables: tuple[str, ...]
     requests: tuple[type[Record], type[Record], type[Record]]
     find: Callable[[Store, str], tuple[int, Any]]
-    rows: Callable[[Store, Any], tuple[int, Iterable[Any]]]
+    rows: Callable[[Store, Any], tuple[int, Iterable[Record]]]
     command: tuple[Command, type[Record]]
     redirect: Directed = with_tokens
-    by_name: Callable[[Store, str], tuple[int, Any]] | None = None
+    by_name: Callable[[Store, str], tuple[int, Record | None]] | None = None
     stub: type[Record] | None = None
     batch: type[Record] | None = None
     is_global: bool = False
@@ -147,7 +149,7 @@ AUTH_METHOD = ACLObject(
 )
 
 
-def stub_of(stub: type[Record], record: Any) -> Any:
+def stub_of(stub: type[R], record: Record) -> R:
     """What a list shows of an object."""
     return stub(**{name: getattr(record, name) for name in stub.__struct_fields__})
 
@@ -159,7 +161,7 @@ def _declare(kind: ACLObject) -> None:
 
     keys = tuple([table(name) for name in kind.tables])
 
-    def watch(request: Any) -> tuple[Key, ...]:
+    def watch(request: Record) -> tuple[Key, ...]:
         return keys
 
     @read(
@@ -170,7 +172,7 @@ def _declare(kind: ACLObject) -> None:
         redirect=kind.redirect,
         reply=Row(kind.name, kind.record),
     )
-    def read_one(store: Store, request: Any, authorizer: Authorizer) -> tuple[int, Any]:
+    def read_one(store: Store, request: Record, authorizer: Authorizer) -> tuple[int, Record | None]:
         """One, by its id or its name."""
         authorizer.require("read", "acl")
         key = getattr(request, kind.key)
@@ -182,7 +184,7 @@ def _declare(kind: ACLObject) -> None:
     reply = Rows(kind.plural, kind.stub or kind.record, kind is not BINDING_RULE)
 
     @read(f"{method}List", list_request, watch, redirect=kind.redirect, reply=reply)
-    def read_all(store: Store, request: Any, authorizer: Authorizer) -> long_reads.Rows:
+    def read_all(store: Store, request: Record, authorizer: Authorizer) -> long_reads.Rows[list[Record]]:
         """All, or those that the request selects."""
         authorizer.require("read", "acl")
         index, records = kind.rows(store, request)
@@ -200,7 +202,7 @@ def _declare(kind: ACLObject) -> None:
         timer=f"acl.{kind.name.lower()}.delete",
         reply=str if kind.is_global else bool,
     )
-    def delete(store: Store, request: Any, authorizer: Authorizer, leader: LeaderContext) -> Record:
+    def delete(store: Store, request: Record, authorizer: Authorizer, leader: LeaderContext) -> Record:
         """Delete one. With an auth method go its binding rules, and the tokens that it gave."""
         authorizer.require("write", "acl")
         key = getattr(request, kind.key)
@@ -219,7 +221,7 @@ def _declare(kind: ACLObject) -> None:
             redirect=kind.redirect,
             reply=Rows(kind.plural, kind.record, True),
         )
-        def read_several(store: Store, request: Any, authorizer: Authorizer) -> tuple[int, list[Any]]:
+        def read_several(store: Store, request: Record, authorizer: Authorizer) -> tuple[int, list[Record]]:
             """Several, by their ids; those that do not exist are left out."""
             records = [kind.find(store, id)[1] for id in getattr(request, f"{kind.key}s") or ()]
             seen = [record for record in records if record is not None and authorizer.may("read", "acl")]

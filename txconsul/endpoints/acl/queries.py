@@ -6,6 +6,8 @@ Source: Consul's documentation of the ACL HTTP API.
 
 from __future__ import annotations
 
+from typing import TypeVar
+
 from msgspec.structs import replace
 
 from txconsul.acl.token_policies import policies_of, synthetic
@@ -33,6 +35,8 @@ from txconsul.state.acl.links import variable_problem
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.store import Store
 
+R = TypeVar("R", bound=ACLPolicy | ACLRole)
+
 
 def _bearer(store: Store, secret: str) -> ACLToken:
     """The token of the request, or the anonymous one."""
@@ -49,7 +53,9 @@ def _bearer(store: Store, secret: str) -> ACLToken:
     redirect=at_tokens,
     reply=Rows("Policies", ACLPolicy, True),
 )
-def resolve_policies(server: ServerContext, request: ACLPolicyBatchGetRequest, authorizer: Authorizer) -> ReadResponse:
+def resolve_policies(
+    server: ServerContext, request: ACLPolicyBatchGetRequest, authorizer: Authorizer
+) -> ReadResponse[list[ACLPolicy]]:
     """
     The requested ones of a token's policies, so that another agent can check requests itself. That agent leaves out
     policies of other datacenters, since its own need not be this one.
@@ -68,16 +74,16 @@ def resolve_policies(server: ServerContext, request: ACLPolicyBatchGetRequest, a
 
 
 @server("ACL.RoleResolve", ACLRoleBatchGetRequest, Rule.READ, redirect=at_tokens, reply=Rows("Roles", ACLRole, True))
-def resolve_roles(server: ServerContext, request: ACLRoleBatchGetRequest, authorizer: Authorizer) -> ReadResponse:
+def resolve_roles(
+    server: ServerContext, request: ACLRoleBatchGetRequest, authorizer: Authorizer
+) -> ReadResponse[list[ACLRole]]:
     """The requested ones of a token's roles."""
     roles = _bearer(server.store, request.token).roles or ()
     roles_by_id = {link.id: server.store.acl_policies.role(link.id)[1] for link in roles}
     return server.answer(1, _chosen(roles_by_id, request.role_ids))
 
 
-def _chosen(
-    found: dict[str, ACLPolicy | None] | dict[str, ACLRole | None], ids: tuple[str, ...] | None
-) -> list[ACLPolicy | ACLRole]:
+def _chosen(found: dict[str, R | None], ids: tuple[str, ...] | None) -> list[R]:
     """@raise PermissionDenied: the token does not have one of them."""
     if any(id not in found for id in ids or ()):
         raise PermissionDenied()

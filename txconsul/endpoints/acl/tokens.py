@@ -8,17 +8,17 @@ Source: Consul's documentation of the ACL HTTP API.
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, TypeVar
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred
 
 from txconsul.acl.token_policies import synthetic, templated
 from txconsul.door import long_reads
 from txconsul.door.acl_context import ACLDisabled, at_tokens, enabled
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.leader_context import LeaderContext
-from txconsul.door.method_registry import ReadResponse, Rows, Rule, read, server, write
+from txconsul.door.method_registry import Method, ReadResponse, Result, Rows, Rule, call_method, read, server, write
 from txconsul.door.server_context import ServerContext
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.objects import stub_of
@@ -49,8 +49,9 @@ from txconsul.records.acl.requests import (
     ACLTokenResponse,
     ACLTokenSetRequest,
 )
+from txconsul.records.base import Record
 from txconsul.records.command import Command
-from txconsul.records.query import Context
+from txconsul.records.query import Context, WriteRequest
 from txconsul.records.secrets import same_secret
 from txconsul.state.acl.hashes import policy_hash, token_hash
 from txconsul.state.commands import encode_command
@@ -58,12 +59,14 @@ from txconsul.state.db.uuid_keys import digits
 from txconsul.state.db.watches import table
 from txconsul.state.store import Store
 
+W = TypeVar("W", bound=WriteRequest)
+
 _TOKENS = (table("acl-tokens"), table("acl-policies"), table("acl-roles"))
 #: The beginning of the error for a second bootstrap.
 BOOTSTRAP_REFUSED = "ACL bootstrap no longer allowed"
 
 
-async def propose(server: ServerContext, command: Command, request: Any, action: str) -> Any:
+async def propose(server: ServerContext, command: Command, request: Record, action: str) -> Any:
     """
     Commit a command.
 
@@ -131,7 +134,7 @@ def _redact_secret(token: ACLToken, authorizer: Authorizer) -> ACLToken:
 
 
 @server("ACL.TokenRead", ACLTokenGetRequest, Rule.READ, redirect=at_tokens, reply=ACLTokenResponse)
-def token(server: ServerContext, request: ACLTokenGetRequest, authorizer: Authorizer) -> ReadResponse:
+def token(server: ServerContext, request: ACLTokenGetRequest, authorizer: Authorizer) -> ReadResponse[ACLTokenResponse]:
     """One token: by its accessor ID for those who may read tokens, by its secret for anyone who has that."""
     if request.token_id_type == BY_ACCESSOR:
         authorizer.require("read", "acl")
@@ -201,7 +204,9 @@ def _redirect_list(request: ACLTokenListRequest, server: ServerContext) -> ACLTo
     redirect=_redirect_list,
     reply=Rows("Tokens", ACLTokenListStub, True),
 )
-def list_tokens(store: Store, request: ACLTokenListRequest, authorizer: Authorizer) -> long_reads.Rows:
+def list_tokens(
+    store: Store, request: ACLTokenListRequest, authorizer: Authorizer
+) -> long_reads.Rows[list[ACLTokenListStub]]:
     """All tokens, or those that the request selects, sorted by accessor ID."""
     authorizer.require("read", "acl")
     index, stored = store.acl_tokens.list(request)
@@ -245,12 +250,12 @@ def set_token(
 
 
 @server("ACL.TokenClone", ACLTokenSetRequest, Rule.WRITE, redirect=at_tokens, timer="acl.token.clone", reply=ACLToken)
-async def clone_token(server: ServerContext, request: ACLTokenSetRequest, authorizer: Authorizer) -> Any:
+async def clone_token(server: ServerContext, request: ACLTokenSetRequest, authorizer: Authorizer) -> ACLToken:
     """Create a copy of the token whose accessor ID C{request.acl_token} has."""
     authorizer.require("write", "acl")
     original = server.store.acl_tokens.of(request.acl_token.accessor_id)[1]
     if server.primary and (original is None or not original.local):  # a new global token may not be replicated yet
-        return await in_primary(server, "ACL.TokenClone", request)
+        return await in_primary(server, clone_token, request)
     if original is None:
         raise ACLNotFound("token does not exist: ACL not found")
     if has_ended(original, server.leader):
@@ -264,14 +269,14 @@ async def clone_token(server: ServerContext, request: ACLTokenSetRequest, author
     return written[0]
 
 
-def in_primary(server: ServerContext, method: str, request: Any) -> Deferred[Any]:
+def in_primary(server: ServerContext, method: Method[W, Result], request: W) -> Deferred[Result]:
     """Send a request on to the primary datacenter."""
     there = replace(request, datacenter=server.primary)
-    return maybeDeferred(server.ask, method, there, Context(token=request.token))
+    return call_method(server.ask, method, there, Context(token=request.token))
 
 
 @server("ACL.TokenDelete", ACLTokenDeleteRequest, Rule.WRITE, redirect=at_tokens, timer="acl.token.delete", reply=str)
-async def delete_token(server: ServerContext, request: ACLTokenDeleteRequest, authorizer: Authorizer) -> Any:
+async def delete_token(server: ServerContext, request: ACLTokenDeleteRequest, authorizer: Authorizer) -> str:
     """Delete a token; the reply is its accessor ID."""
     authorizer.require("write", "acl")
     accessor = request.token_id
@@ -283,7 +288,7 @@ async def delete_token(server: ServerContext, request: ACLTokenDeleteRequest, au
     if stored is not None and same_secret(stored.secret_id, request.token):
         raise InvalidRequest("Deletion of the request's authorization token is not permitted")
     if server.primary and (stored is None or not stored.local):
-        return await in_primary(server, "ACL.TokenDelete", request)
+        return await in_primary(server, delete_token, request)
     if stored is None:
         raise ACLNotFound("token does not exist: ACL not found")
     command = ACLTokenBatchDeleteRequest(token_ids=(accessor,))

@@ -6,8 +6,7 @@ Source: Consul's documentation of the ACL HTTP API; errors as its clients know t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from typing import Any
+from collections.abc import Callable, Iterable, Sequence
 from uuid import UUID
 
 from msgspec.structs import replace
@@ -43,7 +42,7 @@ def is_uuid(text: str) -> bool:
         return False
 
 
-def only(request: object, result: Any, leader: LeaderContext) -> Any:
+def only(request: object, result: Sequence[object], leader: LeaderContext) -> object:
     """The reply of a write of one object: the object as it was written."""
     return result[0]
 

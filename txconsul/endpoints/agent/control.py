@@ -6,7 +6,7 @@ Source: Consul's documentation of the agent HTTP API.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_address
 from typing import Any
 
@@ -26,7 +26,7 @@ from txconsul.records.member import ForceLeaveRequest, JoinRequest, Member
 
 
 @server("Agent.Self", DCSpecificRequest, Rule.AGENT)
-def self_(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, Any]:
+def self_(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, object]:
     """The agent's configuration and state."""
     authorizer.require("read", "agent", server.own_name)
     return {**server.introspection.document(), "Coord": server.position}
@@ -39,14 +39,14 @@ def version(server: DoorContext, request: DCSpecificRequest, authorizer: Authori
 
 
 @server("Agent.Host", DCSpecificRequest, Rule.AGENT)
-async def host(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, Any]:
+async def host(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> Mapping[str, object]:
     """The machine: memory, processors, disk."""
     authorizer.require("read", "operator")
     return await server.introspection.host()
 
 
 @server("Agent.Metrics", DCSpecificRequest, Rule.AGENT)
-def metrics(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, Any]:
+def metrics(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> Mapping[str, object]:
     """All metrics."""
     authorizer.require("read", "agent", server.own_name)
     return server.introspection.metrics()
@@ -60,14 +60,16 @@ def exposed_metrics(server: DoorContext, request: DCSpecificRequest, authorizer:
 
 
 @server("Agent.MetricsStream", DCSpecificRequest, Rule.AGENT)
-def metrics_stream(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> Iterator[Any]:
+def metrics_stream(
+    server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer
+) -> Iterator[bytes | Deferred[bytes]]:
     """All metrics, every ten seconds: a response body that ends when the agent stops."""
     authorizer.require("read", "agent", server.own_name)
     return server.introspection.follow_metrics()
 
 
 @server("Agent.Monitor", MonitorRequest, Rule.AGENT)
-def monitor(server: DoorContext, request: MonitorRequest, authorizer: Authorizer) -> Iterator[Any]:
+def monitor(server: DoorContext, request: MonitorRequest, authorizer: Authorizer) -> Iterator[bytes | Deferred[bytes]]:
     """The log as it is written: a response body that ends when the agent stops."""
     authorizer.require("read", "agent", server.own_name)
     return server.introspection.follow_log(request.level, request.json)
@@ -81,7 +83,9 @@ def profile(server: DoorContext, request: ProfileRequest, authorizer: Authorizer
 
 
 @server("Agent.Members", MembersRequest, Rule.AGENT)
-def members(server: DoorContext, request: MembersRequest, authorizer: Authorizer) -> Any:
+def members(
+    server: DoorContext, request: MembersRequest, authorizer: Authorizer
+) -> AgentResponse[list[dict[str, Any]] | None] | Deferred[AgentResponse[list[dict[str, Any]] | None]]:
     """The members of a gossip pool, as this agent knows them."""
     pool_members = server.introspection.members(request.wan)
     if pool_members is None:
@@ -91,7 +95,7 @@ def members(server: DoorContext, request: MembersRequest, authorizer: Authorizer
 
 def _selected_members(
     known: Iterable[dict[str, Any]], request: MembersRequest, authorizer: Authorizer
-) -> long_reads.Steps[AgentResponse]:
+) -> long_reads.Steps[AgentResponse[list[dict[str, Any]] | None]]:
     members = yield from long_reads.gather(known)
     members = yield from long_reads.permitted(
         authorizer, members, lambda authorizer, member: authorizer.may("read", "node", member["Name"])
@@ -134,7 +138,7 @@ def force_leave(server: DoorContext, request: ForceLeaveRequest, authorizer: Aut
 
 
 @server("Agent.Leave", DCSpecificRequest, Rule.AGENT)
-def leave(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> Any:
+def leave(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> Deferred[None]:
     """Leave all pools, then stop the agent; returns when it has left."""
     authorizer.require("write", "agent", server.own_name)
     return server.agent.leave()

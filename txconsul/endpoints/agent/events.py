@@ -10,7 +10,6 @@ Source: Consul's documentation of the event HTTP API.
 
 from __future__ import annotations
 
-from typing import Any
 from uuid import UUID
 
 import msgspec
@@ -78,7 +77,7 @@ def _check(event: UserEvent) -> None:
 
 
 @server("Event.Fire", FireRequest, Rule.AGENT)
-def fire(server: DoorContext, request: FireRequest, authorizer: Authorizer) -> Any:
+def fire(server: DoorContext, request: FireRequest, authorizer: Authorizer) -> UserEvent | Deferred[UserEvent]:
     """Create an event and send it; the event, or a Deferred of it."""
     _check(request.event)
     event = msgspec.structs.replace(request.event, id=_events(server).new_id(), version=EVENT_VERSION)
@@ -91,11 +90,12 @@ def fire(server: DoorContext, request: FireRequest, authorizer: Authorizer) -> A
         if reason.check(*_NOT_ASKED) and _may_spread(server, request.to):
             _spread(server, wanted)
             return event
-        problem: Any = reason.value
-        raise _plain(problem) if isinstance(problem, PermissionDenied) else problem
+        if not isinstance(reason.value, PermissionDenied):
+            reason.raiseException()
+        raise _plain(reason.value)
 
     try:
-        response = server.ask("Internal.EventFire", wanted, Context(token=request.token, source="event"))
+        response = server.ask(event_fire.name, wanted, Context(token=request.token, source="event"))
     except (RequestRefused, Unavailable):
         return refused(Failure())
     return response.addCallbacks(lambda _: event, refused) if isinstance(response, Deferred) else event
@@ -120,7 +120,9 @@ def _plain(error: PermissionDenied) -> PermissionDenied:
 
 
 @server("Internal.EventFire", EventFireRequest, Rule.READ, changes=True, reply=EventFireResponse)
-def event_fire(server: DoorContext, request: EventFireRequest, authorizer: Authorizer) -> ReadResponse:
+def event_fire(
+    server: DoorContext, request: EventFireRequest, authorizer: Authorizer
+) -> ReadResponse[EventFireResponse]:
     """Send an event to all agents of the datacenter."""
     authorizer.require("write", "event", request.name)
     _spread(server, request)
@@ -150,7 +152,9 @@ def event_index(id: str) -> int:
     return (whole >> 64) ^ (whole & (1 << 64) - 1)
 
 
-def _readable_events(server: DoorContext, request: EventListRequest, authorizer: Authorizer) -> ReadResponse:
+def _readable_events(
+    server: DoorContext, request: EventListRequest, authorizer: Authorizer
+) -> ReadResponse[list[UserEvent]]:
     """The events that the token may read; without any, the index is 1."""
     authorizer = authorizer.for_answer()
     events = authorizer.permitted(
@@ -160,7 +164,9 @@ def _readable_events(server: DoorContext, request: EventListRequest, authorizer:
 
 
 @server("Event.List", EventListRequest, Rule.AGENT)
-def list_(server: DoorContext, request: EventListRequest, authorizer: Authorizer) -> Any:
+def list_(
+    server: DoorContext, request: EventListRequest, authorizer: Authorizer
+) -> ReadResponse[list[UserEvent]] | Deferred[ReadResponse[list[UserEvent]]]:
     """
     The events that the agent keeps, the oldest first.
 

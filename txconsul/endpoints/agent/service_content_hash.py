@@ -8,8 +8,6 @@ Source: the declaration of that structure in Consul's Go client.
 
 from __future__ import annotations
 
-from typing import Any
-
 from txconsul.codec.gohash import GoStruct, value_hash
 from txconsul.records.agent import AgentExposePath, AgentProxy, AgentService, AgentUpstream
 from txconsul.records.base import Record
@@ -137,7 +135,7 @@ def _path(path: AgentExposePath) -> GoStruct:
     )
 
 
-def _with_floats(value: Any) -> Any:
+def _with_floats(value: object) -> object:
     """What Go reads from JSON without a declared type: every number is a float."""
     if isinstance(value, dict):
         return {name: _with_floats(item) for name, item in value.items()}

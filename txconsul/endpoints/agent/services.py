@@ -7,7 +7,7 @@ Source: Consul's documentation of the agent HTTP API, services and checks.
 from __future__ import annotations
 
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 import msgspec
 from twisted.internet.defer import Deferred
@@ -83,7 +83,7 @@ def _shown_proxy(proxy: ConnectProxyConfig) -> AgentProxy:
     return _convert(AgentProxy, proxy, upstreams=_all_shown(AgentUpstream, proxy.upstreams), expose=expose)
 
 
-def _convert(kind: type[R], record: Record, **changed: Any) -> R:
+def _convert(kind: type[R], record: Record, **changed: object) -> R:
     """A record in the agent's own form, with the same values except those that are given."""
     values = {name: getattr(record, name) for name in record.__struct_fields__}
     return kind(**{**values, **changed})
@@ -94,7 +94,9 @@ def _all_shown(kind: type[R], records: tuple[Record, ...] | None) -> tuple[R, ..
 
 
 @server("Agent.Services", LocalRequest, Rule.AGENT)
-def services(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> AgentResponse:
+def services(
+    server: DoorContext, request: LocalRequest, authorizer: Authorizer
+) -> AgentResponse[dict[str, AgentService]]:
     """All services of the agent, by ID."""
     authorizer = authorizer.for_answer()
     seen = authorizer.permitted(
@@ -108,7 +110,7 @@ def services(server: DoorContext, request: LocalRequest, authorizer: Authorizer)
 
 
 @server("Agent.Checks", LocalRequest, Rule.AGENT)
-def checks(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> AgentResponse:
+def checks(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> AgentResponse[dict[str, HealthCheck]]:
     """All checks of the agent, by ID."""
     authorizer = authorizer.for_answer()
     by_id = dict(authorizer.permitted([*_local(server).checks().items()], _may_see_check))
@@ -136,7 +138,9 @@ def _service_with_hash(server: DoorContext, id: str, authorizer: Authorizer) -> 
 
 
 @server("Agent.Service", LocalRequest, Rule.AGENT)
-def service(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Any:
+def service(
+    server: DoorContext, request: LocalRequest, authorizer: Authorizer
+) -> AgentService | Deferred[AgentService]:
     """One service. With a hash, the call returns when the service no longer has that hash, or when the time is up."""
     found = _service_with_hash(server, request.id, authorizer)
     if not request.hash or request.hash != found.content_hash or server.closing:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from heapq import heapify, heappop
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
@@ -18,12 +18,13 @@ from txconsul.state.db.watches import table
 from txconsul.state.schema.tables import PEER
 from txconsul.state.store import Store
 
+K = TypeVar("K", str, tuple[str, str])
 R = TypeVar("R")
 
 _REPLY = Row("Name", CatalogName)
 
 
-def _first_row(keys: list[Any], rows: dict[Any, R], accept: Callable[[Any, R], bool]) -> long_reads.Steps[R | None]:
+def _first_row(keys: list[K], rows: dict[K, R], accept: Callable[[K, R], bool]) -> long_reads.Steps[R | None]:
     """
     The row with the lowest key that is accepted, so that all servers choose the same. Rows that are deleted between two
     steps are skipped.
@@ -42,7 +43,9 @@ def _first_row(keys: list[Any], rows: dict[Any, R], accept: Callable[[Any, R], b
 
 
 @read("Catalog.ReverseLookup", ReverseLookupRequest, lambda request: (table("nodes"), table("services")), reply=_REPLY)
-def reverse_lookup(store: Store, request: ReverseLookupRequest, authorizer: Authorizer) -> long_reads.Rows:
+def reverse_lookup(
+    store: Store, request: ReverseLookupRequest, authorizer: Authorizer
+) -> long_reads.Rows[CatalogName | None]:
     """
     The node with an address, else the service; None if the token may read neither. As in Consul, the addresses of
     services are compared as text, and tagged addresses do not count.
@@ -74,7 +77,9 @@ def reverse_lookup(store: Store, request: ReverseLookupRequest, authorizer: Auth
     of_peer=True,
     reply=_REPLY,
 )
-def name_with_suffix(store: Store, request: NameSuffixRequest, authorizer: Authorizer) -> long_reads.Rows:
+def name_with_suffix(
+    store: Store, request: NameSuffixRequest, authorizer: Authorizer
+) -> long_reads.Rows[CatalogName | None]:
     """
     A name with a suffix; None if there is none. A node counts if the token may read it. A prepared query can be
     executed without a permission, so it always counts, but only the suffix is returned as its name.

@@ -7,8 +7,7 @@ would stall every server. So the leader first removes such rows with a command f
 
 from __future__ import annotations
 
-from typing import Any
-
+from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.command import Command
 from txconsul.records.health import CRITICAL
@@ -21,7 +20,7 @@ ROWS_MAX = 400
 #: Commands that are proposed together. Other writes come between two batches.
 BATCH_COMMANDS = 100
 
-Commands = list[tuple[Command, Any]]
+Commands = list[tuple[Command, Record]]
 
 
 def before_deregistration(store: Store, request: DeregisterRequest) -> Commands:
@@ -75,6 +74,6 @@ def _destroy(session_ids: list[str]) -> Commands:
     ]
 
 
-def _deregister(request: DeregisterRequest, service_id: str = "", check_id: str = "") -> tuple[Command, Any]:
+def _deregister(request: DeregisterRequest, service_id: str = "", check_id: str = "") -> tuple[Command, Record]:
     part = DeregisterRequest(datacenter=request.datacenter, node=request.node, service_id=service_id, check_id=check_id)
     return Command.DEREGISTER, part

@@ -9,7 +9,7 @@ Source: Consul's documentation of the prepared query HTTP API.
 
 from __future__ import annotations
 
-from typing import Any, cast
+from typing import cast
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
@@ -21,11 +21,12 @@ from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.cached_reads import Found
 from txconsul.door.door_context import DoorContext
 from txconsul.door.long_reads import Steps
-from txconsul.door.method_registry import METHODS, Read, ReadResponse, Rule, server
+from txconsul.door.method_registry import METHODS, Read, ReadResponse, Rule, call_method, server
 from txconsul.door.rtt_sort import distance_of, instance_node
 from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.catalog.prepared_queries import QueryNotFound, visible
+from txconsul.endpoints.catalog.reads import health_service_nodes
 from txconsul.errors import TxconsulError
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.prepared_queries import (
@@ -50,6 +51,7 @@ _FRONT = 10
 _log = Logger("txconsul.prepared_query")
 
 Instances = list[CheckServiceNode]
+Execution = ReadResponse[PreparedQueryExecuteResponse]
 
 #: Before the first datacenter has answered.
 _UNASKED = ReadResponse(0, PreparedQueryExecuteResponse(), 0.0, False)
@@ -62,8 +64,10 @@ _UNASKED = ReadResponse(0, PreparedQueryExecuteResponse(), 0.0, False)
     timer="prepared-query.explain",
     reply=PreparedQueryExplainResponse,
 )
-def explain(server: ServerContext, request: PreparedQueryExecuteRequest, authorizer: Authorizer) -> ReadResponse:
-    """A L{PreparedQueryExplainResponse}: the query for an ID or a name, with its template rendered."""
+def explain(
+    server: ServerContext, request: PreparedQueryExecuteRequest, authorizer: Authorizer
+) -> ReadResponse[PreparedQueryExplainResponse]:
+    """The query for an ID or a name, with its template rendered."""
     return server.answer(1, PreparedQueryExplainResponse(query=visible(_resolve(server, request), authorizer)))
 
 
@@ -78,8 +82,8 @@ def explain(server: ServerContext, request: PreparedQueryExecuteRequest, authori
 )
 def execute(
     server: ServerContext, request: PreparedQueryExecuteRequest, authorizer: Authorizer
-) -> ReadResponse | Deferred[ReadResponse]:
-    """A L{PreparedQueryExecuteResponse}: the result of the query for an ID or a name."""
+) -> Execution | Deferred[Execution]:
+    """The result of the query for an ID or a name."""
     query = _resolve(server, request)
     if query.service.failover.skip_local_datacenter:
         return _fail_over(_UNASKED, server, request, query, authorizer)
@@ -90,12 +94,12 @@ def execute(
 
 
 def _fail_over(
-    response: ReadResponse,
+    response: Execution,
     server: ServerContext,
     request: PreparedQueryExecuteRequest,
     query: PreparedQuery,
     authorizer: Authorizer,
-) -> ReadResponse | Deferred[ReadResponse]:
+) -> Execution | Deferred[Execution]:
     """The local result or, if that is empty, a Deferred of that of the failover targets."""
     if response.value.nodes:
         return response
@@ -114,7 +118,7 @@ def _fail_over(
 )
 def execute_remote(
     server: ServerContext, request: PreparedQueryExecuteRemoteRequest, authorizer: Authorizer
-) -> ReadResponse | Deferred[ReadResponse]:
+) -> Execution | Deferred[Execution]:
     """The result of another datacenter's query here, without failover or sorting."""
     return _run(server, request.query, request.connect, request.limit, NOWHERE, authorizer)
 
@@ -141,7 +145,7 @@ def _resolve(server: ServerContext, request: PreparedQueryExecuteRequest) -> Pre
     return query
 
 
-def _response(server: ServerContext, query: PreparedQuery, found: Instances, hidden: bool) -> ReadResponse:
+def _response(server: ServerContext, query: PreparedQuery, found: Instances, hidden: bool) -> Execution:
     peer = query.service.peer
     response = PreparedQueryExecuteResponse(
         service=query.service.service,
@@ -158,7 +162,7 @@ def _response(server: ServerContext, query: PreparedQuery, found: Instances, hid
 
 def _execute_here(
     server: ServerContext, request: PreparedQueryExecuteRequest, query: PreparedQuery, authorizer: Authorizer
-) -> ReadResponse | Deferred[ReadResponse]:
+) -> Execution | Deferred[Execution]:
     near = request.source.node or query.service.near
     source = _source(server, request, near) if near else NOWHERE
     return _run(server, query, request.connect, request.limit, source, authorizer)
@@ -166,7 +170,7 @@ def _execute_here(
 
 def _run(
     server: ServerContext, query: PreparedQuery, connect: bool, limit: int, source: QuerySource, authorizer: Authorizer
-) -> ReadResponse | Deferred[ReadResponse]:
+) -> Execution | Deferred[Execution]:
     """
     The result of a query in this datacenter; a Deferred if it takes more than one slice.
 
@@ -182,7 +186,7 @@ def _run(
         connect=service.connect or connect,
     )
 
-    def steps(health: Found) -> Steps[ReadResponse]:
+    def steps(health: Found) -> Steps[Execution]:
         _, instances, _, hidden = health
         if request.connect:  # the permission for the service itself is checked, not only that for its proxies
             recording = authorizer.for_answer()
@@ -197,7 +201,7 @@ def _run(
             instances = yield from _nearest_first(server, source, instances, is_local=not service.peer)
         return _response(server, query, instances[:limit] if limit > 0 else instances, hidden and reports_filtered)
 
-    endpoint = cast(Read, METHODS["Health.ServiceNodes"])
+    endpoint = cast(Read, METHODS[health_service_nodes.name])
     health = server.views.read(endpoint, request, ALLOW_ALL if request.connect else authorizer)
     if isinstance(health, Deferred):  # all queries that wait for this read continue in one turn
         return health.addCallback(lambda result: server.slices.queue(steps(result)))
@@ -265,8 +269,8 @@ async def _execute_elsewhere(
     query: PreparedQuery,
     authorizer: Authorizer,
     targets: list[QueryFailoverTarget],
-    response: ReadResponse,
-) -> ReadResponse:
+    response: Execution,
+) -> Execution:
     """The result of the first target that finds something; C{answer} is the result so far."""
     failovers = 0
     for target in targets:
@@ -294,14 +298,10 @@ async def _execute_elsewhere(
 
 async def _ask(
     server: ServerContext, request: PreparedQueryExecuteRequest, query: PreparedQuery, datacenter: str, token: str
-) -> ReadResponse:
+) -> Execution:
     """The limit is forwarded, so that no more instances are sent than are wanted."""
     remote = PreparedQueryExecuteRemoteRequest(
         datacenter=datacenter, query=query, limit=request.limit, connect=request.connect, options=request.options
     )
     context = Context(token=query.token or token, source="prepared query")
-    response: Any = server.ask("PreparedQuery.ExecuteRemote", remote, context)
-    if isinstance(response, Deferred):
-        response = await response
-    assert isinstance(response, ReadResponse)
-    return response
+    return await call_method(server.ask, execute_remote, remote, context)

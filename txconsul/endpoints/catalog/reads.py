@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from typing import Any
 
 from txconsul.caching.entry import CachedType
 from txconsul.door import long_reads
@@ -139,7 +138,7 @@ def datacenters(server: ServerContext, request: DCSpecificRequest, authorizer: A
     of_peer=True,
     reply=Rows("Nodes", Node),
 )
-def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
+def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[Node]]:
     """All nodes, or those with certain metadata."""
     chosen = long_reads.filter_of(request, Node)
     index, rows = store.catalog.nodes()
@@ -162,7 +161,7 @@ def _has_meta(meta: dict[str, str] | None, wanted: dict[str, str]) -> bool:
     of_peer=True,
     cached_as=CachedType("catalog-list-services"),
 )
-def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
+def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[dict[str, list[str]]]:
     """The names of all services, with the tags of all instances; with a filter, of the instances that it selects."""
     chosen = long_reads.filter_of(request, ServiceNode)
     yield from store.catalog.making_services()
@@ -208,7 +207,7 @@ def _services_of_nodes(store: Store, wanted: dict[str, str]) -> dict[str, list[s
     return {name: sorted(given) for name, given in tags.items()}
 
 
-def _on_nodes(store: Store, found: Iterable[Any], wanted: dict[str, str] | None) -> Iterable[Any]:
+def _on_nodes(store: Store, found: Iterable[HealthCheck], wanted: dict[str, str] | None) -> Iterable[HealthCheck]:
     """The checks of nodes with certain metadata."""
     if not wanted:
         return found
@@ -224,7 +223,9 @@ def _on_nodes(store: Store, found: Iterable[Any], wanted: dict[str, str] | None)
     of_peer=True,
     cached_as=CachedType("node-services"),
 )
-def node_services(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
+def node_services(
+    store: Store, request: NodeSpecificRequest, authorizer: Authorizer
+) -> long_reads.Rows[tuple[Node, dict[str, NodeService]] | None]:
     """C{(node, services)}, or None if there is no such node."""
     chosen = long_reads.filter_of(request, NodeService)
     index, placed = store.catalog.services_on(request.node)
@@ -268,7 +269,9 @@ def _node_as_seen(
     cached_as=CachedType("catalog-services"),
     reply=Rows("ServiceNodes", ServiceNode),
 )
-def service_nodes(store: Store, request: ServiceSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
+def service_nodes(
+    store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
+) -> long_reads.Rows[list[ServiceNode]]:
     """The instances of a service, each with its node."""
     chosen = long_reads.filter_of(request, ServiceNode)
     if request.connect and not authorizer.may("read", "service", request.service_name):
@@ -300,12 +303,14 @@ def service_nodes(store: Store, request: ServiceSpecificRequest, authorizer: Aut
     of_peer=True,
     reply=Rows("HealthChecks", HealthCheck),
 )
-def node_checks(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
+def node_checks(
+    store: Store, request: NodeSpecificRequest, authorizer: Authorizer
+) -> long_reads.Rows[list[HealthCheck]]:
     """The checks of a node and of its services."""
     chosen = long_reads.filter_of(request, HealthCheck)
     index, checks = store.catalog.node_checks(request.node)
-    checks = yield from long_reads.permitted(authorizer, checks, acl_filters.check)
-    return index, (yield from long_reads.choose(chosen, checks))
+    readable = yield from long_reads.permitted(authorizer, checks, acl_filters.check)
+    return index, (yield from long_reads.choose(chosen, readable))
 
 
 @read(
@@ -315,27 +320,31 @@ def node_checks(store: Store, request: NodeSpecificRequest, authorizer: Authoriz
     of_peer=True,
     reply=Rows("HealthChecks", HealthCheck),
 )
-def service_checks(store: Store, request: ServiceSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
+def service_checks(
+    store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
+) -> long_reads.Rows[list[HealthCheck]]:
     """The checks of a service's instances."""
     chosen = long_reads.filter_of(request, HealthCheck)
     index, checks = store.catalog.service_checks(request.service_name)
-    checks = yield from long_reads.permitted(
+    readable = yield from long_reads.permitted(
         authorizer, _on_nodes(store, checks, request.node_meta_filters), acl_filters.check
     )
-    return index, (yield from long_reads.nearest(store, request, chosen, checks, check_node))
+    return index, (yield from long_reads.nearest(store, request, chosen, readable, check_node))
 
 
 @read(
     "Health.ChecksInState", ChecksInStateRequest, _state_watched, of_peer=True, reply=Rows("HealthChecks", HealthCheck)
 )
-def checks_in_state(store: Store, request: ChecksInStateRequest, authorizer: Authorizer) -> long_reads.Rows:
+def checks_in_state(
+    store: Store, request: ChecksInStateRequest, authorizer: Authorizer
+) -> long_reads.Rows[list[HealthCheck]]:
     """All checks of one status, or of any."""
     chosen = long_reads.filter_of(request, HealthCheck)
     index, checks = store.catalog.checks_in_state(request.state)
-    checks = yield from long_reads.permitted(
+    readable = yield from long_reads.permitted(
         authorizer, _on_nodes(store, checks, request.node_meta_filters), acl_filters.check
     )
-    return index, (yield from long_reads.nearest(store, request, chosen, checks, check_node))
+    return index, (yield from long_reads.nearest(store, request, chosen, readable, check_node))
 
 
 @read(
@@ -350,7 +359,9 @@ def checks_in_state(store: Store, request: ChecksInStateRequest, authorizer: Aut
     cached_as=CachedType("health-services", kept_seconds=VIEW_SECONDS),
     reply=Rows("Nodes", CheckServiceNode, True),
 )
-def health_service_nodes(store: Store, request: ServiceSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
+def health_service_nodes(
+    store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
+) -> long_reads.Rows[list[CheckServiceNode]]:
     """The instances of a service, each with its node and the checks of both."""
     if (request.connect or request.ingress) and not authorizer.may("read", "service", request.service_name):
         raise PermissionDenied()

@@ -28,7 +28,7 @@ from txconsul.records.kv.keys import (
 )
 from txconsul.state.db.watches import Key, kv_key, kv_prefix
 from txconsul.state.kv.empty_prefix_watches import watched_instead
-from txconsul.state.kv.keys import Names, cut
+from txconsul.state.kv.keys import Entries, Names, cut
 from txconsul.state.store import Store
 
 #: Verbs that change a key, here and in transactions.
@@ -63,7 +63,7 @@ def watched_instead_of(store: Store, prefix: bytes) -> Iterable[Key]:
     watch_state=lambda store, request: watched_instead_of(store, request.key),
     reply=Rows("Entries", DirEntry),
 )
-def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_reads.Rows:
+def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_reads.Rows[Entries]:
     """All keys under a prefix, with their values."""
     authorizer.require_key_list(request.key)
     if not store.kv.is_settled:
@@ -78,7 +78,7 @@ def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_rea
     lambda request: (kv_prefix(request.prefix),),
     watch_state=lambda store, request: watched_instead_of(store, request.prefix),
 )
-def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> long_reads.Rows:
+def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> long_reads.Rows[list[bytes] | Names]:
     """The names of the keys under a prefix, cut at a separator."""
     authorizer.require_key_list(request.prefix)
     if not store.kv.is_settled:
@@ -89,9 +89,10 @@ def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> 
             yield from found.counting()
         return index, found
     index, found = store.kv.keys(request.prefix)
-    names = yield from long_reads.permitted(
-        authorizer, found, lambda authorizer, key: authorizer.may("read", "key", key)
-    )
+    names: list[bytes] = []
+    for some in long_reads.in_steps(found):
+        names += authorizer.permitted(some, lambda authorizer, key: authorizer.may("read", "key", key))
+        yield
     return index, (yield from _cut(names, len(request.prefix), request.seperator)) if request.seperator else names
 
 

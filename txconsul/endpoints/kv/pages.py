@@ -40,7 +40,7 @@ _Span = tuple[bytes, bytes | None]
     watch_state=lambda store, request: watched_instead_of(store, request.prefix),
     reply=KeyPage,
 )
-def page(store: Store, request: KeyPageRequest, authorizer: Authorizer) -> long_reads.Rows:
+def page(store: Store, request: KeyPageRequest, authorizer: Authorizer) -> long_reads.Rows[KeyPage]:
     """Some of the keys with a prefix, and the number of all."""
     authorizer.require_key_list(request.prefix)
     if not 0 <= request.limit <= PAGE_KEYS_MAX:

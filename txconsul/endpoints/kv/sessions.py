@@ -45,7 +45,7 @@ def get(store: Store, request: SessionSpecificRequest, authorizer: Authorizer) -
 
 
 @read("Session.List", SessionSpecificRequest, lambda request: (table("sessions"),), reply=Rows("Sessions", Session))
-def list_(store: Store, request: SessionSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
+def list_(store: Store, request: SessionSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[Session]]:
     """All sessions."""
     index, sessions = store.sessions.list()
     return index, (yield from long_reads.permitted(authorizer, sessions, acl_filters.session))
@@ -57,7 +57,7 @@ def list_(store: Store, request: SessionSpecificRequest, authorizer: Authorizer)
     lambda request: (node_sessions_key(request.node),),
     reply=Rows("Sessions", Session),
 )
-def node_sessions(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> long_reads.Rows:
+def node_sessions(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[Session]]:
     """The sessions of one node."""
     index, sessions = store.sessions.of_node(request.node)
     return index, (yield from long_reads.permitted(authorizer, sessions, acl_filters.session))
@@ -116,7 +116,9 @@ def _check_ttl(text: str, shortest: int) -> None:
 
 
 @server("Session.Renew", SessionSpecificRequest, Rule.WRITE, timer="session.renew", reply=Rows("Sessions", Session))
-def renew(server: ServerContext, request: SessionSpecificRequest, authorizer: Authorizer) -> ReadResponse:
+def renew(
+    server: ServerContext, request: SessionSpecificRequest, authorizer: Authorizer
+) -> ReadResponse[list[Session]]:
     """Restart the TTL of a session. Returns the session, in a list, or an empty list."""
     index, session = server.store.sessions.get(request.session_id or request.session)
     if session is None:

@@ -8,14 +8,14 @@ Source: Consul's documentation of its certificate authority's HTTP API, and of C
 from __future__ import annotations
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred
 
 from txconsul.caching.entry import CachedType
 from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID, trust_domain
 from txconsul.door.agent_context import needed
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import ReadResponse, Rule, read, server
+from txconsul.door.method_registry import ReadResponse, Rule, call_method, read, server
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import BadRequest, InvalidRequest, NotYetWritten, Unavailable
 from txconsul.language.duration import SECOND
@@ -138,7 +138,9 @@ def sign_intermediate(server: ServerContext, request: CASignRequest, authorizer:
 
 
 @server("ConnectCA.Leaf", LeafRequest, Rule.AGENT)
-def leaf(server: DoorContext, request: LeafRequest, authorizer: Authorizer) -> ReadResponse | Deferred[ReadResponse]:
+def leaf(
+    server: DoorContext, request: LeafRequest, authorizer: Authorizer
+) -> ReadResponse[IssuedCert] | Deferred[ReadResponse[IssuedCert]]:
     """
     A service's certificate, with its key. The agent may have it already, and the token may have lost its permission
     since; so the permission is checked here, too.
@@ -166,12 +168,11 @@ async def sign_first(server: DoorContext, request: CASignRequest, authorizer: Au
         )
     context = Context(token=request.token)
     roots_request = DCSpecificRequest(datacenter=request.datacenter)
-    roots_response = await maybeDeferred(server.ask, "ConnectCA.Roots", roots_request, context)
-    issued = await maybeDeferred(server.ask, "ConnectCA.Sign", request, context)
+    roots_response = await call_method(server.ask, roots, roots_request, context)
+    issued = await call_method(server.ask, sign, request, context)
     introduced = server.agent.introduction()
-    roots: IndexedCARoots = roots_response.value
     return SignedResponse(
-        connect_ca_roots=roots,
+        connect_ca_roots=roots_response.value,
         issued_cert=issued,
         manual_ca_roots=introduced.authorities,
         verify_server_hostname=introduced.verify_server_hostname,

@@ -7,7 +7,7 @@ Source: Consul's documentation of C{?merge-central-config}, of proxy defaults an
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -25,12 +25,14 @@ from txconsul.records.catalog.services import (
     NodeService,
     Upstream,
 )
+from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.mesh.service_config import OpaqueUpstreamConfig, ServiceConfigRequest, ServiceConfigResponse
 from txconsul.records.mesh.virtual_ip import PeeredServiceName, ServiceName
 from txconsul.state.db.watches import Key, config_entry
 from txconsul.state.store import Store
 
 R = TypeVar("R", NodeService, ServiceNode, CheckServiceNode)
+Settings = TypeVar("Settings", bound=Record)
 
 
 def is_merged(kind: str, proxy: ConnectProxyConfig) -> bool:
@@ -134,8 +136,8 @@ def _gateway(defaults: OpaqueUpstreamConfig) -> MeshGatewayConfig:
 
 
 def _with_defaults(
-    own: dict[str, Any] | None, defaults: dict[str, Any] | None, deep: bool = True
-) -> dict[str, Any] | None:
+    own: dict[str, object] | None, defaults: dict[str, object] | None, deep: bool = True
+) -> dict[str, object] | None:
     """
     A map, with its missing or empty values taken from another.
 
@@ -153,7 +155,7 @@ def _with_defaults(
     return merged
 
 
-def _filled_record(own: Any, defaults: Record) -> Any:
+def _filled_record(own: Settings, defaults: Record) -> Settings:
     """A record, with its empty fields taken from another."""
     missing = {name: getattr(defaults, name) for name in own.__struct_fields__ if not getattr(own, name)}
     return replace(own, **missing) if missing else own
@@ -170,7 +172,7 @@ def running(store: Store, index: int, rows: list[R]) -> tuple[int, list[R]]:
     @return: the higher one of that and the config entries that were used, and the rows.
     """
     read = store.config_entries.get
-    results: list[Any] = [_running(row, read) for row in rows]
+    results = [_running(row, read) for row in rows]
     changed = any(new is not old for new, old in zip(results, rows, strict=True))
     return max(index, store.config_entries.index) if changed else index, results
 
@@ -187,9 +189,9 @@ def merged_service(service: NodeService, entry: Read) -> NodeService:
     return replace(service, proxy=merged_proxy(service.proxy, defaults))
 
 
-def _running(row: Any, entry: Read) -> Any:
+def _running(row: R, entry: Read) -> R:
     if isinstance(row, CheckServiceNode):
-        service = None if row.service is None else _running(row.service, entry)
+        service = None if row.service is None else merged_service(row.service, entry)
         return row if service is row.service else replace(row, service=service)
     if isinstance(row, NodeService):
         return merged_service(row, entry)
@@ -225,7 +227,7 @@ def entry_keys(store: Store, services: Iterable[NodeService | None]) -> list[Key
 def _entries(store: Store, request: ServiceConfigRequest) -> list[Key]:
     keys: list[Key] = []
 
-    def noted(kind: str, name: str) -> Any:
+    def noted(kind: str, name: str) -> ConfigEntry | None:
         keys.append(config_entry(kind, name))
         return store.config_entries.get(kind, name)
 

@@ -8,8 +8,6 @@ Source: Consul's documentation of the configuration HTTP API.
 
 from __future__ import annotations
 
-from typing import Any
-
 from msgspec.structs import replace
 
 from txconsul.codec.gohash import hashing
@@ -69,7 +67,7 @@ def apply(
     store: Store, request: ConfigEntryRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> Steps[ConfigEntryRequest | NoCommit]:
     """Write an entry. Returns false if C{?cas} prevented that. An entry that is there already is not written again."""
-    entry: Any = request.entry.normalized()
+    entry = request.entry.normalized()
     yield
     yield from entry.validating()
     _check_certificate(entry)
@@ -156,7 +154,7 @@ def get(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> tupl
     lambda request: (config_entries(request.kind) if request.kind else table("config-entries"),),
     absent=lambda entries: not entries,
 )
-def list_(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> long_reads.Rows:
+def list_(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> long_reads.Rows[list[ConfigEntry]]:
     """All entries of a kind, or all."""
     if request.kind:
         record_of(request.kind)
@@ -187,7 +185,9 @@ def exported_services(
 
 
 @read("ConfigEntry.ListAll", ConfigEntryListAllRequest, lambda request: (table("config-entries"),))
-def list_all(store: Store, request: ConfigEntryListAllRequest, authorizer: Authorizer) -> long_reads.Rows:
+def list_all(
+    store: Store, request: ConfigEntryListAllRequest, authorizer: Authorizer
+) -> long_reads.Rows[list[ConfigEntry]]:
     """All entries of several kinds."""
     kinds = frozenset(request.kinds or _FIRST_KINDS)
     index, entries = store.config_entries.index, [*store.config_entries.list()]

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred
 
 from txconsul.caching.entry import CachedType
 from txconsul.connect.envoy_validation import validate_permissions
@@ -21,7 +21,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.leader_context import LeaderContext
 from txconsul.door.long_reads import Steps
-from txconsul.door.method_registry import NoCommit, ReadResponse, Rule, read, server, write
+from txconsul.door.method_registry import NoCommit, ReadResponse, Rule, call_method, read, server, write
 from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.errors import BadRequest, InvalidRequest, NotFound, PermissionDenied, several
@@ -272,7 +272,7 @@ def get(store: Store, request: IntentionQueryRequest, authorizer: Authorizer) ->
 
 
 @read("Intention.List", IntentionListRequest, lambda request: (config_entries(KIND),))
-def list_(store: Store, request: IntentionListRequest, authorizer: Authorizer) -> long_reads.Rows:
+def list_(store: Store, request: IntentionListRequest, authorizer: Authorizer) -> long_reads.Rows[list[Intention]]:
     """All intentions, by precedence."""
     index, chosen = store.config_entries.index, long_reads.filter_of(request, Intention)
     intentions = yield from long_reads.gather(() if request.legacy else store.intentions.each())
@@ -328,7 +328,9 @@ def check(server: ServerContext, request: IntentionQueryRequest, authorizer: Aut
 
 
 @server("Agent.ConnectAuthorize", ConnectAuthorizeRequest, Rule.AGENT)
-def authorize(server: DoorContext, request: ConnectAuthorizeRequest, authorizer: Authorizer) -> Deferred[ReadResponse]:
+def authorize(
+    server: DoorContext, request: ConnectAuthorizeRequest, authorizer: Authorizer
+) -> Deferred[ReadResponse[ConnectAuthorization]]:
     """
     Whether the owner of a certificate may connect to a service of this agent. This uses the agent's cached intentions,
     so that the response comes fast, and also while no server can be reached.
@@ -350,13 +352,13 @@ def authorize(server: DoorContext, request: ConnectAuthorizeRequest, authorizer:
         options=QueryOptions(use_cache=True),
     )
     ask = server.ask if server.agent.cache is None else server.agent.cache.call
-    matching: Deferred[ReadResponse] = maybeDeferred(ask, "Intention.Match", wanted, Context(token=request.token))
+    matching = call_method(ask, match, wanted, Context(token=request.token))
     return matching.addCallback(_decide_connection, id, server, authorizer)
 
 
 def _decide_connection(
-    response: ReadResponse, source: ServiceID, server: DoorContext, authorizer: Authorizer
-) -> ReadResponse:
+    response: ReadResponse[list[list[Intention]]], source: ServiceID, server: DoorContext, authorizer: Authorizer
+) -> ReadResponse[ConnectAuthorization]:
     # intentions are for the default namespace: a service with this name in another one does not match
     matches = response.value[0] if source.namespace == DEFAULT else ()
     match = next(
@@ -377,4 +379,4 @@ def _decide_connection(
         layer = 7 if match.permissions else 4
         allowed = match.action == "allow" and not match.permissions
         verdict = ConnectAuthorization(authorized=allowed, reason=f"Matched L{layer} intention: {match}")
-    return replace(response, value=verdict, view=None)
+    return response.with_value(verdict)

@@ -7,17 +7,17 @@ Source: Consul's documentation of the operator HTTP API.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, NoReturn
+from typing import NoReturn
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred, DeferredList, maybeDeferred
+from twisted.internet.defer import Deferred, DeferredList
 from twisted.python.failure import Failure
 
 from txconsul.door.agent_context import needed
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.leader_context import LeaderContext
-from txconsul.door.method_registry import ReadResponse, Rule, read, server, write
+from txconsul.door.method_registry import ReadResponse, Rule, call_method, read, server, write
 from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.operator.diagnosis_rules import diagnose
 from txconsul.errors import InvalidRequest, NotYetWritten, RequestRefused
@@ -73,7 +73,7 @@ def raft_configuration(
     return RaftConfigurationResponse(servers=tuple([shown(member) for member in consensus.configuration.servers]))
 
 
-def _remove(server: ServerContext, found: Iterable[Server], missing: str) -> Deferred[dict[str, Any]]:
+def _remove(server: ServerContext, found: Iterable[Server], missing: str) -> Deferred[dict[str, object]]:
     for member in found:
         return server.consensus.remove(member.id).addCallback(lambda _: {})
     raise InvalidRequest(f"{missing} was not found in the Raft configuration")
@@ -82,7 +82,7 @@ def _remove(server: ServerContext, found: Iterable[Server], missing: str) -> Def
 @server("Operator.RaftRemovePeerByAddress", RaftRemovePeerRequest, Rule.WRITE)
 def remove_by_address(
     server: ServerContext, request: RaftRemovePeerRequest, authorizer: Authorizer
-) -> Deferred[dict[str, Any]]:
+) -> Deferred[dict[str, object]]:
     """
     Remove the server with an address from the group. If it is still a member of the gossip pool, it is added again
     soon.
@@ -96,7 +96,7 @@ def remove_by_address(
 @server("Operator.RaftRemovePeerByID", RaftRemovePeerRequest, Rule.WRITE)
 def remove_by_id(
     server: ServerContext, request: RaftRemovePeerRequest, authorizer: Authorizer
-) -> Deferred[dict[str, Any]]:
+) -> Deferred[dict[str, object]]:
     """Remove the server with an ID from the group; see L{remove_by_address}."""
     authorizer.require("write", "operator")
     matches = (member for member in server.consensus.configuration.servers if member.id == request.id)
@@ -165,7 +165,9 @@ def usage_here(store: Store, request: OperatorUsageRequest, authorizer: Authoriz
 
 
 @server("Operator.Usage", OperatorUsageRequest)
-async def usage(server: ServerContext, request: OperatorUsageRequest, authorizer: Authorizer) -> ReadResponse:
+async def usage(
+    server: ServerContext, request: OperatorUsageRequest, authorizer: Authorizer
+) -> ReadResponse[dict[str, ServiceUsage]]:
     """
     What is registered, by datacenter: in this one, or with C{?global} in all that answer. Any server returns its own
     count, even without a leader.
@@ -174,18 +176,16 @@ async def usage(server: ServerContext, request: OperatorUsageRequest, authorizer
     by_datacenter: dict[str, ServiceUsage] = {}
     others = server.other_datacenters() if request.global_ else []
     there = [OperatorUsageRequest(datacenter=name, token=request.token) for name in others]
-    asked = [maybeDeferred(server.ask, "Operator.Usage", usage_request, context) for usage_request in there]
+    asked = [call_method(server.ask, usage, usage_request, context) for usage_request in there]
     for answered, response in await DeferredList(asked, consumeErrors=True):
         if answered:
             by_datacenter |= response.value
     options = request.options
     if not options.require_consistent:
         options = replace(options, allow_stale=True)
-    here: ReadResponse = await maybeDeferred(
-        server.ask, "Operator.UsageHere", replace(request, options=options), context
-    )
+    here = await call_method(server.ask, usage_here, replace(request, options=options), context)
     by_datacenter[server.status.datacenter] = here.value
-    return replace(here, value=by_datacenter, view=None)
+    return here.with_value(by_datacenter)
 
 
 # ---- settings of autopilot ----

@@ -9,26 +9,28 @@ Source: Consul's documentation of the keyring HTTP API.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
 
 import msgspec
-from twisted.internet.defer import Deferred, FirstError, gatherResults, maybeDeferred, succeed
+from twisted.internet.defer import Deferred, FirstError, gatherResults, succeed
 from twisted.python.failure import Failure
 
 from txconsul.door.agent_context import Pool, Pools, needed
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import ReadResponse, server
+from txconsul.door.method_registry import ReadResponse, call_method, server
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import InvalidRequest, RequestRefused
 from txconsul.language.go.base64 import BadBase64, decode_base64
 from txconsul.records.operator.keyring import KeyringRequest, KeyringResponse, KeyringResponses
 from txconsul.records.query import Context
+from txconsul.serf.keyring_queries import KeyResults
 
 _CHANGES = ("install", "use", "remove")
 
 
 @server("Internal.KeyringOperation", KeyringRequest, reply=KeyringResponses)
-def keyring_operation(server: ServerContext, request: KeyringRequest, authorizer: Authorizer) -> Deferred[ReadResponse]:
+def keyring_operation(
+    server: ServerContext, request: KeyringRequest, authorizer: Authorizer
+) -> Deferred[ReadResponse[KeyringResponses]]:
     """
     Change or list keys.
 
@@ -49,7 +51,7 @@ def keyring_operation(server: ServerContext, request: KeyringRequest, authorizer
     return Deferred.fromCoroutine(_together([*_query_pools(server, pools, request)]))
 
 
-async def _together(asked: list[Deferred[list[KeyringResponse]]]) -> ReadResponse:
+async def _together(asked: list[Deferred[list[KeyringResponse]]]) -> ReadResponse[KeyringResponses]:
     try:
         answers = await gatherResults(asked, consumeErrors=True)
     except FirstError as error:
@@ -78,7 +80,7 @@ def _of_pool(pool: Pool, request: KeyringRequest, shown: KeyringResponse) -> Def
     @param shown: names the pool.
     """
 
-    def said(results: Any) -> list[KeyringResponse]:
+    def said(results: KeyResults) -> list[KeyringResponse]:
         return [
             msgspec.structs.replace(
                 shown,
@@ -110,5 +112,5 @@ def _of_datacenter(server: ServerContext, name: str, request: KeyringRequest) ->
     """The reply of another datacenter's pool."""
     there = msgspec.structs.replace(request, datacenter=name, forwarded=True)
     context = Context(token=request.token, source="keyring")
-    asked: Deferred[Any] = maybeDeferred(server.ask, "Internal.KeyringOperation", there, context)
+    asked = call_method(server.ask, keyring_operation, there, context)
     return asked.addCallback(lambda response: list(response.value.responses or ()))
