@@ -81,7 +81,7 @@ class ACLContext:
     @ivar reset_index: the index with which an operator allows a second bootstrap; 0 for none.
     @ivar forget_reset: makes that index void.
     @ivar methods: the types of auth methods.
-    @ivar replication: the state of the replication from the primary datacenter; set by what replicates.
+    @ivar replication: returns the status of the replication from the primary datacenter.
     """
 
     def __init__(
@@ -95,6 +95,7 @@ class ACLContext:
         reset_index: Callable[[], Awaitable[int]] = lambda: succeed(0),
         forget_reset: Callable[[], Awaitable[None]] = lambda: succeed(None),
         methods: AuthMethods | None = None,
+        replication: Callable[[], ACLReplicationStatus] = ACLReplicationStatus,
     ) -> None:
         self.default_policy = default_policy
         self.down_policy = down_policy
@@ -104,7 +105,7 @@ class ACLContext:
         self.reset_index = reset_index
         self.forget_reset = forget_reset
         self.methods: AuthMethods = methods or _NoMethods()
-        self.replication: Callable[[], ACLReplicationStatus] = ACLReplicationStatus
+        self.replication = replication
 
     @property
     def has_tokens(self) -> bool:

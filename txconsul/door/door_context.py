@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import cached_property
 from random import Random
 from typing import Any
 
@@ -58,7 +59,7 @@ class DoorContext:
     @ivar token_resolver: finds the permissions of a token; None while ACLs are disabled.
     @ivar acl_default_allow: whether C{acl.default_policy} is C{allow}. For intentions it counts also while ACLs are
         disabled.
-    @ivar agent: the other parts of the agent. They use the door, so this is set when the agent is complete.
+    @ivar get_agent: returns L{agent}. Those parts use the door, so they are made after this context.
     @ivar slices: runs long reads in time slices.
     @ivar views: the cached values of reads.
     @ivar closing: the agent stops: no blocking query may wait.
@@ -84,14 +85,19 @@ class DoorContext:
     other_datacenters: Callable[[], list[str]] = list
     token_resolver: TokenResolver | None = None
     acl_default_allow: bool = True
+    get_agent: Callable[[], AgentContext] = AgentContext
 
     def __post_init__(self) -> None:
-        self.agent = AgentContext()
         self.slices = TimeSlicer(self.clock, SLICE_SECONDS)
         self.views = Views(self.store, self.slices)
         self.closing = False
         self.searching_until = 0.0
         self.blocking = 0
+
+    @cached_property
+    def agent(self) -> AgentContext:
+        """The other parts of the agent."""
+        return self.get_agent()
 
     @property
     def position(self) -> Position | None:

@@ -73,7 +73,7 @@ class LeaderContext:
     The leader's side of a write.
 
     @ivar now: monotonic seconds.
-    @ivar timers: session timers. They use the door, which needs this, so they are set when the server is complete.
+    @ivar timers: the TTL timers of sessions.
     @ivar lock_delays: the state machine adds to them.
     @ivar pending: the writes that are not applied yet. They are only recorded while ACLs are enabled.
     @ivar new_id: makes a random UUID.
@@ -96,7 +96,10 @@ class LeaderContext:
         lock_delays: LockDelays,
         positions: Positions,
         expiry: ExpirySupport,
+        timers: SessionTimers | None = None,
     ) -> None:
+        if timers is not None:
+            self.timers = timers
         self._clock = clock
         self.wall = wall
         self.new_id = new_id

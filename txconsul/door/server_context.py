@@ -206,6 +206,7 @@ class ServerContext(DoorContext):
     autopilot: Autopilot
     acl: ACLContext = field(default_factory=ACLContext)
     kv_events: Feed | None = None
+    key_replications: Callable[[], Sequence[KeyReplicationStatus]] = list
     mesh_authority: InitVar[Authority | None] = None
     peering_tokens: InitVar[PeeringTokens | None] = None
 
@@ -215,7 +216,6 @@ class ServerContext(DoorContext):
             self.authority = mesh_authority
         if peering_tokens is not None:
             self.peering = peering_tokens
-        self.key_replications: Callable[[], Sequence[KeyReplicationStatus]] = list
         self.selections = Selections()
         self.overview = Overview(self.clock.seconds())
 

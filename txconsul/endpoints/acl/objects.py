@@ -17,7 +17,7 @@ from txconsul.door import long_reads
 from txconsul.door.acl_context import enabled, with_tokens
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.leader_context import LeaderContext
-from txconsul.door.method_registry import Directed, Row, Rows, Rule, read, write
+from txconsul.door.method_registry import Directed, Method, ReadResponse, Row, Rows, Rule, read, write
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.validation import failed
 from txconsul.errors import InvalidRequest
@@ -154,8 +154,12 @@ def stub_of(stub: type[R], record: Record) -> R:
     return stub(**{name: getattr(record, name) for name in stub.__struct_fields__})
 
 
-def _declare(kind: ACLObject) -> None:
-    """Declare the methods of one kind."""
+def _declare(kind: ACLObject) -> dict[str, Method[Record, ReadResponse[Any]]]:
+    """
+    Declare the methods of one kind of ACL object.
+
+    @return: its C{List} and C{BatchRead} methods, by these names.
+    """
     get_request, list_request, delete_request = kind.requests
     method = f"ACL.{kind.name}"
 
@@ -212,6 +216,7 @@ def _declare(kind: ACLObject) -> None:
         kind.check_delete(record)
         return kind.command[1](**{f"{kind.key}s": (record.id if kind.is_global else key,)})
 
+    reads = {"List": read_all}
     if kind.batch is not None:
 
         @read(
@@ -227,6 +232,10 @@ def _declare(kind: ACLObject) -> None:
             seen = [record for record in records if record is not None and authorizer.may("read", "acl")]
             return store.tables.index(kind.tables[0]) or 1, seen
 
+        reads["BatchRead"] = read_several
+    return reads
 
-for _kind in (POLICY, ROLE, BINDING_RULE, AUTH_METHOD):
-    _declare(_kind)
+
+_policy_reads, _role_reads, *_ = map(_declare, (POLICY, ROLE, BINDING_RULE, AUTH_METHOD))
+list_policies, read_policies = _policy_reads["List"], _policy_reads["BatchRead"]
+list_roles, read_roles = _role_reads["List"], _role_reads["BatchRead"]

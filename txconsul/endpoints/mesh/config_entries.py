@@ -8,6 +8,8 @@ Source: Consul's documentation of the configuration HTTP API.
 
 from __future__ import annotations
 
+from typing import Any
+
 from msgspec.structs import replace
 
 from txconsul.codec.gohash import hashing
@@ -154,8 +156,8 @@ def get(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> tupl
     lambda request: (config_entries(request.kind) if request.kind else table("config-entries"),),
     absent=lambda entries: not entries,
 )
-def list_(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> long_reads.Rows[list[ConfigEntry]]:
-    """All entries of a kind, or all."""
+def list_(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> long_reads.Rows[list[Any]]:
+    """All config entries of one kind, whose class follows from the request; without a kind, all entries."""
     if request.kind:
         record_of(request.kind)
     if request.options.filter and request.kind != ServiceConfigEntry.KIND:
