@@ -26,13 +26,14 @@ from txconsul.agent.startup import assemble, default_data_dir, explained, log_fi
 from txconsul.agent.startup_validation import configured
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import FlagError, HelpWanted, defaults_text
+from txconsul.net.interfaces import global_reactor
 from txconsul.process import handle_signals, monotonic, stop_failed
 
 #: The option of C{twist} that makes the observer for its log file.
 _LOG_FACTORY = "fileLogObserverFactory"
 
 
-class Options(dict[str, Any]):
+class Options(dict[str, object]):
     """
     The agent's flags in the form that C{twist} expects. L{usage.Options} does not support flags with one dash.
 
@@ -42,8 +43,8 @@ class Options(dict[str, Any]):
 
     #: C{twist} requires these of every plugin's options.
     parent: Any = None
-    subOptions: Any = None
-    subCommand: Any = None
+    subOptions: object = None
+    subCommand: str | None = None
     #: Whether a flag was invalid.
     _refused = False
 
@@ -54,8 +55,7 @@ class Options(dict[str, Any]):
         @raise UsageError: a flag is invalid; C{twist} ends with status 64.
         @raise SystemExit: the configuration is invalid; C{twist} ends with status 1.
         """
-        from twisted.internet import reactor
-
+        reactor = global_reactor()
         try:
             flags = agent_flags(list(options or ()))
             flags = _with_data_dir(flags)
@@ -119,8 +119,7 @@ def makeService(options: Options) -> IService:
 
     @raise SystemExit: the data directory or the log file cannot be used.
     """
-    from twisted.internet import reactor
-
+    reactor = global_reactor()
     monotonic(reactor)
     logs: list[BackgroundLines] = []
 
@@ -134,7 +133,7 @@ def makeService(options: Options) -> IService:
 
     def fail() -> None:
         # The process will end without its exit handlers.
-        reactor.addSystemEventTrigger("after", "shutdown", close_logs)  # type: ignore[attr-defined]
+        reactor.addSystemEventTrigger("after", "shutdown", close_logs)
         stop_failed(reactor)
 
     if options.parent is not None and _LOG_FACTORY in options.parent:  # twist starts to log after this function
@@ -155,5 +154,5 @@ def makeService(options: Options) -> IService:
     except (TxconsulError, OSError) as error:
         raise SystemExit(f"txconsul: {explained(error)}") from None
     # twist's own handlers would end the process by the signal itself, and SIGHUP would kill it.
-    reactor.callWhenRunning(handle_signals, reactor, lambda: agent.hang_up(file), agent.leaving.leave_at)  # type: ignore[attr-defined]
+    reactor.callWhenRunning(handle_signals, reactor, lambda: agent.hang_up(file), agent.leaving.leave_at)
     return parent

@@ -29,8 +29,8 @@ class AgentTokensTests(SynchronousTestCase):
 
     def test_changes(self) -> None:
         """The callback is called after a change, and only then."""
-        tokens, changes = AgentTokens(), []
-        tokens.changed = lambda: changes.append(tokens.default)
+        changes = []
+        tokens = AgentTokens(changed=lambda: changes.append(tokens.default))
         tokens.set("default", "d")
         tokens.set("acl_token", "d")
         self.assertEqual(changes, ["d"])

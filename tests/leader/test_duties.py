@@ -22,7 +22,7 @@ class SessionTTLTests(SynchronousTestCase):
     def setUp(self) -> None:
         """Create a leader, and a node for sessions."""
         self.served = Served()
-        self.ttl = SessionTTL(self.served.store, self.served.door, "dc1", self.served.clock)
+        self.ttl = SessionTTL(self.served.store, self.served.door.call, "dc1", self.served.clock)
         self.served.leader.timers = self.ttl
         self.ttl.startService()
         self.addCleanup(self.ttl.stopService)

@@ -7,8 +7,7 @@ server.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Callable, Iterator
 
 from twisted.application.service import MultiService
 from twisted.internet.defer import Deferred
@@ -20,7 +19,7 @@ from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.requests.routing import Routing
-from txconsul.door.agent_context import AgentIntrospection
+from txconsul.door.agent_context import AgentContext, AgentIntrospection
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import DoorContext
 from txconsul.door.request_routing import AgentStatus
@@ -57,6 +56,7 @@ class ClientDelegate(MultiService):
         forwarder: RequestForwarder,
         introspection: AgentIntrospection,
         metrics: Metrics,
+        get_agent: Callable[[], AgentContext],
     ) -> None:
         super().__init__()
         self._pools = pools
@@ -64,12 +64,10 @@ class ClientDelegate(MultiService):
         self._acl = "enabled" if configuration.acl.enabled else "disabled"
         self.ready: Deferred[None] = Deferred()
 
-        def ask(method: str, request: Any, context: Context) -> Any:
-            return self.door.call(method, request, context)
-
         self.context = DoorContext(
             status=AgentStatus(configuration.datacenter, False, False, False, False),
-            ask=ask,
+            ask=self._call_door,
+            get_agent=get_agent,
             store=Store(),
             clock=network.clock,
             rng=environment.fork_random(),
@@ -83,7 +81,7 @@ class ClientDelegate(MultiService):
             forwarder=forwarder,
             other_datacenters=routing.other_datacenters,
             token_resolver=RemoteTokenResolver(
-                ask,
+                self._call_door,
                 configuration.acl,
                 configuration.datacenter,
                 configuration.node_name,
@@ -97,6 +95,10 @@ class ClientDelegate(MultiService):
         )
         self.door = Door(self.context, METHODS)
         self.rate_limiters = RateLimiters(configuration, self.door, network.clock.seconds, metrics)
+
+    def _call_door(self, method: str, request: object, context: Context) -> object:
+        """Call the door, for the parts that are made before it."""
+        return self.door.call(method, request, context)
 
     def startService(self) -> None:
         """Requests that come while the agent joins wait until it has found a server, like those without a leader."""

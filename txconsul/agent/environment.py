@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from random import Random, SystemRandom
-from typing import Any
+from typing import Literal
 from uuid import UUID
 
 from txconsul.agent.garbage_collector import GarbageCollector, calm_collector
@@ -46,7 +46,9 @@ class Environment:
     begin: Callable[[], int]
     notify: Callable[[str], object]
     nameserver: Callable[[], Nameserver | None] = lambda: None
-    collector_callbacks: list[Any] = field(default_factory=list)
+    collector_callbacks: list[Callable[[Literal["start", "stop"], dict[str, int]], object]] = field(
+        default_factory=list
+    )
     wrote: Callable[[int], object] = lambda rows: None
     environment: Mapping[str, str] = field(default_factory=dict)
     busy_seconds: Callable[[], float] = lambda: 0.0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import Any, Self
 
 from twisted.internet.defer import Deferred
 
@@ -16,10 +16,10 @@ class EventStream(Iterator["bytes | Deferred[bytes]"]):
     @ivar dropped: the number of pieces that were dropped, because C{kept_max} were waiting for the client.
     """
 
-    def __init__(self, kept_max: int, ended: Callable[[Any], object]) -> None:
+    def __init__(self, kept_max: int, ended: Callable[[Self], object]) -> None:
         """@param ended: called once when the client has disconnected, or the stream has ended."""
         self._kept_max = kept_max
-        self._ended = ended
+        self._ended: Callable[[Any], object] = ended
         self._pieces: deque[str] = deque()
         self._waiting: Deferred[bytes] | None = None
         self._open = True

@@ -10,7 +10,6 @@ from __future__ import annotations
 import gc
 import sys
 from collections.abc import Callable
-from typing import Any
 
 #: The thresholds of C{gc.set_threshold}. With Python's default of 700, a server with 256 clients spends a quarter of
 #: the CPU time of a write on collections.
@@ -52,7 +51,7 @@ class GarbageCollector:
         if self._rows >= ROWS:
             self._check_growth()
 
-    def collected(self, phase: str, info: dict[str, Any]) -> None:
+    def collected(self, phase: str, info: dict[str, int]) -> None:
         """A callback for C{gc.callbacks}."""
         if phase == "stop" and info["generation"]:
             self._check_growth()

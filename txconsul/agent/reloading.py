@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable
 from contextlib import closing
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred, DeferredLock, maybeDeferred
 from twisted.logger import Logger
@@ -82,7 +82,7 @@ class Reloading:
         self._lock = DeferredLock()
         self._stopped = False
         #: The callers that wait for the next reload; None if none was requested.
-        self._waiting: dict[Deferred[Any], None] | None = None
+        self._waiting: dict[Deferred[None], None] | None = None
 
     def stop(self) -> None:
         """Apply no more changes."""
@@ -132,7 +132,7 @@ class Reloading:
         if self._stopped:
             raise Unavailable("The agent is stopping")
 
-    def _report(self, outcome: Failure | None, waiting: Iterable[Deferred[Any]]) -> None:
+    def _report(self, outcome: Failure | None, waiting: Iterable[Deferred[None]]) -> None:
         if outcome is not None and outcome.check(TxconsulError):
             self._log.error(
                 "The configuration cannot be used, and the agent keeps the old one: error={error}", error=outcome.value

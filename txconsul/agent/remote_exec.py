@@ -15,10 +15,9 @@ import posixpath
 import tempfile
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any
 
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
@@ -27,6 +26,8 @@ from txconsul.agent.checks.programs import Program, Start
 from txconsul.agent.timers import cancel, in_background
 from txconsul.children import CannotStart
 from txconsul.codec import json
+from txconsul.door.method_registry import call_method
+from txconsul.endpoints.kv import keys
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
@@ -46,6 +47,7 @@ FLUSH_SECONDS = 0.5
 #: Output that waits to be stored. A command that writes more is paused: Consul's 16 chunks.
 HELD_BYTES_MAX = 16 * PIECE_BYTES_MAX
 _SCRIPT_MODE = 0o750
+_CONTEXT = Context(source="remote exec")
 
 
 class _SessionEnded(Exception):
@@ -116,9 +118,9 @@ class RemoteExec(Service):
                 key=_key(asked.prefix, asked.session, JOB),
                 options=QueryOptions(allow_stale=stale),
             )
-            answer = await self._ask("KVS.Get", request)
-            if answer.value is not None:
-                return json.decode(CommandSpec, answer.value.value or b"")
+            response = await call_method(self._door.call, keys.get, request, _CONTEXT)
+            if response.value is not None:
+                return json.decode(CommandSpec, response.value.value or b"")
         self._log.debug("remote exec aborted, job spec missing")
         return None
 
@@ -162,11 +164,8 @@ class RemoteExec(Service):
         """@raise _SessionEnded: the session does not hold the lock of the key, or has ended."""
         entry = DirEntry(key=_key(asked.prefix, asked.session, self._node, name), value=value, session=asked.session)
         request = KVSRequest(datacenter=self._datacenter, op="lock", dir_ent=entry)
-        if await self._ask("KVS.Apply", request) is not True:
+        if await call_method(self._door.call, keys.apply, request, _CONTEXT) is not True:
             raise _SessionEnded("write failed")
-
-    def _ask(self, method: str, request: Any) -> Deferred[Any]:
-        return maybeDeferred(self._door.call, method, request, Context(source="remote exec"))
 
 
 def _key(*parts: str) -> bytes:

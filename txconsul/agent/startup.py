@@ -23,6 +23,7 @@ from txconsul.agent.server.last_seen import check_last_seen
 from txconsul.agent.server.stores import Stores, on_disk, volatile
 from txconsul.errors import Corrupt, TxconsulError
 from txconsul.net.direct import DirectNetwork
+from txconsul.net.interfaces import IReactor
 from txconsul.process import stop_once
 from txconsul.storage.segments import TAIL_BYTES_MAX
 
@@ -61,7 +62,7 @@ def syslog(configuration: Configuration) -> ILogObserver | None:
     return observer
 
 
-def open_stores(configuration: Configuration, reactor: Any, new_id: Callable[[], str]) -> Stores:
+def open_stores(configuration: Configuration, reactor: IReactor, new_id: Callable[[], str]) -> Stores:
     """
     The stores of the data directory, or in memory without one.
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Coroutine
 from functools import partial
-from typing import Any
+from typing import TypeVar
 
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred
@@ -14,15 +14,17 @@ from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+T = TypeVar("T")
 
-def cancel(pending: IDelayedCall | Deferred[Any] | None) -> None:
+
+def cancel(pending: IDelayedCall | Deferred[T] | None) -> None:
     """Cancel a delayed call or a Deferred. Do nothing if there is none, or if it is over."""
     if pending is not None and (isinstance(pending, Deferred) or pending.active()):
         pending.cancel()
 
 
 def in_background(
-    work: Coroutine[Deferred[Any], Any, None], log: Logger, failure: str, **details: object
+    work: Coroutine[Deferred[object], object, None], log: Logger, failure: str, **details: object
 ) -> Deferred[None]:
     """
     Run a coroutine that has no result. Its cancellation is no error.

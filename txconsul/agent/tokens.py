@@ -45,19 +45,23 @@ class AgentTokens:
     """
     @param configured: the tokens of C{acl.tokens}, by name.
     @param file: stores the tokens that were set by the HTTP API; None to store none.
-    @ivar changed: called after a token has changed.
+    @param changed: called after a token has changed.
     """
 
     _log = Logger("txconsul.agent")
 
     def __init__(
-        self, configured: Mapping[str, str] | None = None, file: Path | None = None, writer: FileWriter | None = None
+        self,
+        configured: Mapping[str, str] | None = None,
+        file: Path | None = None,
+        writer: FileWriter | None = None,
+        changed: Callable[[], object] = lambda: None,
     ) -> None:
         self._configured = dict(configured or {})
         self._file = file
         self._writer = writer or FileWriter()
         self._set = self._read()
-        self.changed: Callable[[], object] = lambda: None
+        self._changed = changed
         for name in sorted(self._set.keys() & self._configured.keys()):
             self._log.warn(
                 '"{name}" token present in both the configuration and persisted token store, using the persisted token',
@@ -111,7 +115,7 @@ class AgentTokens:
         changed = self._set.get(kind) != token
         self._set[kind] = token
         if changed:
-            self.changed()
+            self._changed()
         self._log.info("Updated agent's ACL token: token={name}", name=name)
         return self._write()
 
@@ -119,7 +123,7 @@ class AgentTokens:
         """Use the tokens of a reloaded configuration. Tokens that are stored in the file still take precedence."""
         self._configured = dict(configured)
         self._set = {} if self._file is None else self._stored()
-        self.changed()
+        self._changed()
 
     # ---- the file ----
 

@@ -8,7 +8,7 @@ Source: Consul's documentation of Autopilot.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -102,7 +102,7 @@ class Autopilot(Service):
         self.health: Health | None = None
         self._loop = LoopingCall(self.look)
         self._loop.clock = clock
-        self._requests: dict[str, Deferred[Any]] = {}
+        self._requests: dict[str, Deferred[Stats]] = {}
         self._stats: dict[str, Stats] = {}
         self._last = Stats()
         self._end: IDelayedCall | None = None

@@ -8,17 +8,16 @@ leader writes.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import NamedTuple
+from typing import Generic, NamedTuple, TypeVar
 
 from twisted.application.service import Service
-from twisted.internet.defer import maybeDeferred
 from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
+from txconsul.door.method_registry import Method, call_method
 from txconsul.endpoints.mesh.config_entries import apply as apply_config_entry
 from txconsul.endpoints.operator.cluster import set_autopilot_settings, write_metadata
 from txconsul.interfaces import ICaller
-from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
@@ -38,25 +37,28 @@ from txconsul.state.store import Store
 FEATURES = {"virtual-ips": "true", "virtual-ips-term-gateway": "true", FORMAT: FORMAT_OF_ENTRIES}
 
 
-class FirstWrite(NamedTuple):
+Request = TypeVar("Request")
+
+
+class FirstWrite(NamedTuple, Generic[Request]):
     """
-    A call of a method.
+    One write of the first leader.
 
     @ivar problem: the beginning of the log line if it fails.
     """
 
-    method: str
-    request: Record
+    method: Method[Request, object]
+    request: Request
     problem: str
     level: LogLevel = LogLevel.warn
 
 
-class FirstWrites(Service):
+class FirstWrites(Service, Generic[Request]):
     """While leading: write what is missing. If a write fails, the next leader repeats it."""
 
     _log = Logger("txconsul.leader")
 
-    def __init__(self, door: ICaller, missing: Callable[[], Iterable[FirstWrite]]) -> None:
+    def __init__(self, door: ICaller, missing: Callable[[], Iterable[FirstWrite[Request]]]) -> None:
         """@param missing: one of the functions below. It may look at the state again after each write."""
         self._door = door
         self._missing = missing
@@ -65,22 +67,24 @@ class FirstWrites(Service):
         """Leadership was gained."""
         super().startService()
         for write in self._missing():
-            done = maybeDeferred(self._door.call, write.method, write.request, ITSELF)
+            done = call_method(self._door.call, write.method, write.request, ITSELF)
             done.addErrback(self._not_written, write)
 
-    def _not_written(self, reason: Failure, write: FirstWrite) -> None:
+    def _not_written(self, reason: Failure, write: FirstWrite[Request]) -> None:
         self._log.emit(write.level, "{problem}: {error}", problem=write.problem, error=reason.getErrorMessage())
 
 
-def autopilot_settings(store: Store, datacenter: str, config: AutopilotConfig) -> Iterator[FirstWrite]:
+def autopilot_settings(
+    store: Store, datacenter: str, config: AutopilotConfig
+) -> Iterator[FirstWrite[AutopilotSetConfigRequest]]:
     """The settings of Autopilot, from the configuration."""
     if not store.tables.autopilot.rows:
         request = AutopilotSetConfigRequest(datacenter=datacenter, config=config)
         problem = "Cannot write the initial Autopilot settings"
-        yield FirstWrite(set_autopilot_settings.name, request, problem)
+        yield FirstWrite(set_autopilot_settings, request, problem)
 
 
-def features(store: Store, datacenter: str) -> Iterator[FirstWrite]:
+def features(store: Store, datacenter: str) -> Iterator[FirstWrite[SystemMetadataRequest]]:
     """The features that all servers support, so that every replica uses them from the same log entry on."""
     tables = store.tables
     for feature, value in FEATURES.items():
@@ -88,14 +92,16 @@ def features(store: Store, datacenter: str) -> Iterator[FirstWrite]:
         if feature not in tables.metadata.rows and not (feature == FORMAT and Command.INTENTION in tables.kept):
             entry = SystemMetadataEntry(key=feature, value=value)
             request = SystemMetadataRequest(datacenter=datacenter, op="upsert", entry=entry)
-            yield FirstWrite(write_metadata.name, request, f"Cannot write the system metadata key={feature}")
+            yield FirstWrite(write_metadata, request, f"Cannot write the system metadata key={feature}")
 
 
-def config_entries(store: Store, datacenter: str, entries: Iterable[ConfigEntry]) -> Iterator[FirstWrite]:
+def config_entries(
+    store: Store, datacenter: str, entries: Iterable[ConfigEntry]
+) -> Iterator[FirstWrite[ConfigEntryRequest]]:
     """The config entries in the configuration. Their order is kept, because one may need another."""
     for entry in entries:
         if store.config_entries.get(entry.KIND, entry.entry_name) is None:
             # with an index of 0, the entry is written only if there is still none
             request = ConfigEntryRequest(datacenter=datacenter, op="upsert-cas", entry=entry)
             problem = f"Failed to apply configuration entry {entry.KIND} / {entry.entry_name}"
-            yield FirstWrite(apply_config_entry.name, request, problem, LogLevel.error)
+            yield FirstWrite(apply_config_entry, request, problem, LogLevel.error)

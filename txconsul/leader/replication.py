@@ -11,10 +11,10 @@ Source: Consul's documentation of federated datacenters.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterator, Sequence
 from itertools import compress
 from math import nan
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
 
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred, DeferredList
@@ -23,10 +23,11 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.door.long_reads import Steps, in_steps
-from txconsul.door.method_registry import Method, call_method
+from txconsul.door.method_registry import Method, ReadResponse, call_method
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
+from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.query import Context, QueryOptions
 from txconsul.state.commands import encode_command
@@ -44,26 +45,23 @@ COMMAND_SECONDS = 0.01
 REQUESTS_AT_ONCE = 64
 
 T = TypeVar("T")
+Result = TypeVar("Result")
+#: A replicated record.
+Item = TypeVar("Item")
 
 #: A command and its record.
-Change = tuple[Command, Any]
+Change = tuple[Command, Record]
 #: See L{Replicator}.
 Report = Callable[[int, TxconsulError | None], object]
 
 
-def replication_context(server: ServerContext, token: str = "") -> Context:
-    """The context for requests to another datacenter, by default with the replication token."""
-    return Context(token=token or server.acl.replication_token())
-
-
-async def ask_datacenter(server: ServerContext, method: str, request: object) -> Any:
-    """Send a request to the datacenter that it names, for a method that is known only by its name."""
-    response = server.ask(method, request, replication_context(server))
-    return await response if isinstance(response, Deferred) else response
+def call_datacenter(server: ServerContext, method: Method[T, Result], request: T, token: str = "") -> Deferred[Result]:
+    """Call a method in the datacenter that the request names, by default with the replication token."""
+    return call_method(server.ask, method, request, Context(token=token or server.acl.replication_token()))
 
 
 def is_anonymous(server: ServerContext, token: str = "") -> bool:
-    """Whether L{replication_context} has the anonymous token. Its lists do not say whether something is hidden."""
+    """Whether L{call_datacenter} uses the anonymous token. Its lists do not say whether something is hidden."""
     return (token or server.acl.replication_token()) in ("", ANONYMOUS_SECRET)
 
 
@@ -75,53 +73,49 @@ async def may_read(
 
     @return: for each, whether it was permitted.
     """
-    calls: list[Deferred[Any]] = [
-        call_method(server.ask, method, request, replication_context(server, token)) for request in requests
-    ]
+    calls = [call_datacenter(server, method, request, token) for request in requests]
     results = await DeferredList(calls, consumeErrors=True)
-    for succeeded, result in results:
-        if not succeeded and not result.check(PermissionDenied):
+    for _, result in results:
+        if isinstance(result, Failure) and not result.check(PermissionDenied):
             result.raiseException()
     return [succeeded for succeeded, _ in results]
 
 
 async def run_steps(server: ServerContext, steps: Steps[T]) -> T:
     """Run long work in time slices."""
-    result: Any = server.slices.result(steps)
-    return await result if isinstance(result, Deferred) else result  # type: ignore[no-any-return]
+    result = server.slices.result(steps)
+    return await result if isinstance(result, Deferred) else result
 
 
-class ReplicatedType(Protocol):
+class ReplicatedType(Protocol[Item]):
     """
     One replicated type of records.
 
     @ivar name: for messages.
     @ivar metric: for metrics.
-    @ivar method: the RPC that lists the records.
     @ivar needs_token: whether to wait until there is a replication token.
     """
 
     name: str
     metric: str
-    method: str
     needs_token: bool
 
-    def request(self, datacenter: str, options: QueryOptions) -> Any:
-        """The request for that method."""
+    def list_remote(self, options: QueryOptions) -> Awaitable[ReadResponse[Sequence[Item]]]:
+        """List the records of the primary datacenter."""
 
-    def key(self, record: Any) -> Any:
+    def key(self, record: Item, /) -> Hashable:
         """The key of a record."""
 
-    def present(self) -> Sequence[Any]:
+    def present(self) -> Sequence[Item]:
         """The records of this datacenter."""
 
-    def is_same(self, ours: Any, theirs: Any) -> bool:
+    def is_same(self, ours: Item, theirs: Item, /) -> bool:
         """Whether two records are equal."""
 
-    async def readable(self, records: Sequence[Any]) -> list[bool]:
+    async def readable(self, records: Sequence[Item]) -> list[bool]:
         """For each of up to L{REQUESTS_AT_ONCE} records, whether the primary's list would have it if it existed."""
 
-    async def changes(self, gone: Sequence[Any], changed: Sequence[Any]) -> Sequence[Change]:
+    async def changes(self, gone: Sequence[Item], changed: Sequence[Item]) -> Sequence[Change]:
         """
         The commands that make this datacenter's records equal.
 
@@ -223,11 +217,11 @@ class Replication(Service, ABC):
         self._problem = problem
 
 
-class Replicator(Replication):
+class Replicator(Replication, Generic[Item]):
     """While leading: copy records of one type from the primary datacenter."""
 
     def __init__(
-        self, server: ServerContext, copied: ReplicatedType, report: Report = lambda index, error: None
+        self, server: ServerContext, copied: ReplicatedType[Item], report: Report = lambda index, error: None
     ) -> None:
         """@param report: called after every round with its index, or with an error."""
         super().__init__(server, copied.name, server.primary)
@@ -248,9 +242,8 @@ class Replicator(Replication):
 
     async def copy(self, seen: int) -> int:
         server, copied = self._server, self._copied
-        request = copied.request(server.primary, QueryOptions(allow_stale=True, min_query_index=seen))
         try:
-            response = await ask_datacenter(server, copied.method, request)
+            response = await copied.list_remote(QueryOptions(allow_stale=True, min_query_index=seen))
         except TxconsulError as error:
             raise TxconsulError(f"failed to retrieve remote {copied.name}: {error}") from None
         gone, changed = await run_steps(server, self._differences(response.value))
@@ -260,14 +253,14 @@ class Replicator(Replication):
         await self._carry_out(await copied.changes(gone, changed))
         return int(response.index)
 
-    def _differences(self, listed: Sequence[Any]) -> Steps[tuple[list[Any], list[Any]]]:
+    def _differences(self, listed: Sequence[Item]) -> Steps[tuple[list[Item], list[Item]]]:
         """
         Compare all records. Their indexes are not enough: a restored snapshot brings back old records.
 
         @return: the local records that are not listed, and the listed ones that differ here or are missing.
         """
         copied, changed = self._copied, []
-        local: dict[Any, Any] = {}
+        local: dict[Hashable, Item] = {}
         for records in in_steps(copied.present()):
             local |= {copied.key(record): record for record in records}
             yield
@@ -279,9 +272,9 @@ class Replicator(Replication):
             yield
         return [*local.values()], changed
 
-    async def _certainly_deleted(self, unlisted: list[Any]) -> list[Any]:
+    async def _certainly_deleted(self, unlisted: list[Item]) -> list[Item]:
         """Leave out the records that the token cannot read, since they may still exist."""
-        deleted: list[Any] = []
+        deleted: list[Item] = []
         for start in range(0, len(unlisted), REQUESTS_AT_ONCE):
             records = unlisted[start : start + REQUESTS_AT_ONCE]
             deleted += compress(records, await self._copied.readable(records))
@@ -317,11 +310,12 @@ class Replicator(Replication):
         failures: list[Failure] = []
         for start in range(0, len(changes), REQUESTS_AT_ONCE):
             proposed = [self._propose(change) for change in changes[start : start + REQUESTS_AT_ONCE]]
-            failures += [result for written, result in await DeferredList(proposed, consumeErrors=True) if not written]
+            results = await DeferredList(proposed, consumeErrors=True)
+            failures += [result for _, result in results if isinstance(result, Failure)]
             if not self.running:
                 raise CancelledError()
         if failures:
             failures[0].raiseException()
 
-    def _propose(self, change: Change) -> Deferred[Any]:
+    def _propose(self, change: Change) -> Deferred[object]:
         return self._server.consensus.propose(encode_command(*change), change[1])

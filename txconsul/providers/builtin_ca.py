@@ -14,7 +14,6 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Awaitable, Callable, Mapping
 from functools import lru_cache
-from typing import Any
 
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
@@ -24,7 +23,7 @@ from zope.interface import implementer
 
 from txconsul.connect import signing
 from txconsul.connect.ca_settings import settings_for
-from txconsul.connect.certificate_parsing import BadCertificate, hex_text, read_certificate, read_key
+from txconsul.connect.certificate_parsing import BadCertificate, PrivateKey, hex_text, read_certificate, read_key
 from txconsul.connect.intermediate_certificates import check_intermediate
 from txconsul.connect.spiffe import AuthorityID, trust_domain
 from txconsul.errors import InvalidRequest
@@ -59,7 +58,7 @@ class BuiltinCA:
         self,
         configuration: CAConfiguration,
         states: Callable[[], Mapping[str, CAConsulProviderState]],
-        change: Callable[[CARequest], Awaitable[Any]],
+        change: Callable[[CARequest], Awaitable[object]],
         worker: Worker,
         entropy: Callable[[int], bytes],
         now: Callable[[], float],
@@ -168,7 +167,7 @@ class BuiltinCA:
         state = CAConsulProviderState(id=self._id)
         await self._change(CARequest(op="delete-provider-state", provider_state=state))
 
-    def _signer(self) -> tuple[Any, x509.Certificate]:
+    def _signer(self) -> tuple[PrivateKey, x509.Certificate]:
         state = self._states().get(self._id)
         certificate = "" if state is None else state.root_cert if self._primary else state.intermediate_cert
         if state is None or not (state.private_key and certificate):
@@ -177,7 +176,8 @@ class BuiltinCA:
 
     async def _serial(self) -> int:
         """The next serial number, unique in the cluster."""
-        number: int = await self._change(CARequest(op="increment-provider-serial"))
+        number = await self._change(CARequest(op="increment-provider-serial"))
+        assert isinstance(number, int)
         return number
 
     async def _write(self, state: CAConsulProviderState) -> None:

@@ -7,7 +7,6 @@ As in Consul, requests use the proxies of the environment, and follow redirects.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
 from urllib.parse import SplitResult
 
 from twisted.internet.defer import Deferred
@@ -66,7 +65,7 @@ class Fetcher:
 
     async def document(
         self, url: str, *, method: str = "GET", headers: Mapping[str, str] | None = None, body: bytes = b""
-    ) -> Any:
+    ) -> object:
         """
         Fetch a JSON document.
 

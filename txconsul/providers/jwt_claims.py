@@ -8,7 +8,6 @@ Consul's clients see.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
 
 from txconsul.errors import InvalidRequest
 from txconsul.language.duration import SECOND
@@ -103,11 +102,11 @@ def check_audience(claims: Mapping[str, object], bound: tuple[str, ...], *, stri
 # ---- mapping ----
 
 
-def _claim(claims: Mapping[str, object], name: str) -> Any:
+def _claim(claims: Mapping[str, object], name: str) -> object:
     """A claim by its name or, if that starts with a slash, by a JSON pointer; None if it is missing."""
     if not name.startswith("/"):
         return claims.get(name)
-    value: Any = claims
+    value: object = claims
     for part in name[1:].split("/"):
         part = part.replace("~1", "/").replace("~0", "~")
         if isinstance(value, Mapping):

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import Any
 
 import jwt
 import msgspec
@@ -32,6 +31,7 @@ from txconsul.records.base import Record
 
 #: Valid values of C{JWTSupportedAlgs}.
 _ALGORITHMS = frozenset({f"{family}{bits}" for family in ("RS", "ES", "PS") for bits in (256, 384, 512)})
+_PublicKey = rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey
 #: The signature algorithms of each type of key.
 _KEY_ALGORITHMS: tuple[tuple[type, list[str]], ...] = (
     (rsa.RSAPublicKey, ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"]),
@@ -68,17 +68,17 @@ class JWTFields(Record, frozen=True):
     list_: dict[str, tuple[str, ...]] = msgspec.field(name="list", default_factory=dict)
 
 
-def _public_key(text: str) -> Any:
+def _public_key(text: str) -> _PublicKey:
     block = _PEM.search(text.encode("utf-8", "surrogateescape"))
     if block is not None:
         try:
             if block[1] == b"CERTIFICATE":
-                key: Any = x509.load_pem_x509_certificate(block[0]).public_key()
+                key: object = x509.load_pem_x509_certificate(block[0]).public_key()
             else:
                 key = load_pem_public_key(block[0])
         except (ValueError, TypeError, UnsupportedAlgorithm) as error:
             raise InvalidRequest(str(error)) from None
-        if isinstance(key, tuple(kind for kind, _ in _KEY_ALGORITHMS)):
+        if isinstance(key, _PublicKey):
             return key
     raise InvalidRequest("data does not contain any valid RSA, ECDSA, or ED25519 public keys")
 
@@ -87,14 +87,14 @@ def _algorithms_of(key: object) -> list[str]:
     return next((names for kind, names in _KEY_ALGORITHMS if isinstance(key, kind)), [])
 
 
-def _supported_algorithms(about: dict[str, Any]) -> tuple[str, ...]:
+def _supported_algorithms(about: object) -> tuple[str, ...]:
     """The signature algorithms of an OpenID provider that are supported here."""
-    algorithms = about.get("id_token_signing_alg_values_supported")
+    algorithms = about.get("id_token_signing_alg_values_supported") if isinstance(about, dict) else None
     known = {name for _, names in _KEY_ALGORITHMS for name in names}
     return tuple([algorithm for algorithm in algorithms if algorithm in known]) if isinstance(algorithms, list) else ()
 
 
-def _verify(token: str, keys: list[Any], allowed: tuple[str, ...] = ()) -> dict[str, Any] | None:
+def _verify(token: str, keys: list[_PublicKey], allowed: tuple[str, ...] = ()) -> dict[str, object] | None:
     """
     The claims of a token, if its signature is valid for one of the keys; None otherwise.
 
@@ -133,7 +133,7 @@ class JWTMethod:
             raise InvalidRequest("'JWKSCACert' should not be set unless 'JWKSURL' is set")
         if config.oidc_discovery_ca_cert and not config.oidc_discovery_url:
             raise InvalidRequest("'OIDCDiscoveryCACert' should not be set unless 'OIDCDiscoveryURL' is set")
-        self._keys: list[Any] = []
+        self._keys: list[_PublicKey] = []
         for number, text in enumerate(config.jwt_validation_pub_keys):
             try:
                 self._keys.append(_public_key(text))
@@ -217,7 +217,7 @@ class JWTMethod:
             map_claims(claims, config.claim_mappings), map_list_claims(claims, config.list_claim_mappings)
         )
 
-    async def _claims(self, token: str) -> dict[str, Any]:
+    async def _claims(self, token: str) -> dict[str, object]:
         if self._config.jwt_validation_pub_keys:
             claims = _verify(token, self._keys)
             if claims is None:

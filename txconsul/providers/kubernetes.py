@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from http import HTTPStatus
-from typing import Any
 from urllib.parse import quote as escaped
 
 import msgspec
@@ -126,7 +125,7 @@ class KubernetesMethod:
             raise InvalidRequest(f"annotation lookup failed: {error}") from None
         return str(_part(_part(account, "metadata"), "annotations").get(_SERVICE_NAME, name))
 
-    async def _ask(self, path: str, method: str = "GET", body: bytes = b"") -> Any:
+    async def _ask(self, path: str, method: str = "GET", body: bytes = b"") -> object:
         """
         Send a request to the API server.
 
@@ -149,7 +148,7 @@ def _explanation(response: Response) -> str:
     return str(document.get("message", "")) if isinstance(document, dict) else ""
 
 
-def _part(of: object, name: str) -> dict[str, Any]:
+def _part(of: object, name: str) -> dict[str, object]:
     """An object within a document; empty if it is missing."""
     value = of.get(name) if isinstance(of, dict) else None
     return value if isinstance(value, dict) else {}

@@ -145,7 +145,7 @@ class HoldingTests(SynchronousTestCase):
     def test_commands(self) -> None:
         """Only remote execution events are passed to their handler."""
         received: list[UserEvent] = []
-        self.events.commands = received.append
+        self.events = UserEvents("n1", lambda: SERVICES, str, run_command=received.append)
         self.receive(1, name="_rexec", payload=b"{}")
         self.receive(2, name="_rexec", node_filter="other")
         self.receive(3)
@@ -160,7 +160,7 @@ class HoldingTests(SynchronousTestCase):
     def test_newLeader(self) -> None:
         """The event for a new leader is passed to its handler, and not stored."""
         received: list[str] = []
-        self.events.new_leader = lambda: received.append("led")
+        self.events = UserEvents("n1", lambda: SERVICES, str, new_leader=lambda: received.append("led"))
         self.events.receive("consul:new-leader", b"s1", 1)
         self.assertEqual((received, self.events.recent()), (["led"], []))
 

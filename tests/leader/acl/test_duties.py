@@ -87,6 +87,7 @@ class ReplicationTests(SynchronousTestCase):
         self.lost = False
         server.ask = self.ask
         self.duty = ACLReplication(server, lambda: pack_time(1_800_000_000 * SECOND))
+        server.acl.replication = lambda: self.duty.status
         self.duty.startService()
         self.addCleanup(self.duty.stopService)
 

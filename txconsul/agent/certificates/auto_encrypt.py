@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
 from ipaddress import ip_address
-from typing import Any
 
 from msgspec.structs import replace
+from OpenSSL.crypto import X509
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
@@ -28,6 +28,7 @@ from txconsul.agent.tokens import AgentTokens
 from txconsul.connect import signing
 from txconsul.connect.ca_settings import AuthoritySettings
 from txconsul.connect.spiffe import UNKNOWN_DOMAIN
+from txconsul.endpoints.mesh.ca import sign_first
 from txconsul.errors import TxconsulError
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
@@ -46,7 +47,7 @@ ANSWER_SECONDS = 15.0
 PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX = 1.0, 60.0
 #: Seconds between two checks whether the certificate has expired.
 LOOK_SECONDS = 60.0
-_SIGN = "AutoEncrypt.Sign"
+_SIGN = sign_first.name
 #: Names and addresses in every agent's certificate.
 _NAMES = ("localhost",)
 _ADDRESSES = ("127.0.0.1", "::1")
@@ -57,7 +58,6 @@ class AutoEncrypt(Service):
     Requests a client agent's certificate, and renews it while this service runs.
 
     @ivar first: fires when there is a certificate for the first time.
-    @ivar renewed: called when the certificate or the trusted CAs have changed.
     """
 
     _log = Logger("txconsul.agent")
@@ -70,11 +70,13 @@ class AutoEncrypt(Service):
         leaves: LeafCertificates,
         servers: Callable[[], Awaitable[list[str]]],
         making: SigningContext,
+        renewed: Callable[[], object],
     ) -> None:
         """
         @param tls: gets the certificate and the trusted CAs.
         @param leaves: renews the certificate.
         @param servers: finds the addresses of servers.
+        @param renewed: called when the certificate or the trusted CAs have changed.
         """
         self._configuration = configuration
         self._tls = tls
@@ -93,7 +95,7 @@ class AutoEncrypt(Service):
         self._given = SignedResponse()
         self._work: Deferred[None] | None = None
         self.first: Deferred[None] = Deferred()
-        self.renewed: Callable[[], object] = lambda: None
+        self._renewed = renewed
 
     def startService(self) -> None:
         """Request a certificate, and keep it valid."""
@@ -172,7 +174,7 @@ class AutoEncrypt(Service):
         identity = identity._replace(trusted=(*servers, *mesh))
         self._tls.receive(identity, servers, verify_server_hostname=given.verify_server_hostname)
         self._given = given
-        self.renewed()
+        self._renewed()
 
     def _changed(self, issued: IssuedCert, roots: IndexedCARoots) -> None:
         """The certificate or the trusted CAs have changed."""
@@ -182,7 +184,7 @@ class AutoEncrypt(Service):
             self._log.error("The agent's new certificate cannot be used: {error}", error=error)
 
 
-def _loaded(pems: Iterable[str]) -> Iterable[Any]:
+def _loaded(pems: Iterable[str]) -> Iterable[X509]:
     return (certificate for pem in pems for certificate in certificates(pem.encode()))
 
 

@@ -11,7 +11,6 @@ Source: Consul's "Agent configuration file reference", C{tls} and C{auto_encrypt
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any
 
 from cryptography.x509 import Certificate
 from OpenSSL import SSL, crypto
@@ -111,19 +110,19 @@ class InternalTLS:
 
     def _renew(self) -> None:
         settings = self._configuration.tls.internal_rpc
-        protocol_arguments: Any = {"min_version": settings.tls_min_version, "cipher_suites": settings.tls_cipher_suites}
+        version, suites = settings.tls_min_version, settings.tls_cipher_suites
         shown = self._own if self._own.chain else self._given
         shown = shown._replace(trusted=(*self._own.trusted, *self._given.trusted, *self._mesh))
         self.incoming = self.insecure = None
         if shown.chain:
             self.incoming = server_options(
-                shown, verify_incoming=settings.verify_incoming, protocols=(), **protocol_arguments
+                shown, verify_incoming=settings.verify_incoming, protocols=(), min_version=version, cipher_suites=suites
             )
-            self.insecure = server_options(shown, protocols=(), **protocol_arguments)
+            self.insecure = server_options(shown, protocols=(), min_version=version, cipher_suites=suites)
         caller = self._given if self._given.chain else self._own
         caller = caller._replace(trusted=(*self._own.trusted, *self._given_servers))
         # An agent without a certificate may not have the CA's certificate yet.
-        self._client = ClientTLS(caller, verify=bool(caller.trusted), **protocol_arguments)
+        self._client = ClientTLS(caller, verify=bool(caller.trusted), min_version=version, cipher_suites=suites)
         self._authorities = crypto.X509Store()
         self._authorities.set_flags(crypto.X509StoreFlags.PARTIAL_CHAIN)
         for authority in self._own.trusted:

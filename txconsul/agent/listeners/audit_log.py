@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
+from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from txconsul.agent.configuration.agent_configuration import Configuration
@@ -33,7 +34,7 @@ class Auditing:
         api: API,
         authorizer: Callable[[str], Authorizer],
         facility: str,
-        clock: Any,
+        clock: IReactorTime,
         environment: Environment,
         worker: Worker | None = None,
     ) -> None:

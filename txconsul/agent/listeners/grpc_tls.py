@@ -7,14 +7,15 @@ Source: Consul's documentation of C{tls.grpc}, C{ports.grpc_tls} and cluster pee
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from OpenSSL import SSL
-from twisted.internet.defer import DeferredLock
-from twisted.internet.interfaces import IOpenSSLServerConnectionCreator
-from twisted.internet.protocol import Factory, Protocol
+from twisted.internet.defer import DeferredLock, maybeDeferred
+from twisted.internet.interfaces import IAddress, IListeningPort, IOpenSSLServerConnectionCreator
+from twisted.internet.protocol import BaseProtocol, Factory, Protocol
 from twisted.internet.ssl import CertificateOptions
 from twisted.logger import Logger
+from twisted.protocols.tls import TLSMemoryBIOProtocol
 from zope.interface import implementer
 
 from txconsul.agent.configuration.addresses import wildcard_last
@@ -50,7 +51,7 @@ class GRPCTLSPort:
         self.clock = network.clock
         self._envoys: _Service | None = None
         self._peers: _Service | None = None
-        self._ports: list[Any] = []
+        self._ports: list[IListeningPort] = []
         self._changing = DeferredLock()
 
     async def serve_envoys(self, options: RenewableOptions, grpc: GRPCServer) -> None:
@@ -121,11 +122,11 @@ class GRPCTLSPort:
     async def _close(self) -> None:
         ports, self._ports = self._ports, []
         for port in ports:
-            await port.stopListening()
+            await maybeDeferred(port.stopListening)
 
     # ---- connections ----
 
-    def serverConnectionForTLS(self, tlsProtocol: Any) -> SSL.Connection:
+    def serverConnectionForTLS(self, tlsProtocol: TLSMemoryBIOProtocol) -> SSL.Connection:
         """See L{IOpenSSLServerConnectionCreator}."""
         service = self._envoys or self._peers
         assert service is not None
@@ -157,18 +158,21 @@ class _AfterTLS(Factory):
     def __init__(self, port: GRPCTLSPort) -> None:
         self._port = port
 
-    def buildProtocol(self, addr: Any) -> Any:
+    def buildProtocol(self, addr: IAddress | None) -> Protocol:
         """See L{Factory}."""
 
-        def begin() -> Any:
-            transport: Any = handshake.transport
+        assert addr is not None
+
+        def make_protocol() -> BaseProtocol:
+            transport = handshake.transport
+            assert isinstance(transport, TLSMemoryBIOProtocol)
             server = self._port.server_for(transport.getHandle())
             if server is None:
                 transport.abortConnection()
                 return Protocol()
             return server.protocol(addr)
 
-        handshake = TLSHandshake(Factory.forProtocol(begin))  # type: ignore[arg-type]
+        handshake = TLSHandshake(Factory.forProtocol(make_protocol))  # type: ignore[arg-type]
         # errors of a handshake are the client's
         handshake.completed.addTimeout(HANDSHAKE_SECONDS, self._port.clock).addErrback(lambda _: None)
         return handshake

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFactory
 from zope.interface import implementer
 
 from txconsul.agent.configuration.agent_configuration import Configuration
@@ -48,27 +47,31 @@ class LimitedNetwork:
     def _has_spare(self) -> bool:
         return sum(max(limit.count - limit.maximum, 0) for limit in self._limits.values()) < self._spare
 
-    def listen(self, description: str, factory: Any) -> Deferred[Any]:
+    def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
         """See L{INetwork}. The gossip pools are the only other listeners."""
         limit = self._limits[self._names.get(_without_mode(description), "gossip")]
-        listening: Deferred[Any] = self._network.listen(description, limit.apply_to(factory))
+        listening: Deferred[IListeningPort] = self._network.listen(description, limit.apply_to(factory))
         return listening
 
-    def connect(self, description: str, factory: Any) -> Any:
+    def connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
         """See L{INetwork}."""
-        return self._network.connect(description, factory)
+        connected: Deferred[IProtocol] = self._network.connect(description, factory)
+        return connected
 
-    def resolve(self, name: str) -> Any:
+    def resolve(self, name: str) -> Deferred[str]:
         """See L{INetwork}."""
-        return self._network.resolve(name)
+        address: Deferred[str] = self._network.resolve(name)
+        return address
 
-    def resolve_all(self, name: str) -> Any:
+    def resolve_all(self, name: str) -> Deferred[list[str]]:
         """See L{INetwork}."""
-        return self._network.resolve_all(name)
+        addresses: Deferred[list[str]] = self._network.resolve_all(name)
+        return addresses
 
-    def datagrams(self, description: str, receiver: Any) -> Any:
+    def datagrams(self, description: str, receiver: object) -> Deferred[IListeningPort]:
         """See L{INetwork}."""
-        return self._network.datagrams(description, receiver)
+        listening: Deferred[IListeningPort] = self._network.datagrams(description, receiver)
+        return listening
 
 
 def _without_mode(description: str) -> str:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
-from typing import Any
 
 from cryptography.x509 import Certificate
 from twisted.internet.defer import Deferred
@@ -12,6 +11,7 @@ from twisted.internet.error import CannotListenError
 from twisted.internet.ssl import CertificateOptions
 from twisted.internet.task import deferLater
 from twisted.logger import Logger, LogLevel
+from twisted.python.failure import Failure
 
 from txconsul.agent import reloading
 from txconsul.agent.certificates.internal_tls import InternalTLS
@@ -197,7 +197,7 @@ class Listeners:
         self._choose_application()
         done: Deferred[None] = deferLater(self._network.clock, seconds, lambda: None)
 
-        def ended(result: Any) -> Any:
+        def ended(result: Failure | None) -> Failure | None:
             self._countings.remove(counting)
             self._choose_application()
             return result

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import shutil
-from typing import Any
 
+from twisted.internet.defer import maybeDeferred
 from twisted.internet.error import CannotListenError
+from twisted.internet.interfaces import IListeningPort, IProtocolFactory
 from twisted.logger import Logger
 
 from txconsul.agent.configuration.addresses import Address
@@ -22,9 +23,9 @@ class Ports:
     def __init__(self, network: INetwork, sockets: UnixSockets) -> None:
         self._network = network
         self._sockets = sockets
-        self._open: list[Any] = []
+        self._open: list[IListeningPort] = []
 
-    async def listen(self, what: str, address: Address, factory: Any) -> None:
+    async def listen(self, what: str, address: Address, factory: IProtocolFactory) -> None:
         """
         Accept connections.
 
@@ -39,7 +40,7 @@ class Ports:
             _give(address.path, self._sockets)
         self._log.info("Listening for {what} on {address}", what=what, address=str(address))
 
-    async def datagrams(self, what: str, address: Address, receiver: Any) -> None:
+    async def datagrams(self, what: str, address: Address, receiver: object) -> None:
         """Receive datagrams. The parameters and errors are those of L{listen}."""
         try:
             self._open.append(await self._network.datagrams(address.datagrams(), receiver))
@@ -50,7 +51,7 @@ class Ports:
     async def close(self) -> None:
         """Close all ports. Open connections stay open."""
         for port in self._open:
-            await port.stopListening()
+            await maybeDeferred(port.stopListening)
 
 
 def _cannot_listen(what: str, address: Address, error: CannotListenError) -> CannotStart:

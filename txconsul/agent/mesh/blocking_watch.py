@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Awaitable, Callable
+from typing import Generic, TypeVar
 
-from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
@@ -17,11 +17,12 @@ from txconsul.errors import PermissionDenied, TxconsulError
 #: Pause in seconds after a failed query, or after a response without a change.
 PAUSE_SECONDS = 5.0
 
+T = TypeVar("T")
 #: Sends the query with a minimum index; 0 for the current data.
-Ask = Callable[[int], Any]
+Query = Callable[[int], ReadResponse[T] | Awaitable[ReadResponse[T]]]
 
 
-class BlockingWatch:
+class BlockingWatch(Generic[T]):
     """
     The result of one query, which is repeated after every kind of failure.
 
@@ -31,11 +32,11 @@ class BlockingWatch:
 
     _log = Logger("txconsul.agent")
 
-    def __init__(self, ask: Ask, changed: Callable[[], object], clock: IReactorTime) -> None:
+    def __init__(self, query: Query[T], changed: Callable[[], object], clock: IReactorTime) -> None:
         """@param changed: called when the value has changed, and when the query starts or ceases to fail."""
-        self.value: Any = None
+        self.value: T | None = None
         self.error: TxconsulError | None = None
-        self._ask = ask
+        self._query = query
         self._changed = changed
         self._clock = clock
         self._is_stopped = False
@@ -57,7 +58,8 @@ class BlockingWatch:
         index = 0
         while not self._is_stopped:
             try:
-                response: ReadResponse = await maybeDeferred(self._ask, index)
+                result = self._query(index)
+                response = result if isinstance(result, ReadResponse) else await result
             except Exception as error:
                 if self._is_stopped:
                     raise CancelledError() from None

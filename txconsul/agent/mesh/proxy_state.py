@@ -7,7 +7,7 @@ result costs what depends on it, such as one upstream, so that it cannot hold ba
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
@@ -16,7 +16,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
-from txconsul.agent.mesh.blocking_watch import BlockingWatch
+from txconsul.agent.mesh.blocking_watch import BlockingWatch, Query
 from txconsul.connect.sni import name_within
 from txconsul.door.agent_context import Leaves, LocalServices
 from txconsul.door.authorizer import Authorizer
@@ -33,6 +33,7 @@ from txconsul.language.duration import SECOND
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
 from txconsul.records.catalog.services import NodeService, Upstream
+from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.ingress_gateway import (
     ANY_SERVICE,
     IngressGatewayConfigEntry,
@@ -62,6 +63,7 @@ from txconsul.xds.resources import is_served
 from txconsul.xds.unsupported_listeners import asks_for_tls
 
 T = TypeVar("T")
+Entry = TypeVar("Entry", bound=ConfigEntry)
 Request = TypeVar(
     "Request",
     ConfigEntryQuery,
@@ -114,7 +116,7 @@ class ProxyState:
         self._sources = sources
         self._changed = changed
         self._authorizer: Authorizer
-        self._watches: dict[Hashable, BlockingWatch] = {}
+        self._watches: dict[Hashable, BlockingWatch[Any]] = {}
         #: The queries that the latest snapshot used, with their names for the log.
         self._used: dict[Hashable, str] = {}
         #: The latest result of the query for the central configuration, by the service's name.
@@ -169,9 +171,7 @@ class ProxyState:
             self._watches.popitem()[1].stop()
             yield None
 
-    def _result(
-        self, name: str, ask: Callable[[int], ReadResponse[T] | Awaitable[ReadResponse[T]]], request: Hashable = None
-    ) -> T | None:
+    def _result(self, name: str, ask: Query[T], request: Hashable = None) -> T | None:
         """
         Return the result of a query, which is started if needed; None if there is none.
 
@@ -208,7 +208,7 @@ class ProxyState:
     def _required(self, service: NodeService) -> ConfigSnapshot | None:
         """Return a snapshot with only the required data."""
         name = service_name_of(service)
-        roots, mesh = self._roots(), self._entry(MeshConfigEntry.KIND, "mesh")
+        roots, mesh = self._roots(), self._entry(MeshConfigEntry, "mesh")
         leaf = self._leaf(name) if service.kind in ("connect-proxy", "ingress-gateway") else IssuedCert()
         intentions = self._intentions(name) if service.kind == "connect-proxy" else [[]]
         for key in self._used:
@@ -223,7 +223,7 @@ class ProxyState:
             default_allow=self._sources.default_allow,
             datacenter=self._sources.datacenter,
             leaf=leaf,
-            mesh=mesh[0] or MeshConfigEntry(),
+            mesh=mesh,
             intentions=tuple(intentions[0]),
         )
 
@@ -254,8 +254,7 @@ class ProxyState:
 
     def _ingress(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
         service = required.service
-        (stored,) = self._entry(IngressGatewayConfigEntry.KIND, service.service) or (None,)
-        entry: IngressGatewayConfigEntry = stored or IngressGatewayConfigEntry()
+        entry = self._entry(IngressGatewayConfigEntry, service.service) or IngressGatewayConfigEntry()
         ports = []
         for listener in entry.listeners or ():
             ports.append((yield from self._ingress_port(service, entry, listener)))
@@ -300,15 +299,17 @@ class ProxyState:
         request = IntentionQueryRequest(datacenter=self._sources.datacenter, match=match)
         return self._result(f"the intentions of {name}", self._reader(match_intentions, request))
 
-    def _entry(self, kind: str, name: str) -> Any:
-        """Return a tuple with the entry, or with None if it does not exist."""
+    def _entry(self, type_: type[Entry], name: str) -> Entry | None:
+        """Return a config entry; an empty one if it does not exist, and None while that is unknown."""
+        kind = type_.KIND
         request = ConfigEntryQuery(datacenter=self._sources.datacenter, kind=kind, name=name)
 
-        async def ask(index: int) -> ReadResponse:
+        async def ask(index: int) -> ReadResponse[tuple[Entry | None]]:
             response: ReadResponse = await self._read(config_entries.get, request, index)
             return replace(response, value=(response.value,))
 
-        return self._result(f"the {kind} entry {name}", ask)
+        result = self._result(f"the {kind} entry {name}", ask)
+        return None if result is None else result[0] or type_()
 
     def _peers(self) -> tuple[PeerTrust, ...]:
         """
@@ -429,10 +430,9 @@ class ProxyState:
         """Return one service behind a terminating gateway; None without the data that protects it."""
         name, here = link.service.name, self._sources.datacenter
         leaf, intentions = self._leaf(name), self._intentions(name)
-        chain, entry = self._chain(Upstream(destination_name=name)), self._entry(ServiceResolverConfigEntry.KIND, name)
-        if leaf is None or intentions is None or chain is None or entry is None:
+        chain, resolver = self._chain(Upstream(destination_name=name)), self._entry(ServiceResolverConfigEntry, name)
+        if leaf is None or intentions is None or chain is None or resolver is None:
             return None
-        resolver: ServiceResolverConfigEntry = entry[0] or ServiceResolverConfigEntry()
         subsets = {"": ServiceResolverSubset(), **(resolver.subsets or {})}
         return LinkedService(
             link=link,
@@ -458,7 +458,7 @@ def _available(results: Iterable[T | None]) -> Steps[tuple[T, ...]]:
     return tuple(available)
 
 
-def _limits(service: IngressService, defaults: IngressServiceConfig) -> dict[str, Any]:
+def _limits(service: IngressService, defaults: IngressServiceConfig) -> dict[str, object]:
     """Convert the limits to the format of an upstream's configuration."""
     names = ("max_connections", "max_pending_requests", "max_concurrent_requests")
     limits = {name: getattr(service, name) or getattr(defaults, name) or None for name in names}

@@ -10,10 +10,9 @@ import re
 from collections import deque
 from collections.abc import Callable
 from math import inf
-from typing import Any
 
-from twisted.internet.interfaces import IReactorTime
-from twisted.internet.protocol import Factory
+from twisted.internet.interfaces import IAddress, IReactorTime
+from twisted.internet.protocol import Factory, Protocol
 from twisted.logger import Logger
 
 from txconsul.agent.mesh.proxy_state import ProxySources
@@ -64,7 +63,8 @@ class XDSServer(Factory):
         )
         self._metrics = _XDSMetrics(metrics, clock.seconds)
 
-    def buildProtocol(self, addr: Any) -> Any:
+    def buildProtocol(self, addr: IAddress | None) -> Protocol:
+        assert addr is not None
         return self.grpc.protocol(addr)
 
     def close(self) -> None:

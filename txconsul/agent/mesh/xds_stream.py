@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 from msgspec.structs import replace
 from twisted.internet.defer import CancelledError, Deferred
@@ -35,7 +34,7 @@ RESUME_SECONDS = 2 * PAUSE_SECONDS
 AUTHORIZE_SECONDS = 5.0
 
 #: The level, the problem, and its details.
-_LogLine = tuple[Any, str, str]
+_LogLine = tuple[LogLevel, str, str]
 
 
 class UpdateRate:
@@ -100,7 +99,7 @@ class XDSStream:
         self._service: NodeService | None = None
         self._merge = False
         self._is_stopped = False
-        self._updating: Deferred[Any] | None = None
+        self._updating: Deferred[Configuration | None] | None = None
         self._is_outdated = False
         #: What the log says about the present problems.
         self._logged: set[_LogLine] = set()

@@ -11,11 +11,13 @@ from collections.abc import Callable
 from random import Random
 
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 
 from txconsul.agent.timers import cancel
+from txconsul.door.method_registry import call_method
+from txconsul.endpoints.catalog import coordinates
 from txconsul.interfaces import ICaller
 from txconsul.records.catalog.coordinates import CoordinateUpdateRequest, Position
 from txconsul.records.query import Context
@@ -63,7 +65,7 @@ class CoordinateSender(Service):
         self._clock = clock
         self._rng = rng
         self._call: IDelayedCall | None = None
-        self._telling: Deferred[object] | None = None
+        self._telling: Deferred[None] | None = None
 
     def startService(self) -> None:
         """The first update follows after one interval."""
@@ -89,6 +91,6 @@ class CoordinateSender(Service):
             self._again()
             return
         request = CoordinateUpdateRequest(coord=position, datacenter=self._datacenter, node=self._node)
-        self._telling = sending = maybeDeferred(self._door.call, "Coordinate.Update", request, Context())
+        self._telling = sending = call_method(self._door.call, coordinates.update, request, Context())
         sending.addErrback(lambda reason: self._log.error("Coordinate update error: error={error}", error=reason.value))
         sending.addBoth(self._again)

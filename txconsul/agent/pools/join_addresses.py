@@ -7,8 +7,7 @@ the configuration, since any HTTP client may send a join request.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import Any
+from collections.abc import Awaitable, Callable, Sequence
 
 from twisted.internet.defer import Deferred
 from twisted.internet.error import DNSLookupError
@@ -65,7 +64,7 @@ def join_all(
     network: INetwork,
     texts: Sequence[str],
     default_port: int,
-    join: Callable[[str, int], Deferred[Any]],
+    join: Callable[[str, int], Awaitable[object]],
     *,
     nameserver: Nameserver | None = None,
 ) -> Deferred[int]:
@@ -84,7 +83,7 @@ async def _join_all(
     network: INetwork,
     texts: Sequence[str],
     default_port: int,
-    join: Callable[[str, int], Deferred[Any]],
+    join: Callable[[str, int], Awaitable[object]],
     nameserver: Nameserver | None,
 ) -> int:
     joined = 0

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from ipaddress import ip_address
 from socket import inet_ntoa
-from typing import Any
 
 from txconsul.gossip.pool import GossipPool
 from txconsul.records.catalog.coordinates import Coordinate, DatacenterMap
@@ -23,7 +22,7 @@ _VERSIONS = ("ProtocolMin", "ProtocolMax", "ProtocolCur", "DelegateMin", "Delega
 AREA = "wan"
 
 
-def shown(member: Member) -> dict[str, Any]:
+def shown(member: Member) -> dict[str, object]:
     """Format one member."""
     return {
         "Name": member.name,
@@ -35,14 +34,14 @@ def shown(member: Member) -> dict[str, Any]:
     }
 
 
-def members_of(pool: GossipPool) -> Iterator[dict[str, Any]]:
+def members_of(pool: GossipPool) -> Iterator[dict[str, object]]:
     """Yield all members that are known, sorted by name; none before the pool is open."""
     if pool.node is not None:
         for member in sorted(pool.node.members, key=lambda member: member.name):
             yield shown(member)
 
 
-def member_of(pool: GossipPool) -> dict[str, Any]:
+def member_of(pool: GossipPool) -> dict[str, object]:
     """Format this node itself; empty before the pool is open."""
     own = None if pool.node is None else pool.node.members.get(str(pool.name))
     return {} if own is None else shown(own)

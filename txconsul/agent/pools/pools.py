@@ -10,10 +10,9 @@ from __future__ import annotations
 
 import os
 from base64 import b64decode
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from random import Random
-from typing import Any
 
 import msgspec
 from twisted.application.service import MultiService
@@ -34,6 +33,7 @@ from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
 from txconsul.records.catalog.coordinates import DatacenterMap, Position
+from txconsul.serf.members import Member
 from txconsul.serf.messages import Status
 from txconsul.serf.outputs import Event
 from txconsul.serf.server_members import server_of
@@ -104,7 +104,7 @@ class Pools(MultiService):
         self._listeners: list[Callable[[GossipPool, Event], object]] = []
         self._waiting: list[Deferred[None]] = []
         self._opened = False
-        self._opening: Deferred[Any] = succeed(None)
+        self._opening: Deferred[object] = succeed(None)
         self.wan_rules = WANRules(configuration.datacenter)
         self.lan = self._pool(
             configuration.node_name,
@@ -137,7 +137,17 @@ class Pools(MultiService):
             self.listen(self._flooding.on_event)
 
     def _pool(
-        self, name: str, file: str, bind: Address, advertise: Address, settings: Settings, **options: Any
+        self,
+        name: str,
+        file: str,
+        bind: Address,
+        advertise: Address,
+        settings: Settings,
+        *,
+        tags: dict[str, str],
+        refuse: Callable[[Iterable[Member]], str],
+        allowed: Sequence[str],
+        compress: bool = False,
     ) -> GossipPool:
         """@param file: the prefix of the pool's files."""
         configuration = self._configuration
@@ -158,7 +168,10 @@ class Pools(MultiService):
             verify_outgoing=configuration.encrypt_verify_outgoing,
             random=Random(self._random.getrandbits(64)),
             entropy=self._entropy,
-            **options,
+            tags=tags,
+            refuse=refuse,
+            allowed=allowed,
+            compress=compress,
         )
         pool.on_event = partial(self._notify, pool)
         return pool
@@ -186,7 +199,7 @@ class Pools(MultiService):
         super().startService()
         self._opening = Deferred.fromCoroutine(self._open()).addErrback(self._failed)
 
-    def stopService(self) -> Deferred[Any]:
+    def stopService(self) -> Deferred[list[tuple[bool, object]]]:
         """Close the pools, also one that is still being opened. Their files must still be writable."""
         return DeferredList([super().stopService(), self._opening])
 
@@ -356,10 +369,9 @@ def _is_known(pool: GossipPool, name: str) -> bool:
 
 
 async def _all_sent(requests: list[Deferred[None]]) -> None:
-    results: Any = await DeferredList(requests, consumeErrors=True)
-    for succeeded, problem in results:
-        if not succeeded:
-            problem.raiseException()
+    for _, result in await DeferredList(requests, consumeErrors=True):
+        if isinstance(result, Failure):
+            result.raiseException()
 
 
 def _settings(configured: Gossip, preset: Timing, reconnect_timeout: float) -> Settings:

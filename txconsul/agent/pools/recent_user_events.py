@@ -92,20 +92,26 @@ def is_meant(event: UserEvent, node: str, services: Mapping[str, NodeService]) -
 
 
 class UserEvents:
-    """
-    @ivar new_leader: called when a server reports that it is the leader.
-    @ivar commands: called with remote execution events; None if they are disabled.
-    """
+    """Receives the user events of the LAN pool, and stores the last ones that are for this agent."""
 
-    def __init__(self, node: str, services: Callable[[], Mapping[str, NodeService]], new_id: Callable[[], str]) -> None:
+    def __init__(
+        self,
+        node: str,
+        services: Callable[[], Mapping[str, NodeService]],
+        new_id: Callable[[], str],
+        new_leader: Callable[[], object] = lambda: None,
+        run_command: Callable[[UserEvent], object] | None = None,
+    ) -> None:
         """
         @param node: the agent's name.
         @param services: returns its services, by id.
-        @param new_id: returns a random UUID as text.
+        @param new_id: returns a random UUID as a string.
+        @param new_leader: called when a server reports that it is the leader.
+        @param run_command: called with remote execution events; None if they are disabled.
         """
         self.new_id = new_id
-        self.new_leader: Callable[[], object] = lambda: None
-        self.commands: Callable[[UserEvent], object] | None = None
+        self._new_leader = new_leader
+        self._run_command = run_command
         self._node = node
         self._services = services
         self._held: deque[UserEvent] = deque(maxlen=EVENTS_KEPT)
@@ -138,7 +144,7 @@ class UserEvents:
         """Handle an event of the LAN pool."""
         if name == _NEW_LEADER:
             _log.info("New leader elected: payload={leader}", leader=_shown(payload.decode("utf-8", "replace")))
-            self.new_leader()
+            self._new_leader()
         elif name.startswith(_OF_USERS):
             self._hear_users(name, payload, l_time)
         elif name.startswith(_OF_CONSUL):
@@ -168,10 +174,10 @@ class UserEvents:
 
     def _take(self, event: UserEvent) -> None:
         if event.name == COMMAND_EVENT:
-            if self.commands is None:
+            if self._run_command is None:
                 _log.info("ignoring remote exec event, disabled.: event_id={id}", id=event.id)
             else:
-                self.commands(event)
+                self._run_command(event)
             return
         _log.debug(
             "new event: event_name={name} event_id={id}",

@@ -10,9 +10,8 @@ Source: Consul's documentation of cluster peering.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
-from twisted.internet.defer import Deferred, DeferredLock, maybeDeferred
+from twisted.internet.defer import Deferred, DeferredLock
 from twisted.internet.error import CannotListenError
 from twisted.internet.protocol import Factory
 from twisted.logger import Logger
@@ -24,6 +23,8 @@ from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.server.server import Server
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peer_stream import decode, encode
+from txconsul.door.method_registry import call_method
+from txconsul.endpoints.peering import exchange_secret
 from txconsul.errors import BadRequest, Unavailable
 from txconsul.grpc.client import Call
 from txconsul.grpc.metrics import GRPCClientMetrics, GRPCMetrics
@@ -86,7 +87,7 @@ class PeerPort(StateWatcher):
         self._certificate = ServerCertificate(server.context, now_utc)
         self._working = DeferredLock()
 
-    def stopService(self) -> Deferred[Any]:
+    def stopService(self) -> Deferred[None]:
         """Close the port."""
         super().stopService()
         return self._working.run(lambda: Deferred.fromCoroutine(self._close()))
@@ -140,7 +141,7 @@ class PeerPort(StateWatcher):
             request = decode(ExchangeSecretRequest, body)
         except BadMessage as error:
             raise BadRequest(str(error)) from None
-        secret = maybeDeferred(self._door.call, "Peering.ExchangeSecret", request, Context())
+        secret = call_method(self._door.call, exchange_secret, request, Context())
         return UnaryAnswer(
             stream, secret.addCallback(lambda secret: encode(ExchangeSecretResponse(stream_secret=secret)))
         )
@@ -153,7 +154,7 @@ def call_peer(
     address: str,
     peering: Peering,
     call: Call,
-) -> Deferred[Any]:
+) -> Deferred[None]:
     """
     Open a connection to a server of a peer, whose certificate must match the peering. See
     L{txconsul.leader.peering.connections.Dial}.
@@ -166,7 +167,7 @@ def call_peer(
     except (ValueError, TLSUnusable) as error:
         raise Unavailable(str(error)) from None
     secure = TLSOptions(OutgoingTLS(Identity(trusted=trusted), now=now()), peering.peer_server_name, protocols=_HTTP2)
-    factory: Any = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
+    factory = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
     return dial(network, Target(host, port, secure), factory, DIAL_SECONDS).addCallback(
         lambda _: metrics.connected(call)
     )

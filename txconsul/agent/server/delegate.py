@@ -35,7 +35,7 @@ from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.snapshots.schedule import Archiving, Names, ScheduledSnapshots
 from txconsul.agent.tokens import AgentTokens
 from txconsul.door.acl_context import ACLContext
-from txconsul.door.agent_context import AgentIntrospection
+from txconsul.door.agent_context import AgentContext, AgentIntrospection
 from txconsul.door.authorizer import TokenResolver
 from txconsul.door.door_context import Ask
 from txconsul.door.retries import RequestForwarder
@@ -44,6 +44,7 @@ from txconsul.grpc.metrics import GRPCClientMetrics
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.providers.auth_methods import AuthMethods
+from txconsul.records.acl.requests import ACLReplicationStatus
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.rpc.dialer import Dialer
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
@@ -79,6 +80,7 @@ class ServerDelegate(MultiService):
         metrics: Metrics,
         registration: RegisterRequest,
         failed: Callable[[Failure], object],
+        get_agent: Callable[[], AgentContext],
     ) -> None:
         """
         @param grpc_tls: the port for cluster peers.
@@ -91,7 +93,7 @@ class ServerDelegate(MultiService):
         self._pools = pools
         self.port = OwnPort(configuration, stores.node_id, network, dialer, tls, failed=failed, metrics=metrics)
         group = ServersOfPool(pools.lan, configuration.datacenter, routing.stats)
-        self.server = Server(
+        self.server: Server = Server(
             server_settings(configuration, stores.node_id, registration),
             stores,
             environment,
@@ -103,22 +105,21 @@ class ServerDelegate(MultiService):
             group=group,
             forwarder=forwarder,
             other_datacenters=routing.other_datacenters,
-            acl=_acl_context(configuration, tokens, network, environment, stores),
+            acl=_acl_context(
+                configuration, tokens, network, environment, stores, lambda: self.server.duties.acl_replication_status()
+            ),
             acl_default_allow=configuration.acl.default_policy == "allow",
             remote_tokens=_remote_tokens(configuration, network, environment, metrics),
+            dial_peer=partial(call_peer, network, environment.now_utc, GRPCClientMetrics(metrics, "external")),
+            get_agent=get_agent,
         )
         self.departing = ServerLeave(stores.node_id, self.server.consensus, network.clock)
         self.rate_limiters = RateLimiters(configuration, self.server.door, network.clock.seconds, metrics)
         self.port.serve(self.server, self.rate_limiters.others, pools)
-        calls = GRPCClientMetrics(metrics, "external")
         peers = self.server.mesh.peers
-        if peers is not None:
-            peers.dial = partial(call_peer, network, environment.now_utc, calls)
-            if configuration.connect.enabled and configuration.grpc_tls_addresses:
-                port = PeerPort(
-                    configuration, self.server, peers, self.rate_limiters.others, grpc_tls, environment.now_utc
-                )
-                port.setServiceParent(self)
+        if peers is not None and configuration.connect.enabled and configuration.grpc_tls_addresses:
+            port = PeerPort(configuration, self.server, peers, self.rate_limiters.others, grpc_tls, environment.now_utc)
+            port.setServiceParent(self)
         self._schedule_snapshots(stores, network, environment, metrics)
         self._bootstrap_expect = BootstrapExpect(
             configuration.bootstrap_expect,
@@ -218,7 +219,12 @@ class ServerDelegate(MultiService):
 
 
 def _acl_context(
-    configuration: Configuration, tokens: AgentTokens, network: INetwork, environment: Environment, stores: Stores
+    configuration: Configuration,
+    tokens: AgentTokens,
+    network: INetwork,
+    environment: Environment,
+    stores: Stores,
+    replication: Callable[[], ACLReplicationStatus],
 ) -> ACLContext:
     reset = BootstrapReset(configuration.data_dir, stores.files)
     return ACLContext(
@@ -230,6 +236,7 @@ def _acl_context(
         reset_index=reset.index,
         forget_reset=reset.forget,
         methods=AuthMethods(network, environment.now_utc, environment.environment),
+        replication=replication,
     )
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
@@ -57,7 +56,7 @@ class EventRecorder(Service):
         super().startService()
         self._next = self._clock.callLater(WRITE_SECONDS, self._due)
 
-    def stopService(self) -> Deferred[Any]:
+    def stopService(self) -> Deferred[None]:
         """Write what there is."""
         super().stopService()
         cancel(self._next)
@@ -71,8 +70,8 @@ class EventRecorder(Service):
             history.trim()
             self._write()
 
-    def _write(self) -> Deferred[Any]:
-        written: Deferred[Any] = self._store.sync()
+    def _write(self) -> Deferred[None]:
+        written: Deferred[int] = self._store.sync()
         return written.addCallbacks(self._was_written, self._not_written)
 
     def _was_written(self, index: int) -> None:

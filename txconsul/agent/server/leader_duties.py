@@ -31,6 +31,8 @@ from txconsul.leader.mesh.federation_state_sync import Federation
 from txconsul.leader.new_leader_event import NewLeaderEvent
 from txconsul.leader.raft_membership import RaftMembership
 from txconsul.leader.replication import Replicator
+from txconsul.records.acl.requests import ACLReplicationStatus
+from txconsul.records.kv.replication import KeyReplicationStatus
 
 
 class LeaderDuties(MultiService):
@@ -51,6 +53,7 @@ class LeaderDuties(MultiService):
         group: Group,
         environment: Environment,
         mesh: Mesh,
+        timers: SessionTTL,
         writers: Iterable[Service],
     ) -> None:
         """@param writers: the duties that the leader context has already: coordinate updates and key expiry."""
@@ -58,7 +61,9 @@ class LeaderDuties(MultiService):
         self._settings, self._door, self._environment = settings, door, environment
         self._server = server
         store, clock, datacenter = server.store, server.clock, settings.datacenter
-        self.timers = server.leader.timers = SessionTTL(store, door, datacenter, clock, server.metrics)
+        self.timers = timers
+        self._acl_replication = ACLReplication(server, self._wall) if settings.access and settings.primary else None
+        self._key_replicators = [KeyReplicator(server, row, self._wall) for row in settings.kv_replication]
         membership = RaftMembership(autopilot, consensus, group, clock)
         self.reconcile = Reconcile(
             store,
@@ -101,6 +106,14 @@ class LeaderDuties(MultiService):
         for duty in duties:
             duty.startService()
 
+    def acl_replication_status(self) -> ACLReplicationStatus:
+        """The status of the ACL replication from the primary datacenter."""
+        return ACLReplicationStatus() if self._acl_replication is None else self._acl_replication.status
+
+    def key_replication_status(self) -> list[KeyReplicationStatus]:
+        """The status of each entry of C{kv_replication}."""
+        return [replicator.status for replicator in self._key_replicators]
+
     def _wall(self) -> bytes:
         return pack_time(self._environment.wall_ns())
 
@@ -123,13 +136,11 @@ class LeaderDuties(MultiService):
                 store, propose, initial=settings.initial_token, new_id=new_id, wall=wall, clock=clock
             )
         yield ACLExpiry(store, propose, with_global=not settings.primary, wall=wall, clock=clock)
-        if settings.primary:
-            yield ACLReplication(server, wall)
+        if self._acl_replication is not None:
+            yield self._acl_replication
 
     def _replication(self) -> Iterator[Service]:
         if self._settings.primary:
             yield Replicator(self._server, ConfigEntries(self._server))
             yield Replicator(self._server, FederationStates(self._server))
-        keys = [KeyReplicator(self._server, row, self._wall) for row in self._settings.kv_replication]
-        self._server.key_replications = lambda: [each.status for each in keys]
-        yield from keys
+        yield from self._key_replicators

@@ -6,11 +6,9 @@ They need the state and the log, not the server's context. So they are complete 
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.environment import Environment
@@ -20,14 +18,13 @@ from txconsul.door.door_context import Ask
 from txconsul.language.go.time import pack_time
 from txconsul.leader.mesh.ca import CertificateAuthority
 from txconsul.leader.mesh.secondary_ca import SecondaryAuthority
-from txconsul.leader.peering.connections import Peers
+from txconsul.leader.peering.connections import Dial, Peers
 from txconsul.leader.peering.tokens import PeeringTokens
+from txconsul.leader.proposals import Propose
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.peering import RemoteInfo
 from txconsul.state.store import Store
 from txconsul.storage.disk_thread import Worker
-
-Propose = Callable[[bytes, object], Deferred[Any]]
 
 
 class Mesh(NamedTuple):
@@ -54,6 +51,7 @@ def make_mesh(
     signing: Worker,
     clock: IReactorTime,
     metrics: Metrics,
+    dial_peer: Dial,
 ) -> Mesh:
     """@param signing: makes keys and certificates, which may take seconds."""
     authority = peers = tokens = None
@@ -74,7 +72,7 @@ def make_mesh(
     if settings.peering:
         service = settings.registration.service
         remote = RemoteInfo(datacenter=settings.datacenter, locality=settings.registration.locality)
-        peers = Peers(store, propose, clock, metrics, remote, lambda: pack_time(environment.wall_ns()))
+        peers = Peers(store, propose, clock, metrics, remote, lambda: pack_time(environment.wall_ns()), dial_peer)
         tokens = PeeringTokens(
             store,
             ask,

@@ -5,12 +5,12 @@ The server port: Raft between servers, and RPC from all agents.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.error import CannotListenError
-from twisted.internet.interfaces import IProtocol
+from twisted.internet.interfaces import IAddress, IListeningPort, IProtocol
+from twisted.internet.protocol import Protocol
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -81,7 +81,7 @@ class OwnPort(Service):
         self._lan: GossipPool | None = None
         self._addresses: dict[str, str] = {}
         self._calls: list[CallServer] = []
-        self.listening: Any = None
+        self.listening: IListeningPort | None = None
         self.port = ServerPort(
             network.clock,
             handshake_timeout=configuration.limits.rpc_handshake_timeout,
@@ -135,13 +135,14 @@ class OwnPort(Service):
         grpc = GRPCMethods(door).methods
         if self._configuration.enable_streaming:
             grpc = {**grpc, **HealthSubscriptions(door).methods}
-        GRPCServer(
+        self.port.protocols[FirstByte.GRPC] = GRPCServer(
             self._network.clock, grpc, self.port.warnings, metrics=GRPCMetrics(self._metrics, "internal")
-        ).register(self.port)
+        ).protocol
 
-    def _serve_raft(self, address: Any) -> Any:
+    def _serve_raft(self, address: IAddress) -> Protocol | None:
         self._raft_connections.add()
-        return self.raft.factory.buildProtocol(address)
+        protocol: Protocol | None = self.raft.factory.buildProtocol(address)
+        return protocol
 
     def change(self, configuration: Configuration) -> None:
         """Apply C{limits.rpc_max_conns_per_client} to new connections."""
@@ -189,7 +190,7 @@ class OwnPort(Service):
         for calls in self._calls:
             await calls.finish(FINISH_SECONDS)
 
-    def stopService(self) -> Deferred[Any]:
+    def stopService(self) -> Deferred[None]:
         """Close the port and all connections."""
         super().stopService()
         return Deferred.fromCoroutine(self._close())
@@ -197,6 +198,6 @@ class OwnPort(Service):
     async def _close(self) -> None:
         listening, self.listening = self.listening, None
         if listening is not None:
-            await listening.stopListening()
+            await maybeDeferred(listening.stopListening)
         self.raft.close()
         self.port.stop()

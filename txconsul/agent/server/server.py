@@ -7,10 +7,9 @@ Its clock, stores, transport and randomness are arguments, so that a whole serve
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Any
 
 from twisted.application.service import MultiService
-from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
+from twisted.internet.defer import CancelledError, Deferred, fail, maybeDeferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -28,7 +27,7 @@ from txconsul.agent.server.stores import Stores
 from txconsul.agent.timers import cancel
 from txconsul.consensus import Consensus, Observer
 from txconsul.door.acl_context import ACLContext
-from txconsul.door.agent_context import AgentIntrospection
+from txconsul.door.agent_context import AgentContext, AgentIntrospection
 from txconsul.door.authorizer import TokenResolver
 from txconsul.door.call_duration_metrics import CALL, MeasuredDoor
 from txconsul.door.dispatcher import Door
@@ -44,11 +43,14 @@ from txconsul.driver import TimeSlicer
 from txconsul.endpoints.mesh.ca import ConnectDisabled
 from txconsul.endpoints.methods import METHODS
 from txconsul.endpoints.peering import PeeringDisabled
+from txconsul.errors import Unavailable
 from txconsul.interfaces import IRaftTransport
 from txconsul.language.go.time import pack_time
 from txconsul.leader.autopilot import Autopilot, Group
 from txconsul.leader.catalog.coordinates import CoordinateUpdates
 from txconsul.leader.kv.expiry import KeyExpiry
+from txconsul.leader.kv.session_ttl import SessionTTL
+from txconsul.leader.peering.connections import Dial
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.messages import Role
 from txconsul.records.query import Context
@@ -111,6 +113,8 @@ class Server(MultiService, Observer):
         acl: ACLContext | None = None,
         acl_default_allow: bool = True,
         remote_tokens: Callable[[Ask, Store], TokenResolver] | None = None,
+        dial_peer: Dial = lambda address, peering, call: fail(Unavailable("this server has no network")),
+        get_agent: Callable[[], AgentContext] = AgentContext,
     ) -> None:
         """
         @param failed: called once if the server cannot continue.
@@ -120,6 +124,8 @@ class Server(MultiService, Observer):
         @param acl: what the ACL methods need.
         @param acl_default_allow: whether C{acl.default_policy} is C{allow}, also while ACLs are disabled.
         @param remote_tokens: makes the token resolver if another datacenter has the tokens; C{Ask} calls the door.
+        @param dial_peer: opens a connection to a cluster peer.
+        @param get_agent: returns the other parts of the agent, which are made after the server.
         """
         super().__init__()
         self._settings = settings
@@ -157,6 +163,7 @@ class Server(MultiService, Observer):
         )
         positions = CoordinateUpdates(self.consensus.propose, clock, settings.coordinate_period)
         expiry = KeyExpiry(self.store, self.consensus, group.releases, environment.wall_ns, clock)
+        timers = SessionTTL(self.store, self._ask, settings.datacenter, clock, metrics)
         self.leader = LeaderContext(
             clock.seconds,
             environment.new_id,
@@ -167,6 +174,7 @@ class Server(MultiService, Observer):
             lock_delays=lock_delays,
             positions=positions,
             expiry=expiry,
+            timers=timers,
         )
         self.autopilot = Autopilot(
             self.store, self.consensus, group, settings.autopilot, clock, wall, settings.timing.silence
@@ -181,6 +189,7 @@ class Server(MultiService, Observer):
             stores.signing,
             clock,
             metrics,
+            dial_peer,
         )
         kv_events = None
         if stores.kv_events is not None:
@@ -216,6 +225,8 @@ class Server(MultiService, Observer):
             acl=acl,
             acl_default_allow=acl_default_allow,
             kv_events=kv_events,
+            key_replications=lambda: self.duties.key_replication_status(),
+            get_agent=get_agent,
         )
         self._new_tokens = NewTokens(self.context)
         methods = METHODS
@@ -225,7 +236,7 @@ class Server(MultiService, Observer):
             methods = without(methods, "peering", PeeringDisabled)
         self.door = (MeasuredDoor if metrics.reports(CALL) else Door)(self.context, methods)
         self.autopilot.setServiceParent(self)
-        self.duties = LeaderDuties(
+        self.duties: LeaderDuties = LeaderDuties(
             settings,
             self.context,
             self.door,
@@ -234,13 +245,14 @@ class Server(MultiService, Observer):
             group,
             environment,
             self.mesh,
+            timers,
             (positions, expiry),
         )
         RaftSamples(self.consensus, self.machine, environment.busy_seconds, clock, metrics).setServiceParent(self)
         self.ready: Deferred[None] = Deferred()
 
-    def _ask(self, method: str, request: Any, context: Context) -> Any:
-        """Call the door, which needs the parts that call this."""
+    def _ask(self, method: str, request: object, context: Context) -> object:
+        """Call the door, for the parts that are made before it."""
         return self.door.call(method, request, context)
 
     def _make_token_resolver(
@@ -282,7 +294,7 @@ class Server(MultiService, Observer):
         self._postponed = [call for call in self._postponed if call.active()]
         self._postponed.append(self._clock.callLater(seconds, self._slices.run, steps))
 
-    def stopService(self) -> Deferred[Any]:
+    def stopService(self) -> Deferred[None]:
         """Leave the Raft group's work. The stores stay open: others own them."""
         for call in self._postponed:
             cancel(call)

@@ -8,9 +8,10 @@ import io
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from typing import Any, BinaryIO
+from typing import BinaryIO
 
 from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
 
 from txconsul.consensus import Consensus
 from txconsul.door.server_context import Saved
@@ -50,7 +51,7 @@ class SnapshotArchives:
         """Replace the whole state by that of an archive."""
         state = tempfile.TemporaryFile()  # noqa: SIM115
 
-        def release(result: object) -> Deferred[Any]:
+        def release(result: Failure | None) -> Deferred[None]:
             return self._slices.run(_emptying(state)).addBoth(lambda _: state.close()).addCallback(lambda _: result)
 
         # Not by a "finally" of the coroutine: that also runs when the coroutine is collected unfinished.

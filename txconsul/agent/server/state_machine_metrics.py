@@ -88,7 +88,7 @@ class MeasuredMachine(StateMachine):
         (timer or self._other).add((seconds() - started) * 1000)  # type: ignore[union-attr]
         return result
 
-    def _new_timer(self, code: int, operation: Any, timers: dict[str, Sample]) -> Sample:
+    def _new_timer(self, code: int, operation: str, timers: dict[str, Sample]) -> Sample:
         if len(timers) >= _OPERATIONS_MAX:
             return self._other
         name = _NAMES_WITH_OPERATIONS[Command(code)]

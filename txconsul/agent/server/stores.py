@@ -7,10 +7,11 @@ from __future__ import annotations
 import shutil
 import uuid
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from twisted.internet.defer import Deferred
 from twisted.internet.defer import TimeoutError as DeferredTimeout
+from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from txconsul.agent.server.peers_file import wanted
@@ -18,6 +19,7 @@ from txconsul.agent.snapshots.archive_verification import Prove, prove_here, pro
 from txconsul.consensus.startup import Recovery, last_known
 from txconsul.errors import Corrupt
 from txconsul.interfaces import ILogStore, ISnapshotStore, IStableStore
+from txconsul.net.interfaces import IReactor
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.storage.directory import DataDirectory, DirectoryRefused, load_node_id, store_node_id
 from txconsul.storage.disk_thread import DiskThread, Inline, Worker
@@ -60,7 +62,7 @@ class Stores(NamedTuple):
     serf: str
     worker: Worker
     signing: Worker
-    close: Callable[[], Deferred[Any]]
+    close: Callable[[], Deferred[None]]
     recovery: Recovery | None = None
     counts: LogCounts | None = None
     kv_events: ILogStore | None = None
@@ -72,7 +74,7 @@ class Stores(NamedTuple):
     votes: Worker = Inline()
 
 
-def volatile(reactor: Any, node_id: str, *, kv_events: bool = False, disk: MemoryDisk | None = None) -> Stores:
+def volatile(reactor: IReactor, node_id: str, *, kv_events: bool = False, disk: MemoryDisk | None = None) -> Stores:
     """
     Stores in memory.
 
@@ -113,7 +115,7 @@ def volatile(reactor: Any, node_id: str, *, kv_events: bool = False, disk: Memor
 
 def on_disk(
     path: str,
-    reactor: Any,
+    reactor: IReactor,
     node_id: str,
     *,
     new_id: Callable[[], str] = lambda: str(uuid.uuid4()),
@@ -217,14 +219,13 @@ def _stored_node_id(directory: DataDirectory, *, is_configured: bool) -> str | N
         return None
 
 
-def _close_thread(thread: DiskThread, reactor: Any) -> Deferred[Any]:
+def _close_thread(thread: DiskThread, reactor: IReactorTime) -> Deferred[object]:
     """
     Close a thread whose work need not be finished. A remote storage may not respond, so the time is limited.
 
     @return: a Deferred firing when it has ended, or the time is up.
     """
-    ended: Deferred[Any] = thread.close()
-    return ended.addTimeout(ARCHIVES_SECONDS, reactor).addErrback(lambda reason: reason.trap(DeferredTimeout))
+    return thread.close().addTimeout(ARCHIVES_SECONDS, reactor).addErrback(lambda reason: reason.trap(DeferredTimeout))
 
 
 def _delete_history(directory: DataDirectory) -> None:
@@ -232,7 +233,7 @@ def _delete_history(directory: DataDirectory) -> None:
     shutil.rmtree(directory.kv_events, ignore_errors=True)
 
 
-def _open_history(directory: DataDirectory, reactor: Any) -> SegmentLog:
+def _open_history(directory: DataDirectory, reactor: IReactor) -> SegmentLog:
     """The history of the keys' changes. A damaged one is not worth a server that does not start: it starts anew."""
     path = directory.kv_events
     thread = DiskThread(reactor, "kv events")

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import islice
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
 from txconsul.language.go.time import unpack_time
+from txconsul.leader.proposals import Propose
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.records.acl.objects import ACLTokenBatchDeleteRequest
 from txconsul.records.command import Command
@@ -43,14 +43,13 @@ class ACLExpiry(StateWatcher):
     def __init__(
         self,
         store: Store,
-        propose: Callable[[bytes, object], Deferred[Any]],
+        propose: Propose,
         *,
         with_global: bool,
         wall: Callable[[], bytes],
         clock: IReactorTime,
     ) -> None:
         """
-        @param propose: see L{txconsul.door.server_context.Consensus.propose}.
         @param with_global: whether to delete global tokens too, which is the primary datacenter's duty.
         @param wall: the time of day, as Go's 15 bytes.
         """

@@ -7,7 +7,7 @@ Source: Consul's documentation of the ACL system and of C{acl.tokens.initial_man
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 from twisted.application.service import Service
@@ -18,6 +18,7 @@ from twisted.python.failure import Failure
 
 from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest
+from txconsul.leader.proposals import Propose
 from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET, BUILTIN_POLICIES, MANAGEMENT
 from txconsul.records.acl.objects import (
     ACLLink,
@@ -47,7 +48,7 @@ class ACLInitialization(Service):
     def __init__(
         self,
         store: Store,
-        propose: Callable[[bytes, object], Deferred[Any]],
+        propose: Propose,
         *,
         initial: str,
         new_id: Callable[[], str],
@@ -55,7 +56,6 @@ class ACLInitialization(Service):
         clock: IReactorTime,
     ) -> None:
         """
-        @param propose: see L{txconsul.door.server_context.Consensus.propose}.
         @param initial: the secret of the initial management token; empty for none.
         @param wall: the time of day, as Go's 15 bytes.
         """

@@ -9,19 +9,23 @@ Source: Consul's documentation of ACL replication.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass
 from functools import partial
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from msgspec.structs import replace
 from twisted.application.service import MultiService
 from twisted.internet.defer import Deferred
 
+from txconsul.door.method_registry import ReadResponse
+from txconsul.endpoints.acl import objects
+from txconsul.endpoints.acl import tokens as token_methods
 from txconsul.errors import TxconsulError
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
-from txconsul.leader.replication import Change, Replicator, ask_datacenter
+from txconsul.leader.replication import Change, Replicator, call_datacenter
 from txconsul.records.acl import objects as acl
 from txconsul.records.acl.requests import (
     HIDDEN,
@@ -33,6 +37,7 @@ from txconsul.records.acl.requests import (
     ACLTokenBatchGetRequest,
     ACLTokenListRequest,
 )
+from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.query import QueryOptions
 from txconsul.records.raft.log import NO_TIME
@@ -48,32 +53,31 @@ BATCH = 512
 _SHARED_FIELDS = ("hash", "description", "service_identities", "node_identities", "templated_policies")
 
 
-class _Kind(NamedTuple):
-    """
-    One kind of replicated items.
+Item = TypeVar("Item", bound=acl.ACLPolicy | acl.ACLRole | acl.ACLToken)
 
-    @ivar index_field: the field of the replication status with its index.
-    @ivar listed: C{(datacenter, options) -> request} for all; C{read}: C{(datacenter, ids, options) -> request}.
-    @ivar items: extracts the items from the response to that.
-    @ivar id: the attribute that identifies an item.
+
+@dataclass(frozen=True)
+class _Kind(Generic[Item]):
+    """
+    How policies, roles or tokens are replicated.
+
+    @ivar index_field: the field of the replication status with their index.
+    @ivar key: returns the ID of an item.
+    @ivar list_remote: lists all items of the primary datacenter; C{read_remote} reads whole items there, by their IDs.
+    @ivar local: returns the items of this datacenter.
     @ivar is_same: C{(ours, listed) -> bool}. Equal hashes are not enough: they are of the fields joined without
         separators, and lack a token's secret and expiration time.
-    @ivar rows: the attribute of the request of C{write} with the items.
     """
 
     name: str
     index_field: str
-    id: str
-    list_method: str
-    listed: Callable[[str, QueryOptions], Any]
-    read_method: str
-    read: Callable[[str, tuple[str, ...], QueryOptions], Any]
-    items: Callable[[Any], Iterable[Any]]
-    write: tuple[Command, Callable[[tuple[Any, ...]], Any]]
-    delete: tuple[Command, Callable[[tuple[str, ...]], Any]]
-    here: Callable[[Store], Iterable[Any]]
-    is_same: Callable[[Any, Any], bool]
-    rows: str
+    key: Callable[[Item], str]
+    list_remote: Callable[[ServerContext, QueryOptions], Awaitable[ReadResponse[Sequence[Item]]]]
+    read_remote: Callable[[ServerContext, tuple[str, ...], QueryOptions], Awaitable[Sequence[Item]]]
+    write: tuple[Command, Callable[[tuple[Item, ...]], Record]]
+    delete: tuple[Command, Callable[[tuple[str, ...]], Record]]
+    local: Callable[[Store], Iterable[Item]]
+    is_same: Callable[[Item, Item], bool]
 
 
 def _same_policy(ours: acl.ACLPolicy, listed: acl.ACLPolicy) -> bool:
@@ -95,7 +99,7 @@ def _same_token(ours: acl.ACLToken, listed: acl.ACLToken) -> bool:
     )
 
 
-def _same_fields(ours: Any, listed: Any, *names: str) -> bool:
+def _same_fields(ours: Record, listed: Record, *names: str) -> bool:
     return all((getattr(ours, name) or None) == (getattr(listed, name) or None) for name in names)
 
 
@@ -104,54 +108,60 @@ def _has_links(ours: Sequence[acl.ACLLink] | None, listed: Sequence[acl.ACLLink]
     return {link.id for link in listed or ()} <= {link.id for link in ours or ()}
 
 
-_POLICIES = _Kind(
+async def _read_policies(server: ServerContext, ids: tuple[str, ...], options: QueryOptions) -> list[acl.ACLPolicy]:
+    request = ACLPolicyBatchGetRequest(datacenter=server.primary, policy_ids=ids, options=options)
+    return [*(await call_datacenter(server, objects.read_policies, request)).value]
+
+
+async def _read_roles(server: ServerContext, ids: tuple[str, ...], options: QueryOptions) -> list[acl.ACLRole]:
+    request = ACLRoleBatchGetRequest(datacenter=server.primary, role_ids=ids, options=options)
+    return [*(await call_datacenter(server, objects.read_roles, request)).value]
+
+
+async def _read_tokens(server: ServerContext, ids: tuple[str, ...], options: QueryOptions) -> list[acl.ACLToken]:
+    request = ACLTokenBatchGetRequest(datacenter=server.primary, accessor_ids=ids, options=options)
+    response = (await call_datacenter(server, token_methods.tokens, request)).value
+    if response.redacted:
+        raise TxconsulError("failed to retrieve unredacted tokens - replication token in use does not grant acl:write")
+    return [*(response.tokens or ())]
+
+
+_POLICIES = _Kind[acl.ACLPolicy](
     "policies",
     "replicated_index",
-    "id",
-    "ACL.PolicyList",
-    lambda where, options: ACLPolicyListRequest(datacenter=where, options=options),
-    "ACL.PolicyBatchRead",
-    lambda where, ids, options: ACLPolicyBatchGetRequest(datacenter=where, policy_ids=ids, options=options),
-    list,
+    attrgetter("id"),
+    lambda server, options: call_datacenter(
+        server, objects.list_policies, ACLPolicyListRequest(datacenter=server.primary, options=options)
+    ),
+    _read_policies,
     (Command.ACL_POLICY_SET, lambda rows: acl.ACLPolicyBatchSetRequest(policies=rows)),
     (Command.ACL_POLICY_DELETE, lambda ids: acl.ACLPolicyBatchDeleteRequest(policy_ids=ids)),
     lambda store: store.tables.acl.policies.rows.values(),
     _same_policy,
-    "policies",
 )
-_ROLES = _Kind(
+_ROLES = _Kind[acl.ACLRole](
     "roles",
     "replicated_role_index",
-    "id",
-    "ACL.RoleList",
-    lambda where, options: ACLRoleListRequest(datacenter=where, options=options),
-    "ACL.RoleBatchRead",
-    lambda where, ids, options: ACLRoleBatchGetRequest(datacenter=where, role_ids=ids, options=options),
-    list,
+    attrgetter("id"),
+    lambda server, options: call_datacenter(
+        server, objects.list_roles, ACLRoleListRequest(datacenter=server.primary, options=options)
+    ),
+    _read_roles,
     (Command.ACL_ROLE_SET, lambda rows: acl.ACLRoleBatchSetRequest(roles=rows, allow_missing_links=True)),
     (Command.ACL_ROLE_DELETE, lambda ids: acl.ACLRoleBatchDeleteRequest(role_ids=ids)),
     lambda store: store.tables.acl.roles.rows.values(),
     _same_role,
-    "roles",
 )
-
-
-def _whole(response: Any) -> Iterable[Any]:
-    """Return the tokens, with their secrets."""
-    if response.redacted:
-        raise TxconsulError("failed to retrieve unredacted tokens - replication token in use does not grant acl:write")
-    return response.tokens or ()
-
-
-_TOKENS = _Kind(
+_TOKENS = _Kind[acl.ACLToken](
     "tokens",
     "replicated_token_index",
-    "accessor_id",
-    "ACL.TokenList",
-    lambda where, options: ACLTokenListRequest(datacenter=where, include_global=True, options=options),
-    "ACL.TokenBatchRead",
-    lambda where, ids, options: ACLTokenBatchGetRequest(datacenter=where, accessor_ids=ids, options=options),
-    _whole,
+    attrgetter("accessor_id"),
+    lambda server, options: call_datacenter(
+        server,
+        token_methods.list_tokens,
+        ACLTokenListRequest(datacenter=server.primary, include_global=True, options=options),
+    ),
+    _read_tokens,
     (
         Command.ACL_TOKEN_SET,
         lambda rows: acl.ACLTokenBatchSetRequest(tokens=rows, allow_missing_links=True, from_replication=True),
@@ -159,11 +169,10 @@ _TOKENS = _Kind(
     (Command.ACL_TOKEN_DELETE, lambda ids: acl.ACLTokenBatchDeleteRequest(token_ids=ids)),
     lambda store: [token for token in store.tables.acl.tokens.rows.values() if not token.local],
     _same_token,
-    "tokens",
 )
 
 
-class _Copied:
+class _ReplicatedACLs(Generic[Item]):
     """
     See L{ReplicatedType<txconsul.leader.replication.ReplicatedType>}. The lists contain hashes; the items are read by
     their ids.
@@ -171,32 +180,31 @@ class _Copied:
 
     needs_token = True
 
-    def __init__(self, server: ServerContext, kind: _Kind) -> None:
+    def __init__(self, server: ServerContext, kind: _Kind[Item]) -> None:
         self.name = f"ACL {kind.name}"
         self.metric = f"acl-{kind.name}"
-        self.method = kind.list_method
-        self.request = kind.listed
-        self.key = attrgetter(kind.id)
+        self.list_remote = partial(kind.list_remote, server)
+        self.key = kind.key
         self.is_same = kind.is_same
         self._server = server
         self._kind = kind
 
-    def present(self) -> list[Any]:
+    def present(self) -> list[Item]:
         """The items of this datacenter."""
-        return [*self._kind.here(self._server.store)]
+        return [*self._kind.local(self._server.store)]
 
-    async def readable(self, records: Sequence[Any]) -> list[bool]:
+    async def readable(self, records: Sequence[Item]) -> list[bool]:
         """A token that may list items may read all of them."""
         return [True] * len(records)
 
-    async def changes(self, gone: Sequence[Any], changed: Sequence[Any]) -> list[Change]:
+    async def changes(self, gone: Sequence[Item], changed: Sequence[Item]) -> list[Change]:
         """Commands for up to C{BATCH} items each."""
-        changes = [self._deletion(items) for items in _batches(gone)]
+        changes = [self._deletion(map(self.key, items)) for items in _batches(gone)]
         #: The items whose present names no longer matter when the next command is applied.
         replaced = {self.key(item) for item in gone}
         for listed in _batches(changed):
             items = await self._read(listed)
-            if self._kind is not _TOKENS:
+            if self._kind.name != _TOKENS.name:
                 items = [*self._renamed_namesakes(items, replaced), *items]
                 replaced.update(map(self.key, items))
             elif outdated := self._with_other_secrets(items):
@@ -210,22 +218,21 @@ class _Copied:
         writes = [request for command, request in refused if command is self._kind.write[0]]
         if len(writes) < len(refused):
             return []
-        return [self._write([item]) for request in writes for item in getattr(request, self._kind.rows)]
+        return [self._write([item]) for request in writes for item in getattr(request, self._kind.name)]
 
-    def _write(self, items: Sequence[Any]) -> Change:
+    def _write(self, items: Sequence[Item]) -> Change:
         command, request = self._kind.write
         return command, request(tuple(items))
 
-    def _deletion(self, items: Sequence[Any]) -> Change:
+    def _deletion(self, ids: Iterable[str]) -> Change:
         command, request = self._kind.delete
-        return command, request(tuple(map(self.key, items)))
+        return command, request(tuple(ids))
 
-    async def _read(self, listed: Sequence[Any]) -> list[Any]:
+    async def _read(self, listed: Sequence[Item]) -> list[Item]:
         """Read whole items: from any server, or from the leader if that server is behind the one that listed them."""
-        kind, ids = self._kind, tuple(map(self.key, listed))
+        ids = tuple(map(self.key, listed))
         for allow_stale in (True, False):
-            request = kind.read(self._server.primary, ids, QueryOptions(allow_stale=allow_stale))
-            items = [*kind.items((await ask_datacenter(self._server, kind.read_method, request)).value)]
+            items = [*await self._kind.read_remote(self._server, ids, QueryOptions(allow_stale=allow_stale))]
             indexes = {self.key(item): item.modify_index for item in items}
             if all(indexes.get(self.key(item), -1) >= item.modify_index for item in listed):
                 break
@@ -237,7 +244,7 @@ class _Copied:
         here get temporary names first. They differ from the primary's anyway, and are written again.
         """
         stored = self._server.store.acl_policies
-        by_name = stored.policy_by_name if self._kind is _POLICIES else stored.role_by_name
+        by_name = stored.policy_by_name if self._kind.name == _POLICIES.name else stored.role_by_name
         namesakes = [(item, by_name(item.name)[1]) for item in items]
         return [
             replace(namesake, name=f"renamed-{self._server.leader.new_id()}")
@@ -245,13 +252,18 @@ class _Copied:
             if namesake is not None and namesake.id != item.id and namesake.id not in replaced
         ]
 
-    def _with_other_secrets(self, tokens: Sequence[acl.ACLToken]) -> list[acl.ACLToken]:
-        """The tokens that were created again with the same accessor ID. A stored token cannot change its secret."""
-        pairs = [(token, self._server.store.acl_tokens.of(token.accessor_id)[1]) for token in tokens]
-        return [ours for token, ours in pairs if ours is not None and not same_secret(ours.secret_id, token.secret_id)]
+    def _with_other_secrets(self, tokens: Sequence[Item]) -> list[str]:
+        """The accessor IDs of the tokens that were created again: a stored token cannot change its secret."""
+        stored = self._server.store.acl_tokens
+        pairs = [(token, stored.of(token.accessor_id)[1]) for token in tokens if isinstance(token, acl.ACLToken)]
+        return [
+            ours.accessor_id
+            for token, ours in pairs
+            if ours is not None and not same_secret(ours.secret_id, token.secret_id)
+        ]
 
 
-def _batches(items: Sequence[Any]) -> list[Sequence[Any]]:
+def _batches(items: Sequence[Item]) -> list[Sequence[Item]]:
     return [items[start : start + BATCH] for start in range(0, len(items), BATCH)]
 
 
@@ -267,10 +279,15 @@ class ACLReplication(MultiService):
         super().__init__()
         self._server = server
         self._wall = wall
-        for kind in (_POLICIES, _ROLES, _TOKENS) if server.acl.replicates_tokens else (_POLICIES, _ROLES):
-            Replicator(server, _Copied(server, kind), partial(self._replicated, kind)).setServiceParent(self)
+        self._replicate(_POLICIES)
+        self._replicate(_ROLES)
+        if server.acl.replicates_tokens:
+            self._replicate(_TOKENS)
         self.status = ACLReplicationStatus()
-        server.acl.replication = lambda: self.status
+
+    def _replicate(self, kind: _Kind[Item]) -> None:
+        report = partial(self._update_status, kind.index_field)
+        Replicator(self._server, _ReplicatedACLs(self._server, kind), report).setServiceParent(self)
 
     def startService(self) -> None:
         """Leadership was gained."""
@@ -283,16 +300,16 @@ class ACLReplication(MultiService):
         )
         super().startService()
 
-    def stopService(self) -> Deferred[Any]:
+    def stopService(self) -> Deferred[object]:
         """Leadership was lost."""
         self.status = replace(self.status, running=False)
-        stopped: Deferred[Any] = super().stopService()
+        stopped: Deferred[object] = super().stopService()
         return stopped
 
-    def _replicated(self, kind: _Kind, index: int, error: TxconsulError | None) -> None:
+    def _update_status(self, index_field: str, index: int, error: TxconsulError | None) -> None:
         # rounded to seconds
         now = pack_time(round(unpack_time(self._wall()) / SECOND) * SECOND)
         if error is None:
-            self.status = replace(self.status, last_success=now, **{kind.index_field: index})
+            self.status = replace(self.status, last_success=now, **{index_field: index})
         else:
             self.status = replace(self.status, last_error=now, last_error_message=str(error))

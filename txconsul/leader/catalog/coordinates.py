@@ -10,15 +10,12 @@ Source: Consul's C{CoordinateUpdatePeriod}, C{CoordinateUpdateBatchSize} and C{C
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
-
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from txconsul.driver import Alarm
+from txconsul.leader.proposals import Propose
 from txconsul.records.catalog.coordinates import Coordinate, CoordinateBatch
 from txconsul.records.command import Command
 from txconsul.state.commands import encode_command
@@ -36,11 +33,8 @@ class CoordinateUpdates(Service):
     name = "coordinates"
     _log = Logger("txconsul.leader")
 
-    def __init__(
-        self, propose: Callable[[bytes, object], Deferred[Any]], clock: IReactorTime, period: float = PERIOD_SECONDS
-    ) -> None:
+    def __init__(self, propose: Propose, clock: IReactorTime, period: float = PERIOD_SECONDS) -> None:
         """
-        @param propose: see L{txconsul.door.server_context.Consensus.propose}.
         @param period: seconds.
         """
         self._propose = propose

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 from twisted.application.service import Service
@@ -85,7 +85,7 @@ class Reconcile(Service):
         self._timer: IDelayedCall | None = None
         self._turn: IDelayedCall | None = None
         #: The pending checks, by node name. A newer one replaces an older one.
-        self._waiting: dict[str, Callable[[], Deferred[Any] | None]] = {}
+        self._waiting: dict[str, Callable[[], Deferred[None] | None]] = {}
         self._members = MemberIndex()
         self._busy = False
         self._retry = False
@@ -156,7 +156,7 @@ class Reconcile(Service):
                 if member_registration.is_forgotten(self._store, self._members, node.node):
                     self._wait(node.node, partial(self._forget, node.node))
 
-    def _wait(self, name: str, look: Callable[[], Deferred[Any] | None]) -> None:
+    def _wait(self, name: str, look: Callable[[], Deferred[None] | None]) -> None:
         self._waiting[name] = look
         self._next()
 
@@ -195,17 +195,17 @@ class Reconcile(Service):
 
     # ---- one member ----
 
-    def _look_at(self, member: Member) -> Deferred[Any] | None:
+    def _look_at(self, member: Member) -> Deferred[None] | None:
         return self._after(self._update_group(member), lambda: self._update_node(member.name, self._members))
 
-    def _look_at_reaped(self, member: Member) -> Deferred[Any] | None:
+    def _look_at_reaped(self, member: Member) -> Deferred[None] | None:
         """@param member: it has left, and is no longer in the index."""
         return self._after(
             self._update_group(member),
             lambda: self._update_node(member.name, MemberIndex([member, *self._members.named(member.name)])),
         )
 
-    def _update_node(self, name: str, members: MemberIndex) -> Deferred[Any] | None:
+    def _update_node(self, name: str, members: MemberIndex) -> Deferred[None] | None:
         """Update the node of this name. Its member may have the name in another case."""
         store, datacenter = self._store, self._own.datacenter
         member = member_registration.member_of(store, members, name)
@@ -225,11 +225,11 @@ class Reconcile(Service):
     def _is_own(self, member: Member) -> bool:
         return member.name == self._own.node
 
-    def _look_at_own(self) -> Deferred[Any] | None:
+    def _look_at_own(self) -> Deferred[None] | None:
         own = member_registration.first_words(self._own) if self._guarded else self._own
         return self._write(member_registration.alive(self._store, self._members, own))
 
-    def _forget(self, name: str) -> Deferred[Any] | None:
+    def _forget(self, name: str) -> Deferred[None] | None:
         if not member_registration.is_forgotten(self._store, self._members, name):  # it has joined meanwhile
             return None
         return self._write(member_registration.gone(self._store, self._own.datacenter, name))
@@ -289,7 +289,9 @@ class Reconcile(Service):
 
     # ---- writing ----
 
-    def _after(self, before: Deferred[None] | None, write: Callable[[], Deferred[Any] | None]) -> Deferred[Any] | None:
+    def _after(
+        self, before: Deferred[None] | None, write: Callable[[], Deferred[None] | None]
+    ) -> Deferred[None] | None:
         """Write when the change of the Raft group is done."""
         return write() if before is None else before.addCallback(lambda _: write())
 

@@ -7,11 +7,12 @@ time of expiry keeps the index (L{txconsul.state.kv.keys}). So no deletion is pr
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from twisted.internet.defer import DeferredList
 from twisted.internet.interfaces import IReactorTime
+from twisted.python.failure import Failure
 
 from txconsul.errors import Unavailable
 from txconsul.leader.state_watcher import StateWatcher
@@ -113,9 +114,9 @@ class KeyExpiry(StateWatcher):
         self._deleting = True
         DeferredList(deletions, consumeErrors=True).addCallback(self._deleted)
 
-    def _deleted(self, results: list[tuple[bool, Any]]) -> None:
+    def _deleted(self, results: Sequence[tuple[bool, object]]) -> None:
         self._deleting = False
-        failed = next((result for done, result in results if not done), None)
+        failed = next((result for _, result in results if isinstance(result, Failure)), None)
         if failed is not None and self.running and not failed.check(Unavailable):
             self._log.error("Cannot delete expired keys: {error}", error=failed.getErrorMessage())
         self._check_in(0 if failed is None else RETRY_SECONDS)

@@ -16,7 +16,6 @@ from twisted.internet.defer import DeferredList
 from twisted.internet.task import deferLater
 
 from txconsul.door import long_reads
-from txconsul.door.method_registry import call_method
 from txconsul.endpoints.kv import replication_status
 from txconsul.endpoints.kv.keys import get as get_entry
 from txconsul.endpoints.kv.keys import list_ as list_entries
@@ -27,9 +26,9 @@ from txconsul.leader.replication import (
     PAUSE_SECONDS,
     REQUESTS_AT_ONCE,
     Replication,
+    call_datacenter,
     is_anonymous,
     may_read,
-    replication_context,
     run_steps,
 )
 from txconsul.metrics.metrics import Gauge
@@ -142,7 +141,7 @@ class KeyReplicator(Replication):
             key=copied.prefix.encode(),
             options=QueryOptions(min_query_index=seen, max_query_time=round(WAIT_SECONDS * SECOND)),
         )
-        response = await call_method(server.ask, list_entries, request, replication_context(server, copied.token))
+        response = await call_datacenter(server, list_entries, request, copied.token)
         index, hidden, rows = int(response.index), response.hidden, [*response.value]
         del response  # others may have it, so only the copy of the list can be emptied
         if index != seen:
@@ -227,8 +226,8 @@ class KeyReplicator(Replication):
     async def _replications_of(self, datacenter: str) -> Sequence[KeyCopy]:
         """What a datacenter copies from others."""
         request = DCSpecificRequest(datacenter=datacenter)
-        context = replication_context(self._server, self._copied.token)
-        return (await call_method(self._server.ask, replication_status.replications, request, context)).replications
+        response = await call_datacenter(self._server, replication_status.replications, request, self._copied.token)
+        return response.replications
 
 
 def differences(

@@ -17,10 +17,10 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.driver import Alarm
 from txconsul.endpoints.kv import sessions
-from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND, BadDuration, parse_duration
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.kv.sessions import Session, SessionRequest
@@ -48,11 +48,11 @@ class SessionTTL(Service):
     _log = Logger("txconsul.leader")
 
     def __init__(
-        self, store: Store, door: ICaller, datacenter: str, clock: IReactorTime, metrics: Metrics | None = None
+        self, store: Store, call_door: Ask, datacenter: str, clock: IReactorTime, metrics: Metrics | None = None
     ) -> None:
         self._took = (metrics or Metrics()).sample("session_ttl.invalidate")
         self._store = store
-        self._door = door
+        self._call_door = call_door
         self._datacenter = datacenter
         self._clock = clock
         self._deadlines: dict[str, float] = {}
@@ -120,7 +120,7 @@ class SessionTTL(Service):
             self._took.add((self._clock.seconds() - started) * 1000)
             self._log.debug("Session TTL expired: session={id}", id=session_id)
 
-        done = call_method(self._door.call, sessions.apply, request, ITSELF)
+        done = call_method(self._call_door, sessions.apply, request, ITSELF)
         done.addCallbacks(
             destroyed,
             self._retry,

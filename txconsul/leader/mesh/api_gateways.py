@@ -7,13 +7,14 @@ L{txconsul.connect.api_gateways} computes them.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from twisted.internet.defer import Deferred, gatherResults
+from twisted.internet.defer import gatherResults
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.connect.api_gateways import binding_changes
 from txconsul.connect.discovery_chain import Chain
+from txconsul.leader.proposals import Propose
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.records.command import Command
 from txconsul.state.commands import encode_command
@@ -31,12 +32,11 @@ class APIGateways(StateWatcher):
     def __init__(
         self,
         store: Store,
-        propose: Callable[[bytes, object], Deferred[Any]],
+        propose: Propose,
         wall: Callable[[], bytes],
         clock: IReactorTime,
     ) -> None:
         """
-        @param propose: see L{txconsul.door.server_context.Consensus.propose}.
         @param wall: the time of day, as Go's 15 bytes.
         """
         super().__init__(store, clock)

@@ -11,7 +11,7 @@ Source: Consul's documentation of its certificate authority and of root rotation
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from cryptography import x509
 from msgspec.structs import replace
@@ -35,6 +35,7 @@ from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.quote import quote
 from txconsul.language.go.time import format_time, pack_time, unpack_time
 from txconsul.leader.mesh.concurrency_limit import ConcurrencyLimit
+from txconsul.leader.proposals import Propose
 from txconsul.providers.builtin_ca import BuiltinCA, provider_state
 from txconsul.records.command import Command
 from txconsul.records.mesh.ca import CAConfiguration, CALeafRequest, CARequest, CARoot
@@ -70,7 +71,7 @@ class CertificateAuthority(Service):
     def __init__(
         self,
         store: Store,
-        propose: Callable[[bytes, object], Deferred[Any]],
+        propose: Propose,
         *,
         datacenter: str,
         domain: str,
@@ -82,7 +83,6 @@ class CertificateAuthority(Service):
         clock: IReactorTime,
     ) -> None:
         """
-        @param propose: see L{txconsul.door.server_context.Consensus.propose}.
         @param domain: of DNS.
         @param first: the initial configuration of a cluster without a CA.
         @param worker: runs key generation and signing.
@@ -212,7 +212,7 @@ class CertificateAuthority(Service):
 
     # ---- changes ----
 
-    def _change(self, request: CARequest) -> Deferred[Any]:
+    def _change(self, request: CARequest) -> Deferred[object]:
         return self._propose(encode_command(Command.CONNECT_CA, request), request)
 
     async def _write_roots(self, roots: tuple[CARoot, ...], configuration: CAConfiguration) -> None:
@@ -329,6 +329,7 @@ class CertificateAuthority(Service):
         pem = _with_intermediates(pem, root)
         request = CALeafRequest(op="increment-index", datacenter=self._datacenter)
         index = await self._propose(encode_command(Command.CONNECT_CA_LEAF, request, ignorable=True), request)
+        assert isinstance(index, int)
         return _issued(pem, wanted, index)
 
     async def vouch(self, id: SpiffeID, name: str) -> tuple[str, str]:

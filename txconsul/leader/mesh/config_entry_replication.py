@@ -10,20 +10,22 @@ Source: Consul's documentation of configuration entries.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
 from txconsul.connect.chain_config_entries import CHAIN_KINDS
 from txconsul.door.long_reads import Steps, in_steps
+from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.mesh import config_entries
 from txconsul.errors import InvalidRequest
-from txconsul.leader.replication import Change, may_read, run_steps
+from txconsul.leader.replication import Change, call_datacenter, may_read, run_steps
 from txconsul.records.command import Command
 from txconsul.records.config_entry.api_gateway import BoundAPIGatewayConfigEntry
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.exported_services import ExportedServicesConfigEntry
+from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
 from txconsul.records.config_entry.kinds import KINDS
 from txconsul.records.config_entry.mesh import MeshConfigEntry
@@ -48,18 +50,17 @@ def _key(entry: ConfigEntry) -> Key:
     return entry.KIND, entry.entry_name.lower()
 
 
-def _is_same(ours: Any, theirs: Any) -> bool:
+def _is_same(ours: ConfigEntry, theirs: ConfigEntry) -> bool:
     """Compare everything but the indexes and the status, which each datacenter has for itself."""
-    local = {"create_index": ours.create_index, "modify_index": ours.modify_index}
+    local: dict[str, object] = {"create_index": ours.create_index, "modify_index": ours.modify_index}
     if hasattr(ours, "status"):
         local["status"] = ours.status
-    return bool(replace(theirs, **local) == ours)
+    return replace(theirs, **local) == ours
 
 
 class ConfigEntries:
     name = "config entries"
     metric = "config-entries"
-    method = config_entries.list_all.name
     needs_token = False
     key = staticmethod(_key)
     is_same = staticmethod(_is_same)
@@ -67,9 +68,12 @@ class ConfigEntries:
     def __init__(self, server: ServerContext) -> None:
         self._server = server
 
-    def request(self, datacenter: str, options: QueryOptions) -> ConfigEntryListAllRequest:
-        """All replicated kinds."""
-        return ConfigEntryListAllRequest(datacenter=datacenter, kinds=tuple(sorted(_KINDS)), options=options)
+    def list_remote(self, options: QueryOptions) -> Awaitable[ReadResponse[Sequence[ConfigEntry]]]:
+        """List the primary datacenter's entries of all replicated kinds."""
+        request = ConfigEntryListAllRequest(
+            datacenter=self._server.primary, kinds=tuple(sorted(_KINDS)), options=options
+        )
+        return call_datacenter(self._server, config_entries.list_all, request)
 
     def present(self) -> list[ConfigEntry]:
         """The entries of these kinds."""
@@ -90,7 +94,8 @@ class ConfigEntries:
 
     async def recovery(self, refused: Sequence[Change]) -> list[Change]:
         stored = [*self._server.store.tables.config_entries.rows.values()]
-        plan = await run_steps(self._server, rebuild_plan(stored, [request for _, request in refused]))
+        requests = [request for _, request in refused if isinstance(request, ConfigEntryRequest)]
+        plan = await run_steps(self._server, rebuild_plan(stored, requests))
         return self._commands(plan)
 
     def _commands(self, requests: Iterable[ConfigEntryRequest]) -> list[Change]:
@@ -188,7 +193,7 @@ class _Trial:
             if isinstance(entry, ServiceIntentionsConfigEntry):
                 self._release_legacy_ids(entry)
                 yield
-        gateways: list[Any] = [entry for entry in entries if entry.KIND == _INGRESS]
+        gateways = [entry for entry in entries if isinstance(entry, IngressGatewayConfigEntry)]
         # another listener for the same service would forbid the protocol tcp
         gateways.sort(key=lambda gateway: all(listener.protocol != "tcp" for listener in gateway.listeners or ()))
         for gateway in gateways:
@@ -206,7 +211,7 @@ class _Trial:
         yield from self._settle(self._differing)
         return self._remaining(self._differing)
 
-    def _write_gateway(self, gateway: Any) -> Steps[None]:
+    def _write_gateway(self, gateway: IngressGatewayConfigEntry) -> Steps[None]:
         """
         A listener can only be written while its services have its protocol. But they may have changed it afterwards:
         behind a TCP listener, or as the target of another service's route.

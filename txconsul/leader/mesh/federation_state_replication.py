@@ -6,13 +6,14 @@ Source: Consul's documentation of WAN federation through mesh gateways.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.mesh import federation
-from txconsul.leader.replication import Change
+from txconsul.leader.replication import Change, call_datacenter
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
 from txconsul.records.mesh.federation import FederationState, FederationStateRequest
@@ -25,22 +26,22 @@ if TYPE_CHECKING:
 class FederationStates:
     name = "federation states"
     metric = "federation-state"
-    method = federation.list_.name
     needs_token = False
 
     def __init__(self, server: ServerContext) -> None:
         self._server = server
 
-    def request(self, datacenter: str, options: QueryOptions) -> DCSpecificRequest:
-        """All."""
-        return DCSpecificRequest(datacenter=datacenter, options=options)
+    def list_remote(self, options: QueryOptions) -> Awaitable[ReadResponse[Sequence[FederationState]]]:
+        """List the federation states that are stored in the primary datacenter."""
+        request = DCSpecificRequest(datacenter=self._server.primary, options=options)
+        return call_datacenter(self._server, federation.list_, request)
 
     def key(self, record: FederationState) -> str:
         """The datacenter's name."""
         return record.datacenter.lower()
 
     def present(self) -> list[FederationState]:
-        """All."""
+        """The federation states that are stored in this datacenter."""
         return [*self._server.store.tables.federation_states.rows.values()]
 
     def is_same(self, ours: FederationState, theirs: FederationState) -> bool:

@@ -28,6 +28,7 @@ from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.leader.mesh.ca import RETRY_SECONDS, CertificateAuthority
+from txconsul.leader.proposals import Propose
 from txconsul.providers.builtin_ca import provider_state
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.ca import CAConfiguration, CARequest, CARoot
@@ -53,7 +54,7 @@ class SecondaryAuthority(CertificateAuthority):
         primary: str,
         replication_token: Callable[[], str],
         store: Store,
-        propose: Callable[[bytes, object], Deferred[Any]],
+        propose: Propose,
         **arguments: Any,
     ) -> None:
         """

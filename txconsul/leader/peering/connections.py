@@ -10,7 +10,7 @@ Source: Consul's documentation of cluster peering.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 from twisted.internet.defer import CancelledError, Deferred
@@ -24,6 +24,7 @@ from txconsul.errors import BadRequest, PermissionDenied, TxconsulError
 from txconsul.grpc.client import Call, CallFailed
 from txconsul.grpc.server import REQUEST_BYTES_MAX, Aborted, Misplaced, Status, Stream
 from txconsul.leader.peering.stream import MESSAGE_BYTES_MAX, PeerStatus, PeerStream, StreamTransport
+from txconsul.leader.proposals import Propose
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.records.base import Record
@@ -61,30 +62,29 @@ RETRY_SECONDS, RETRY_SECONDS_MAX = 2.0, 64.0
 FOLLOWER_SECONDS, FOLLOWER_SECONDS_MAX = 0.01, 8.0
 
 #: Opens a connection: C{(address, peering, call) -> Deferred}, which fails with a L{TxconsulError}.
-Dial = Callable[[str, Peering, Call], Deferred[Any]]
+Dial = Callable[[str, Peering, Call], Deferred[None]]
 
 
 class Peers(StateWatcher):
     """
     While leading: one stream with each peer.
 
-    @ivar dial: set during the setup of the agent.
+    @ivar dial: opens a connection to a server of a peer.
     """
 
     name = "peers"
-    dial: Dial
 
     def __init__(
         self,
         store: Store,
-        propose: Callable[[bytes, object], Deferred[Any]],
+        propose: Propose,
         clock: IReactorTime,
         metrics: Metrics,
         remote: RemoteInfo,
         wall: Callable[[], bytes],
+        dial: Dial,
     ) -> None:
         """
-        @param propose: writes a command to the log.
         @param remote: the location of this cluster, for its peers.
         @param wall: the time of day, as Go's 15 bytes.
         """
@@ -92,6 +92,7 @@ class Peers(StateWatcher):
         self._propose = propose
         self._remote = remote
         self._wall = wall
+        self.dial = dial
         self._links: dict[str, PeerStatus] = {}
         self._forgetting: set[str] = set()
         metrics.gauges(self._gauges)
@@ -275,9 +276,9 @@ class Peers(StateWatcher):
         finally:
             self._forgetting.discard(peering.id)
 
-    async def apply(self, command: Command, record: Record) -> Any:
+    async def apply(self, command: Command, record: Record) -> None:
         """Replicate a change of the state."""
-        return await self._propose(encode_command(command, record), record)
+        await self._propose(encode_command(command, record), record)
 
 
 def _pause(failures: int, sent_on: bool) -> float:

@@ -1,0 +1,506 @@
+"""
+Construct the parts of an agent from its configuration, and connect them.
+
+Each part gets what it needs in its constructor. If it needs a part that is made later, because that one depends on it,
+it gets a function that returns or calls the later part. It must not call this function in its constructor.
+
+Everything that touches the machine is an argument: the data directory, the network, randomness and the time of day.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator
+
+from cryptography.x509 import Certificate
+from twisted.application.service import MultiService
+from twisted.internet.defer import Deferred
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from txconsul.agent import reloading
+from txconsul.agent.auto_reload_config import ChangedFiles, files_of
+from txconsul.agent.catalog_sync import CatalogSync, registration_of
+from txconsul.agent.certificates.auto_encrypt import AutoEncrypt
+from txconsul.agent.certificates.expiry import CertificateExpiry
+from txconsul.agent.certificates.internal_tls import InternalTLS
+from txconsul.agent.client_delegate import ClientDelegate
+from txconsul.agent.configuration.addresses import is_any
+from txconsul.agent.configuration.agent_configuration import Configuration
+from txconsul.agent.environment import Environment
+from txconsul.agent.graceful_leave import GracefulLeave
+from txconsul.agent.introspection.agent_self import Introspection, agent_info, agent_stats
+from txconsul.agent.introspection.host_info import CPUTimes, DiskUsage, host_gauges
+from txconsul.agent.introspection.operator_doctor import Examiner
+from txconsul.agent.introspection.profiles import Profiles
+from txconsul.agent.joining.retry_join_setup import server_addresses
+from txconsul.agent.listeners.audit_log import Auditing
+from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
+from txconsul.agent.listeners.http import http_routes, http_settings
+from txconsul.agent.listeners.limited_network import LimitedNetwork
+from txconsul.agent.listeners.listeners import Listeners
+from txconsul.agent.local.check_settings import check_environment, check_identity, check_limits
+from txconsul.agent.local.config_entry_merging import ServiceEntries
+from txconsul.agent.local.persistence import DefinitionFiles
+from txconsul.agent.local.registrations import Registrations
+from txconsul.agent.local.running_checks import RunningChecks
+from txconsul.agent.local_state import LocalState
+from txconsul.agent.mesh.leaf_certificates import LeafCertificates, SigningContext
+from txconsul.agent.mesh.proxy_state import ProxySources
+from txconsul.agent.monitoring.debug_config import debug_config
+from txconsul.agent.monitoring.gauges import runtime_gauges
+from txconsul.agent.monitoring.metric_sinks import sinks_for
+from txconsul.agent.monitoring.telemetry import Telemetry, metrics_for
+from txconsul.agent.pools.metrics import PoolMetrics
+from txconsul.agent.pools.pools import Pools
+from txconsul.agent.pools.recent_user_events import UserEvents
+from txconsul.agent.remote_exec import RemoteExec
+from txconsul.agent.requests.cache_settings import agent_cache, measure
+from txconsul.agent.requests.default_token import with_token
+from txconsul.agent.requests.query_coalescing import QueryCoalescer
+from txconsul.agent.requests.routing import Routing
+from txconsul.agent.server.delegate import ServerDelegate
+from txconsul.agent.server.last_seen import LastSeen, last_seen_file
+from txconsul.agent.server.server import Server
+from txconsul.agent.server.stores import Stores
+from txconsul.agent.tokens import AgentTokens, token_file
+from txconsul.agent.watches.actions import handler_of
+from txconsul.agent.watches.last_reported_state import Cursors
+from txconsul.agent.watches.watch_definitions import ConfiguredWatch, configured_watches
+from txconsul.agent.watches.watcher import Watcher, Watchers
+from txconsul.api.request_dispatch import API
+from txconsul.door.agent_context import AgentContext
+from txconsul.driver import TimeSlicer
+from txconsul.interfaces import INetwork
+from txconsul.language.duration import SECOND
+from txconsul.process import PidFile
+from txconsul.rpc.dialer import Dialer
+from txconsul.storage.file_writer import FileWriter
+
+
+class AgentParts(MultiService, ABC):
+    """
+    The parts of one agent. L{txconsul.agent.agent.Agent} starts, reloads and stops them.
+
+    @ivar delegate: its role in the datacenter, server or client.
+    @ivar door: gets all its requests, through the rate limits; C{context} is what the door needs.
+    @ivar pools: its gossip pools.
+    @ivar tls: the TLS settings for connections to servers.
+    @ivar routing: the servers that it can call.
+    @ivar leaving: its graceful leave.
+    @ivar reloading: reloads the configuration.
+    @ivar local: its services and checks.
+    @ivar catalog: writes these to the catalog (anti-entropy).
+    @ivar cache: the agent cache.
+    @ivar leaves: the leaf certificates of its services.
+    @ivar tokens: the tokens of its own requests.
+    @ivar listeners: its HTTP, DNS and gRPC ports.
+    """
+
+    _log = Logger("txconsul.agent")
+
+    def __init__(
+        self,
+        configuration: Configuration,
+        stores: Stores,
+        network: INetwork,
+        environment: Environment,
+        failed: Callable[[Failure], object],
+        reread: Callable[[], Configuration] | None = None,
+        change_log_level: Callable[[str], object] | None = None,
+        ended: Callable[[], object] = lambda: None,
+    ) -> None:
+        """
+        @param environment: randomness, the time of day and the process.
+        @param failed: called once if the agent cannot continue; it must stop the process.
+        @param reread: reads the configuration again, for a reload.
+        @param change_log_level: changes the log level; None if another part decides that.
+        @param ended: called when the agent has left; it must stop the process.
+        """
+        super().__init__()
+        self._configuration = configuration
+        self._stores = stores
+        self._network = network = LimitedNetwork(network, configuration)
+        self._clock = network.clock
+        self._environment = environment
+        self._failed = failed
+        self.reloading = reloading.Reloading(
+            configuration, reread, self._reloadable, stores.configuration, TimeSlicer(self._clock).run
+        )
+        self._file_writer = FileWriter(stores.files)
+        self._disk_usage = DiskUsage(configuration.data_dir, stores.files, self._clock)
+        self._change_log_level = change_log_level
+        #: Fires when all services and checks are loaded, from the configuration and the data directory.
+        self._loaded: Deferred[None] = Deferred()
+        self._pid_file = PidFile(configuration.pid_file)
+        self._telemetry = self._make_telemetry()
+        self._telemetry.setServiceParent(self)
+        self._rng = environment.fork_random()
+        self.pools = self._make_pools()
+        self.pools.setServiceParent(self)
+        PoolMetrics(self.pools, self._telemetry.metrics, configuration.datacenter, self._clock).setServiceParent(self)
+        host = configuration.rpc_bind.host
+        self.tls = InternalTLS(configuration)
+        self._grpc_tls = GRPCTLSPort(configuration, network)
+        self._watch_expiry()
+        self._dialer = Dialer(network, self.tls.outgoing, bind_address="" if is_any(host) else host)
+        self.routing = self._make_routing()
+        self.routing.setServiceParent(self)
+        self._coalescer = QueryCoalescer(
+            self.routing.forwarder, self._clock, configuration.default_query_time, configuration.max_query_time
+        )
+        acl = configuration.acl
+        self.tokens = AgentTokens(
+            acl.tokens,
+            token_file(configuration.data_dir, acl.enable_token_persistence),
+            self._file_writer,
+            self._tokens_changed,
+        )
+        self._introspection = self._make_introspection()
+        self.delegate = self._make_delegate()
+        self.delegate.setServiceParent(self)
+        self.door, self.context = self.delegate.rate_limiters.own, self.delegate.context
+        self.pools.listen(self.delegate.on_event)
+        note = last_seen_file(configuration)
+        if note is not None:
+            LastSeen(note, environment.now_utc, self._clock, stores.worker).setServiceParent(self)
+        self.leaving = GracefulLeave(
+            configuration, self.pools, self._clock, ended, self.delegate.departing, lambda: self.catalog.leave()
+        )
+        self.cache = agent_cache(configuration, self.door, self._clock, self._rng)
+        measure(self.cache, self._telemetry.metrics)
+        signing = SigningContext(
+            stores.signing, environment.random.randbytes, self._rng, environment.now_utc, self._clock
+        )
+        self.leaves = LeafCertificates(
+            configuration.datacenter, self.cache, signing, wait=configuration.default_query_time
+        )
+        self.leaves.setServiceParent(self)
+        self._auto_encrypt = self._make_auto_encrypt(signing) if configuration.auto_encrypt.tls else None
+        self.local = LocalState(configuration.check_update_interval, configuration.discard_check_output, self._rng)
+        self._check_environment = check_environment(configuration, network)
+        self._running_checks = self._make_running_checks()
+        self._service_entries = ServiceEntries(
+            with_token(self.door, lambda: self.tokens.agent, acl),
+            configuration.datacenter,
+            self._clock,
+            enabled=configuration.enable_central_service_config,
+        )
+        self._service_entries.setServiceParent(self)
+        self._registrations = self._make_registrations()
+        self._registrations.setServiceParent(self)
+        self.catalog = self._make_catalog_sync()
+        self._user_events = self._make_user_events()
+        self._agent_context: AgentContext = self._make_context()
+        self._api = self._make_api()
+        self.listeners = self._make_listeners()
+        if acl.sends_tokens:
+            self._tokens_changed()
+        self._cursors = Cursors(configuration.data_dir or None, self._file_writer)
+        self._watchers = Watchers(self._cursors, self._make_watcher)
+        self._watchers.change(configured_watches(configuration.watches))
+        if configuration.auto_reload_config:
+            files = ChangedFiles(
+                lambda: files_of(self.reloading.current), self.reloading.hang_up, self._clock, stores.configuration
+            )
+            files.setServiceParent(self)
+
+    def _watch_expiry(self) -> None:
+        """Log and measure when the certificate of this agent expires."""
+        expiry = CertificateExpiry(
+            lambda: self.tls.certificate,
+            self._environment.now_utc,
+            self._clock,
+            renewed=self._configuration.tls.automatic,
+        )
+        expiry.setServiceParent(self)
+        self._telemetry.metrics.gauges(expiry.gauges)
+
+    def _make_auto_encrypt(self, signing: SigningContext) -> AutoEncrypt:
+        auto_encrypt = AutoEncrypt(
+            self._configuration,
+            self.tls,
+            self._dialer,
+            self.leaves,
+            self._server_addresses,
+            signing,
+            renewed=lambda: self.reloading.renew(lambda: [self._check_identities, *self.listeners.certificates()]),
+        )
+        auto_encrypt.setServiceParent(self)
+        return auto_encrypt
+
+    def _make_catalog_sync(self) -> CatalogSync:
+        return CatalogSync(
+            self._configuration,
+            registration_of(self._configuration, self._stores.node_id),
+            self.local,
+            self._service_entries,
+            self.delegate,
+            self.pools,
+            self.tokens,
+            self._network,
+            self._rng,
+        )
+
+    def _make_context(self) -> AgentContext:
+        configuration = self._configuration
+        return AgentContext(
+            pools=self.pools,
+            services=self._registrations,
+            events=self._user_events,
+            tokens=self.tokens,
+            cache=self.cache,
+            leaves=self.leaves,
+            introduction=self.tls.introduction if configuration.auto_encrypt.allow_tls else None,
+            intention_policy=configuration.default_intention_policy,
+            synced=self.catalog.settled,
+            examiner=self._make_examiner(),
+            count_requests=lambda seconds: self.listeners.count_requests(seconds),
+            leave=self.leaving.leave,
+            reload=self.reloading.reload,
+        )
+
+    def _make_examiner(self) -> Examiner:
+        return Examiner(
+            self._configuration,
+            self._network,
+            self._dialer,
+            self.pools,
+            self.routing,
+            self.context,
+            self._environment.wall_ns,
+            consensus=self.server.consensus if self._configuration.server else None,
+            certificates=self._own_certificates,
+            refused=self.catalog.anti_entropy.refused,
+            syncs=self.server.consensus.recent_syncs if self._configuration.server else lambda seconds: (),
+            disk_usage=self._disk_usage,
+        )
+
+    def _own_certificates(self) -> Iterator[tuple[str, Certificate]]:
+        """The certificates that an operator must replace, with their purposes."""
+        if self.tls.certificate is not None and not self._configuration.tls.automatic:
+            yield "certificate for other agents", self.tls.certificate
+        yield from self.listeners.shown_certificates()
+
+    def _make_api(self) -> API:
+        configuration = self._configuration
+        return API(
+            self.door,
+            http_settings(configuration),
+            http_routes(configuration, self._network, self._stores.configuration),
+            self.cache,
+            self._telemetry.metrics,
+            do_long=self.context.slices.result,
+        )
+
+    def _make_telemetry(self) -> Telemetry:
+        configuration = self._configuration
+        environment = self._environment
+        metrics = metrics_for(configuration.telemetry, environment.hostname, environment.now_utc())
+        telemetry = Telemetry(
+            metrics,
+            self._clock,
+            environment.now_utc,
+            environment.collector_callbacks,
+            sinks_for(configuration.telemetry, self._network),
+        )
+        metrics.gauges(lambda: runtime_gauges(telemetry))
+        metrics.gauges(lambda: self.delegate.gauges())
+        if configuration.telemetry.enable_host_metrics:
+            times = CPUTimes()
+            self._disk_usage.refresh()
+            metrics.gauges(lambda: host_gauges(times, self._disk_usage))
+        return telemetry
+
+    def _make_pools(self) -> Pools:
+        return Pools(
+            self._configuration,
+            self._stores.node_id,
+            self._network,
+            failed=self._failed,
+            random=self._environment.fork_random(),
+            entropy=self._environment.random.randbytes,
+            directory=self._stores.serf,
+            worker=self._stores.worker,
+            nameserver=self._environment.nameserver,
+            joined=self._notify_ready,
+        )
+
+    def _make_routing(self) -> Routing:
+        return Routing(
+            self._configuration,
+            self._network,
+            self._dialer,
+            self.pools,
+            self._environment.fork_random(),
+            lambda: self.delegate.leader_address(),
+            self._telemetry.metrics,
+        )
+
+    def _make_introspection(self) -> Introspection:
+        waiting = getattr(self._clock, "getDelayedCalls", list)
+        profiles = Profiles(self._clock, self._environment.wall_ns, waiting)
+        return Introspection(
+            agent_info(self._configuration, self._stores.node_id),
+            lambda: debug_config(self.reloading.current, self._stores.node_id),
+            lambda: None if self._configuration.disable_coordinates else self.context.position,
+            lambda: agent_stats(self.delegate, self.pools, self.local, self._running_checks),
+            self._telemetry,
+            self.pools,
+            lambda: profiles if self.reloading.current.enable_debug or self._configuration.acl.enabled else None,
+            self._stores.configuration,
+        )
+
+    def _make_delegate(self) -> ServerDelegate | ClientDelegate:
+        metrics = self._telemetry.metrics
+        if not self._configuration.server:
+            return ClientDelegate(
+                self._configuration,
+                self._network,
+                self._environment,
+                pools=self.pools,
+                routing=self.routing,
+                forwarder=self._coalescer,
+                introspection=self._introspection,
+                metrics=metrics,
+                get_agent=lambda: self._agent_context,
+            )
+        return ServerDelegate(
+            self._configuration,
+            self._stores,
+            self._network,
+            self._environment,
+            dialer=self._dialer,
+            tls=self.tls,
+            grpc_tls=self._grpc_tls,
+            pools=self.pools,
+            routing=self.routing,
+            forwarder=self._coalescer,
+            tokens=self.tokens,
+            introspection=self._introspection,
+            metrics=metrics,
+            registration=registration_of(self._configuration, self._stores.node_id),
+            failed=self._failed,
+            get_agent=lambda: self._agent_context,
+        )
+
+    @property
+    def server(self) -> Server:
+        """The server of a server agent."""
+        assert isinstance(self.delegate, ServerDelegate), "a client agent has no server"
+        return self.delegate.server
+
+    async def _server_addresses(self) -> list[str]:
+        """The addresses of servers: those in the gossip pool, or else those that are configured to join."""
+        known = [server.address for server in self.routing.router.locals()]
+        return known or await server_addresses(self._configuration, self._network, self._check_environment.start)
+
+    def _make_running_checks(self) -> RunningChecks:
+        configuration = self._configuration
+        return RunningChecks(
+            self.local,
+            with_token(self.door, lambda: self.tokens.default, configuration.acl),
+            self._check_environment,
+            configuration.datacenter,
+            self._rng,
+            check_limits(configuration),
+            lambda id, status, output: self.local.update_check(id, status, output, self._clock.seconds()),
+        )
+
+    def _make_listeners(self) -> Listeners:
+        configuration = self._configuration
+        policy = configuration.default_intention_policy or configuration.acl.default_policy
+        self._auditing = Auditing(
+            self._api,
+            self.context.authorizer,
+            configuration.log.syslog_facility,
+            self._clock,
+            self._environment,
+            self._stores.audit,
+        )
+        return Listeners(
+            configuration,
+            self._network,
+            self._environment,
+            self._api,
+            dns_door=with_token(self.cache, lambda: self.tokens.dns, configuration.acl),
+            proxies=ProxySources(
+                self._registrations,
+                self.leaves,
+                self.cache,
+                configuration.datacenter,
+                policy == "allow",
+                self._clock,
+                self.context.authorizer,
+            ),
+            server=self.server.context if configuration.server else None,
+            tls=self.tls,
+            grpc_tls=self._grpc_tls,
+            metrics=self._telemetry.metrics,
+            log=self._introspection.log,
+            auditing=self._auditing,
+        )
+
+    def _make_registrations(self) -> Registrations:
+        configuration = self._configuration
+        return Registrations(
+            configuration.node_name,
+            self.local,
+            self._running_checks,
+            self._service_entries,
+            DefinitionFiles(configuration.data_dir or None, self._file_writer),
+            self._clock,
+            self._environment.now_utc,
+            (configuration.ports.sidecar_min, configuration.ports.sidecar_max),
+            (configuration.ports.expose_min, configuration.ports.expose_max),
+            int(configuration.connect.default_deregister_critical_service_after * SECOND),
+        )
+
+    def _tokens_changed(self) -> None:
+        """The agent has other tokens: repeat what was refused, and drop what was cached."""
+        self._api.change_token(self.tokens.default)
+        if self.context.token_resolver is not None:
+            self.context.token_resolver.recover_with(self.tokens.recovery)
+        if self.listeners.dns is not None:
+            self.listeners.dns.forget()
+        self.catalog.anti_entropy.compare_soon()
+
+    def _make_user_events(self) -> UserEvents:
+        configuration = self._configuration
+        run_command = None
+        if not configuration.disable_remote_exec:
+            commands = RemoteExec(
+                with_token(self.door, lambda: self.tokens.agent, configuration.acl),
+                configuration.datacenter,
+                configuration.node_name,
+                self._check_environment.start,
+                self._clock,
+            )
+            commands.setServiceParent(self)
+            run_command = commands.run
+        events = UserEvents(
+            configuration.node_name,
+            self._registrations.services,
+            self._environment.new_id,
+            self.catalog.anti_entropy.leader_changed,
+            run_command,
+        )
+        events.listen_to(self.pools)
+        return events
+
+    def _make_watcher(self, watch: ConfiguredWatch) -> Watcher:
+        if watch.shell:
+            self._log.warn("The 'handler' field in watches has been deprecated and replaced with the 'args' field")
+        handler = handler_of(watch, self._check_environment.start, self._network)
+        return Watcher(watch, self._api, handler, self._cursors, self._clock)
+
+    def _check_identities(self, configuration: Configuration) -> reloading.Change:
+        identity = check_identity(configuration, self.tls.given)
+        return lambda: self._check_environment.tls.change(*identity)
+
+    def _notify_ready(self) -> None:
+        self._environment.notify("READY=1")
+
+    @abstractmethod
+    def _reloadable(self) -> list[reloading.Part]:
+        """Return the parts that a reload changes, in their order."""
