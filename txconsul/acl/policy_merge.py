@@ -12,7 +12,7 @@ from collections.abc import Iterable
 
 from txconsul.acl.resource_types import DENY, LIST, READ, WRITE, Policy, Rule
 
-#: Any other spelling applies only if there is no other rule, as in Consul.
+#: Other spellings apply only if there is no other rule, as in Consul.
 _RANKS = {READ: 1, LIST: 2, WRITE: 3, DENY: 4}
 
 

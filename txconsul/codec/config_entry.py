@@ -9,7 +9,6 @@ Source: docs/internals/wire/rpc.md, section 3; docs/internals/wire/raft.md, sect
 from __future__ import annotations
 
 from collections.abc import Callable, Generator
-from typing import Any
 
 from txconsul.codec.gomsgpack import BadMessage, Name, from_wire, pack, pack_single, to_wire, unpack, unpack_first
 from txconsul.errors import InvalidRequest, several
@@ -33,7 +32,7 @@ def packing(kind: str) -> Callable[[object], bytes]:
     return pack_single if kind == _SINGLE else pack
 
 
-def write_entry(entry: ConfigEntry) -> Any:
+def write_entry(entry: ConfigEntry) -> object:
     """The plain value of an entry, without its kind."""
     value = to_wire(type(entry))(entry)
     if entry.KIND == _BY_SERVICE and value["Services"]:
@@ -117,7 +116,7 @@ def entry_steps(raw: object) -> Generator[None, None, ConfigEntry]:
     return _reject_unknown(*(yield from mapping_steps(*_kind_and_fields(raw))))
 
 
-def _kind_and_fields(raw: object) -> tuple[type[ConfigEntry], dict[str, Any]]:
+def _kind_and_fields(raw: object) -> tuple[type[ConfigEntry], dict[str, object]]:
     if raw is None:
         raw = {}
     if not isinstance(raw, dict):

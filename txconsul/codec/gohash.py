@@ -70,7 +70,7 @@ class GoStruct:
 
     __slots__ = ("fields", "name")
 
-    def __init__(self, name: str, **fields: Any) -> None:
+    def __init__(self, name: str, **fields: object) -> None:
         self.name = name
         self.fields = fields
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any, Generic, NoReturn, TypeVar
 
 import msgpack
 
@@ -24,6 +24,8 @@ from txconsul.records.base import Record
 from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
 
 R = TypeVar("R", bound=Record)
+T = TypeVar("T")
+U = TypeVar("U")
 
 #: The largest message. Consul's own limit for a Raft entry is far below it. It limits the memory that a wrong length
 #: can request.
@@ -53,10 +55,10 @@ pack: Callable[[object], bytes] = _packer.pack
 pack_single: Callable[[object], bytes] = _packer_single.pack
 
 
-Pairs = list[tuple[Any, Any]]
+Pairs = list[tuple[object, object]]
 
 
-def _dict_by_name(pairs: Pairs) -> dict[Any, Any]:
+def _dict_by_name(pairs: Pairs) -> dict[object, object]:
     """Create a dict; keys that are records are replaced by their names."""
     return {key.get(b"Name", b"") if type(key) is dict else key: value for key, value in pairs}
 
@@ -68,7 +70,7 @@ class Name(dict[str, str]):
         return hash(self["Name"])
 
 
-def unpack(data: bytes | memoryview, make_map: Callable[[Pairs], dict[Any, Any]] | None = None) -> Any:
+def unpack(data: bytes | memoryview, make_map: Callable[[Pairs], dict[object, object]] | None = None) -> Any:
     """
     Decode one complete message; text and bytes are both returned as bytes.
 
@@ -83,7 +85,7 @@ def unpack(data: bytes | memoryview, make_map: Callable[[Pairs], dict[Any, Any]]
         raise BadMessage(f"malformed msgpack: {error or type(error).__name__}") from None
 
 
-def unpack_first(data: bytes, make_map: Callable[[Pairs], dict[Any, Any]] | None = None) -> tuple[Any, bytes]:
+def unpack_first(data: bytes, make_map: Callable[[Pairs], dict[object, object]] | None = None) -> tuple[object, bytes]:
     """
     Decode the first message.
 
@@ -172,9 +174,9 @@ def decode(record: type[R], data: bytes | memoryview) -> R:
 
 
 @cache
-def to_wire(record: type[Record]) -> Callable[[Any], dict[str, Any]]:
+def to_wire(record: type[Record]) -> Callable[[Record], dict[str, Any]]:
     """The function that converts a record of this class to plain values, with sorted keys."""
-    names: dict[str, Any] = {"_any": _any_out}
+    names: dict[str, object] = {"_any": _any_out}
     wire_fields = sorted([f for f in fields_of(record) if not f.hide_wire], key=lambda field: field.wire.encode())
     always = ", ".join(
         f"{f.wire!r}: {_out(f.shape, f'r.{f.attribute}', names)}" for f in wire_fields if not f.omit_wire
@@ -189,20 +191,20 @@ def to_wire(record: type[Record]) -> Callable[[Any], dict[str, Any]]:
     return _compile("\n".join([*lines, "    return dict(sorted(d.items()))"]), names)
 
 
-def compiled_map(parts: Mapping[str, tuple[Shape, str]], arguments: str) -> Callable[..., dict[str, Any]]:
+def compiled_map(parts: Mapping[str, tuple[Shape, str]], arguments: str) -> Callable[..., dict[str, object]]:
     """
     The function that creates a map of plain values, with sorted keys, from several records.
 
     @param parts: for each key the shape of its value and a Python expression for it.
     @param arguments: the variables in those expressions, as in C{"r, o"}.
     """
-    names: dict[str, Any] = {"_any": _any_out}
+    names: dict[str, object] = {"_any": _any_out}
     written = ", ".join(f"{key!r}: {_out(*parts[key], names)}" for key in sorted(parts, key=str.encode))
     return _compile(f"def f({arguments}): return {{{written}}}", names)
 
 
 @cache
-def from_wire(record: type[R]) -> Callable[[Any], R]:
+def from_wire(record: type[R]) -> Callable[[object], R]:
     """
     The function that converts plain values (with keys and strings as bytes) to a record of this class. It raises
     L{BadMessage}.
@@ -219,36 +221,38 @@ def from_wire(record: type[R]) -> Callable[[Any], R]:
 
 
 @cache
-def encoder(shape: Shape) -> Callable[[Any], Any]:
+def encoder(shape: Shape) -> Callable[[object], object]:
     """As L{to_wire}, for a value of any shape."""
-    names: dict[str, Any] = {"_any": _any_out}
+    names: dict[str, object] = {"_any": _any_out}
     return _compile(f"def f(v): return {_out(shape, 'v', names)}", names)
 
 
 @cache
-def decoder(shape: Shape) -> Callable[[Any], Any]:
+def decoder(shape: Shape) -> Callable[[object], Any]:
     """As L{from_wire}, for a value of any shape. Nil becomes None if the shape is optional, else an empty value."""
     names = _names_for_decoding()
     return _compile(f"def f(v): return {_bind(names, _zero(shape))} if v is None else {_in(shape, 'v', names)}", names)
 
 
-def _names_for_decoding() -> dict[str, Any]:
-    names: dict[str, Any] = {"_bad": _bad, "_any": _any_in, "_text": _text, "_bytes": _bytes}
+def _names_for_decoding() -> dict[str, object]:
+    names: dict[str, object] = {"_bad": _bad, "_any": _any_in, "_text": _text, "_bytes": _bytes}
     return names | {"_number": _number, "_list": _list, "_map": _map, "_float": _float, "_flag": _flag}
 
 
-def _compile(source: str, names: dict[str, Any]) -> Callable[..., Any]:
+def _compile(source: str, names: dict[str, object]) -> Callable[..., Any]:
     exec(source, names)  # the source is generated only from declarations
-    return names["f"]  # type: ignore[no-any-return]
+    function = names["f"]
+    assert callable(function)
+    return function
 
 
-def _bind(names: dict[str, Any], value: object) -> str:
+def _bind(names: dict[str, object], value: object) -> str:
     name = f"_v{len(names)}"
     names[name] = value
     return name
 
 
-def _out(shape: Shape, expression: str, names: dict[str, Any]) -> str:
+def _out(shape: Shape, expression: str, names: dict[str, object]) -> str:
     """The expression that encodes the value of C{expression}."""
     if shape.kind is Kind.SCALAR or shape.kind is Kind.BYTES:
         return expression
@@ -266,7 +270,7 @@ def _out(shape: Shape, expression: str, names: dict[str, Any]) -> str:
     return f"(None if {expression} is None else {written})" if shape.optional else written
 
 
-def _field_in(field: Field, names: dict[str, Any]) -> str:
+def _field_in(field: Field, names: dict[str, object]) -> str:
     default = _bind(names, field.default)
     lookup = f"get({field.wire.encode()!r})"
     return f"{field.attribute}=({_in(field.shape, 'v', names)} if (v := {lookup}) is not None else {default})"
@@ -282,7 +286,7 @@ _READ = {
 }
 
 
-def _in(shape: Shape, expression: str, names: dict[str, Any]) -> str:
+def _in(shape: Shape, expression: str, names: dict[str, object]) -> str:
     """The expression that decodes the value of C{expression}, a variable that is not nil."""
     if shape.kind in (Kind.SCALAR, Kind.BYTES):
         # Almost every value has the expected type; a function call for each would take half of the time.
@@ -299,7 +303,7 @@ def _in(shape: Shape, expression: str, names: dict[str, Any]) -> str:
     return f"{{_text(k): {inner} for k, x in _map({expression}).items()}}"
 
 
-def _zero(shape: Shape) -> Any:
+def _zero(shape: Shape) -> object:
     """The value for nil inside a list or map."""
     if shape.optional:
         return None
@@ -307,12 +311,10 @@ def _zero(shape: Shape) -> Any:
         return ()
     if shape.kind is Kind.MAP:
         return {}
-    if shape.kind is Kind.RECORD:
-        return shape.of()
     return shape.of()
 
 
-class Later:
+class Later(Generic[T, U]):
     """
     Compiles the function for a record when it is first used: a nested record may be recursive, and a program does not
     use all records.
@@ -322,26 +324,25 @@ class Later:
 
     __slots__ = ("compile", "function", "record")
 
-    def __init__(self, compile: Callable[[Any], Callable[[Any], Any]], record: object) -> None:
+    def __init__(self, compile: Callable[[type[Record]], Callable[[T], U]], record: type[Record]) -> None:
         self.compile = compile
         self.record = record
-        self.function: Callable[[Any], Any] | None = None
+        self.function: Callable[[T], U] | None = None
 
-    def __call__(self, value: object) -> Any:
+    def __call__(self, value: T) -> U:
         if self.function is None:
             self.function = self.compile(self.record)
         return self.function(value)
 
 
-def _bad(wanted: str, got: object) -> Any:
+def _bad(wanted: str, got: object) -> NoReturn:
     raise BadMessage(f"expected a {wanted}, found {type(got).__name__}")
 
 
-def _text(value: Any) -> str:
+def _text(value: object) -> str:
     if type(value) is not bytes:
         _bad("string", value)
-    text: str = value.decode("utf-8", "surrogateescape")
-    return text
+    return value.decode("utf-8", "surrogateescape")
 
 
 def _bytes(value: object) -> bytes:
@@ -352,23 +353,23 @@ def _number(value: object) -> int:
     return value if type(value) is int else _bad("number", value)
 
 
-def _float(value: Any) -> float:
-    return float(value) if type(value) in (float, int) else _bad("float", value)
+def _float(value: object) -> float:
+    return float(value) if type(value) is float or type(value) is int else _bad("float", value)
 
 
 def _flag(value: object) -> bool:
     return value if type(value) is bool else _bad("boolean", value)
 
 
-def _list(value: object) -> list[Any]:
+def _list(value: object) -> list[object]:
     return value if type(value) is list else _bad("list", value)
 
 
-def _map(value: object) -> dict[Any, Any]:
+def _map(value: object) -> dict[object, object]:
     return value if type(value) is dict else _bad("map", value)
 
 
-def _any_in(value: object, room: int = DEPTH_MAX) -> Any:
+def _any_in(value: object, room: int = DEPTH_MAX) -> object:
     """
     A value without a declared type. Bytes become text if they are valid UTF-8, because the wire does not distinguish
     the two.
@@ -389,7 +390,7 @@ def _any_in(value: object, room: int = DEPTH_MAX) -> Any:
     return value
 
 
-def _any_out(value: object) -> Any:
+def _any_out(value: object) -> object:
     if isinstance(value, Record):
         return to_wire(type(value))(value)
     if isinstance(value, list | tuple):

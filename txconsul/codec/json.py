@@ -47,7 +47,7 @@ class BadJSON(BadRequest):
 
 
 def encode(value: object) -> bytes:
-    """Encode a record, lists and maps of records, or plain values. Any other iterable is a list."""
+    """Encode a record, lists and maps of records, or plain values. Other iterables are lists."""
     plain = _any_out(value)
     try:
         return _encoder.encode(plain)
@@ -61,7 +61,7 @@ def indent(data: bytes) -> bytes:
 
 
 @cache
-def to_json(record: type[Record]) -> Callable[[Any], dict[str, Any]]:
+def to_json(record: type[Record]) -> Callable[[Record], dict[str, Any]]:
     """
     The function that converts a record of this class to plain values for the encoder. Nested maps of its result may be
     shared: do not change them.
@@ -70,13 +70,13 @@ def to_json(record: type[Record]) -> Callable[[Any], dict[str, Any]]:
 
 
 @cache
-def to_fields(record: type[Record]) -> Callable[[Any], dict[str, Any]]:
+def to_fields(record: type[Record]) -> Callable[[Record], dict[str, object]]:
     """Like L{to_json}, but nested records, lists and maps are not converted."""
     return _compile(record, lambda value: value)
 
 
-def _compile(record: type[Record], nested: Callable[[Any], Any]) -> Callable[[Any], dict[str, Any]]:
-    names: dict[str, Any] = {
+def _compile(record: type[Record], nested: Callable[[object], object]) -> Callable[[Record], dict[str, object]]:
+    names: dict[str, object] = {
         "_any": nested,
         "_text": _show_text,
         "_time": lambda value: None if value is None else format_time(value),
@@ -98,11 +98,12 @@ def _compile(record: type[Record], nested: Callable[[Any], Any]) -> Callable[[An
                 empty += " is not None"  # Go omits a nil pointer, not a pointer to a zero value
             lines.append(f"    if {empty}: d[{f.json!r}] = {_out(f, names)}")
     exec("\n".join([*lines, "    return d"]), names)  # the source is generated only from declarations
-    compiled: Callable[[Any], dict[str, Any]] = names["f"]
+    compiled = names["f"]
+    assert callable(compiled)
     return compiled
 
 
-def _out(field: Field, names: dict[str, Any]) -> str:
+def _out(field: Field, names: dict[str, object]) -> str:
     expression = f"r.{field.attribute}"
     if field.text:
         return f"_text({expression})" if field.shape.optional else f"{expression}.decode('utf-8', 'replace')"
@@ -125,11 +126,15 @@ def _expression(shape: Shape, expression: str) -> str:
     return f"_any({expression})"
 
 
-class _Writers(dict[type, Callable[[Any], Any]]):
+#: Converts the values of one type.
+_Writer = Callable[[Any], object]
+
+
+class _Writers(dict[type, _Writer]):
     """By the type of a value, the function that converts it for the encoder. New types are added when they occur."""
 
-    def __missing__(self, kind: type) -> Callable[[Any], Any]:
-        write: Callable[[Any], Any]
+    def __missing__(self, kind: type) -> _Writer:
+        write: _Writer
         if issubclass(kind, Record):
             write = to_json(kind)
         elif issubclass(kind, dict):
@@ -144,15 +149,15 @@ class _Writers(dict[type, Callable[[Any], Any]]):
         return write
 
 
-def _as_it_is(value: object) -> Any:
+def _as_it_is(value: object) -> object:
     return value
 
 
-def _show_list(values: Iterable[Any]) -> list[Any]:
+def _show_list(values: Iterable[object]) -> list[object]:
     return [value if type(value) is str else _writers[type(value)](value) for value in values]
 
 
-def _show_map(values: dict[Any, Any]) -> dict[Any, Any]:
+def _show_map(values: dict[object, object]) -> dict[object, object]:
     return {
         _show_text(key) if type(key) is bytes else key: value if type(value) is str else _writers[type(value)](value)
         for key, value in values.items()
@@ -162,7 +167,7 @@ def _show_map(values: dict[Any, Any]) -> dict[Any, Any]:
 _writers = _Writers()
 
 
-def _any_out(value: object) -> Any:
+def _any_out(value: object) -> object:
     return _writers[type(value)](value)
 
 
@@ -173,7 +178,7 @@ _WHOLE_END = 2.0**53
 _POINT_MIN, _POINT_END = 1e-6, 1e21
 
 
-def _show_float(value: float | None) -> Any:
+def _show_float(value: float | None) -> object:
     """Format a float like Go: C{1} for 1.0, C{0.00001} for 1e-05. The shortest digits are the same in Python and Go."""
     if value is None or not isfinite(value):
         return None
@@ -192,7 +197,7 @@ def _show_text(value: bytes | None) -> str | None:
     return None if value is None else value.decode("utf-8", "replace")
 
 
-def _clean(value: object) -> Any:
+def _clean(value: object) -> object:
     if isinstance(value, str):
         return value.encode("utf-8", "surrogateescape").decode("utf-8", "replace")
     if isinstance(value, list | tuple):
@@ -242,7 +247,7 @@ def parse(data: bytes) -> Any:
 _MARKS = (b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff")
 
 
-def _parse(data: bytes) -> Any:
+def _parse(data: bytes) -> object:
     try:
         return _decoder.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -279,7 +284,7 @@ def _repair_unicode(data: bytes) -> bytes:
 _NO_UTF8 = re.compile("[\udc80-\udcff]")
 
 
-def _first_value(data: bytes) -> tuple[Any] | None:
+def _first_value(data: bytes) -> tuple[object] | None:
     """The first value of a text with data after it, in a tuple; None if there is none."""
     import json  # rarely needed: msgspec only parses complete strings
 
@@ -340,7 +345,7 @@ def _record(record: type[R], value: object, where: str, how: _Reading) -> R:
     if not isinstance(value, dict):
         raise _mismatch(value, where or record.__name__, record.__name__)
     table = _readers(record)
-    values: dict[str, Any] = {}
+    values: dict[str, object] = {}
     for name, item in value.items():
         known = table.get(name) or table.get(name.lower())
         if known is None:
@@ -373,7 +378,7 @@ def _readers(record: type[Record]) -> dict[str, tuple[Field, type | None]]:
 _ANY, _SCALAR, _BYTES, _RECORD, _LIST = Kind.ANY, Kind.SCALAR, Kind.BYTES, Kind.RECORD, Kind.LIST
 
 
-def _in(field: Field, shape: Shape, value: object, where: str, how: _Reading) -> Any:
+def _in(field: Field, shape: Shape, value: object, where: str, how: _Reading) -> object:
     kind = shape.kind
     if kind is _ANY:
         return _any_in(value, where)
@@ -394,7 +399,7 @@ def _in(field: Field, shape: Shape, value: object, where: str, how: _Reading) ->
     return {name: _in(field, shape.of, item, f"{where}.{name}", how) for name, item in value.items()}
 
 
-def _any_in(value: object, where: str) -> Any:
+def _any_in(value: object, where: str) -> object:
     """
     A value without a declared type. Numbers that do not fit into an integer on the wire become floats, like all numbers
     in Go.
@@ -415,8 +420,8 @@ def _float(value: float, where: str) -> float:
         raise BadJSON(f"json: cannot unmarshal number into field {where} of type float64") from None
 
 
-def _scalar(field: Field, wanted: type, value: Any, where: str, how: _Reading) -> Any:
-    if wanted is float and type(value) in (int, float):
+def _scalar(field: Field, wanted: type, value: object, where: str, how: _Reading) -> object:
+    if wanted is float and (type(value) is int or type(value) is float):
         return _float(value, where)
     if field.duration_input:
         try:

@@ -8,15 +8,18 @@ kilobytes for any value. The pieces together equal the result of L{json.encode<t
 from __future__ import annotations
 
 from base64 import b64encode
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 
 from txconsul.codec.json import encode, indent, to_fields
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Field, Kind, fields_of
+
+T = TypeVar("T")
+U = TypeVar("U")
 
 #: The approximate size of a piece: half a millisecond of work. It is divisible by three because of base64.
 PIECE_BYTES = 48 * 1024
@@ -36,10 +39,10 @@ _ITEM_BYTES = 40
 _INDENT = b"    "
 
 
-def each(make: Callable[[Any], Any], rows: Any) -> Iterable[Any]:
+def each(make: Callable[[T], U], rows: Iterable[T]) -> Iterable[U]:
     """Convert each row: a few rows to a list, many lazily."""
     try:
-        if len(rows) <= _FEW_ROWS:
+        if len(rows) <= _FEW_ROWS:  # type: ignore[arg-type]
             return [*map(make, rows)]
     except TypeError:  # the rows are generated themselves
         pass
@@ -53,10 +56,10 @@ class Members:
     @param items: names and values.
     """
 
-    def __init__(self, items: Iterable[tuple[str, Any]]) -> None:
+    def __init__(self, items: Iterable[tuple[str, object]]) -> None:
         self._items = items
 
-    def __iter__(self) -> Iterator[tuple[str, Any]]:
+    def __iter__(self) -> Iterator[tuple[str, object]]:
         return iter(self._items)
 
 
@@ -123,8 +126,8 @@ def groups(value: Any) -> Iterator[tuple[Any, bool]]:
 
     @return: each with a flag whether it is one longer item.
     """
-    whole: Callable[[list[Any]], Any] = dict if isinstance(value, Members) else list
-    group: list[Any] = []
+    whole: Callable[..., object] = dict if isinstance(value, Members) else list
+    group: list[object] = []
     size = 0
     for item in value:
         weight = _ITEM_BYTES + (len(item[0]) + weigh(item[1]) if whole is dict else weigh(item))
@@ -145,10 +148,14 @@ def weigh(value: object) -> int:
     return _weighers[type(value)](value)
 
 
-class _Weighers(dict[type, Callable[[Any], int]]):
+#: Estimates the values of one type.
+_Weigher = Callable[[Any], int]
+
+
+class _Weighers(dict[type, _Weigher]):
     """By the type of a value, the function that estimates it. New types are added when they occur."""
 
-    def __missing__(self, kind: type) -> Callable[[Any], int]:
+    def __missing__(self, kind: type) -> _Weigher:
         weigher = (
             _compile_estimator(kind)
             if issubclass(kind, Record)
@@ -168,13 +175,13 @@ def _weigh_rows(value: object) -> int:
     return PIECE_BYTES + 1
 
 
-def _weigh_map(value: dict[Any, Any]) -> int:
+def _weigh_map(value: dict[object, object]) -> int:
     if len(value) > _LIST_MAX:
         return PIECE_BYTES + 1
     return _FIELD_BYTES * len(value) + sum([_weighers[type(item)](item) for item in value.values()])
 
 
-def _weigh_all(values: Any) -> int:
+def _weigh_all(values: Collection[object]) -> int:
     if len(values) > _LIST_MAX:
         return PIECE_BYTES + 1
     kinds = {*map(type, values)}
@@ -201,13 +208,14 @@ _weighers = _Weighers(
 )
 
 
-def _compile_estimator(record: type[Record]) -> Callable[[Any], int]:
+def _compile_estimator(record: type[Record]) -> _Weigher:
     """The function that estimates records of this class, compiled from its declaration."""
     fields = [field for field in fields_of(record) if not field.hide_json]
-    names: dict[str, Any] = {"_weigh": weigh} | {f"_{field.attribute}": field.default for field in fields}
+    names: dict[str, object] = {"_weigh": weigh} | {f"_{field.attribute}": field.default for field in fields}
     parts = [str(_FIELD_BYTES * len(fields)), *filter(None, map(_weight, fields))]
     exec(f"def f(r): return {' + '.join(parts)}", names)  # the source is generated only from declarations
-    compiled: Callable[[Any], int] = names["f"]
+    compiled = names["f"]
+    assert callable(compiled)
     return compiled
 
 

@@ -31,7 +31,7 @@ list_header: Callable[[int], bytes] = _packer.pack_array_header
 map_header: Callable[[int], bytes] = _packer.pack_map_header
 
 #: Converts some items of a list to a list, or some of a map to a map.
-Convert = Callable[[Any], Any]
+Convert = Callable[[Any], object]
 Steps = Generator[None, None, Any]
 
 
@@ -168,8 +168,8 @@ class StepReader:
         @param readers: decode the values of these fields, unless they are nil.
         @return: two maps: the plain values, and those of C{readers}.
         """
-        plain: dict[bytes, Any] = {}
-        decoded: dict[bytes, Any] = {}
+        plain: dict[bytes, object] = {}
+        decoded: dict[bytes, object] = {}
         for _ in range(self.length(Kind.MAP)):
             name = self.plain()
             if type(name) is not bytes:

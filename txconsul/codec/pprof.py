@@ -82,7 +82,7 @@ def encode_profile(
     def kind(measure: Measure) -> dict[str, int]:
         return {"type": texts[measure.type], "unit": texts[measure.unit]}
 
-    fields: dict[str, Any] = {
+    fields: dict[str, object] = {
         "sample_type": [kind(measure) for measure in measures],
         "sample": [
             {"location_id": [locations[frame] for frame in stack], "value": values} for stack, values in samples.items()

@@ -14,10 +14,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from functools import cache, partial
-from typing import Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from google.protobuf import any_pb2, duration_pb2, struct_pb2, timestamp_pb2
-from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto, FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.json_format import MessageToDict
@@ -28,7 +27,15 @@ from txconsul.codec.gomsgpack import BadMessage
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.base import Record
-from txconsul.records.field_declarations import Field, Kind, fields_of
+from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
+
+if TYPE_CHECKING:
+    from google._upb import _message
+    from google.protobuf.descriptor import Descriptor, FieldDescriptor
+
+    #: The classes depend on the implementation of protobuf.
+    _Descriptor = Descriptor | _message.Descriptor
+    _FieldDescriptor = FieldDescriptor | _message.FieldDescriptor
 
 _SCALARS = {
     "": FieldDescriptorProto.TYPE_STRING,
@@ -74,6 +81,10 @@ def declare_messages(package: str, table: str) -> dict[str, type[Message]]:
 # ---- from plain values ----
 
 
+#: Converts a value whose type is only known from a descriptor.
+Conversion = Callable[[Any], object]
+
+
 def _takes_dicts() -> bool:
     """Whether protobuf accepts dicts for messages in maps and for C{Struct}."""
     try:
@@ -87,7 +98,7 @@ def _takes_dicts() -> bool:
 _TAKES_DICTS = _takes_dicts()
 
 
-def build_message(message: type[Message], **fields: Any) -> Message:
+def build_message(message: type[Message], **fields: object) -> Message:
     """
     Create a message from plain values: dicts represent messages, including C{Struct}.
 
@@ -95,8 +106,7 @@ def build_message(message: type[Message], **fields: Any) -> Message:
 
     @raise TypeError: a value has the wrong type; C{ValueError} likewise, or for an unknown field.
     """
-    kind: Any = message
-    convert = {} if _TAKES_DICTS else _converters(kind)
+    convert = {} if _TAKES_DICTS else _converters(message.DESCRIPTOR)
     if convert:
         fields = {
             name: convert[name](value) if value is not None and name in convert else value
@@ -106,16 +116,16 @@ def build_message(message: type[Message], **fields: Any) -> Message:
 
 
 @cache
-def _converters(message: Any) -> dict[str, Callable[[Any], Any]]:
+def _converters(message: _Descriptor) -> dict[str, Conversion]:
     """The conversions for fields whose values, or nested values, protobuf 5 does not accept."""
     return {
         field.name: _converter(field)
-        for field in message.DESCRIPTOR.fields
+        for field in message.fields
         if field.message_type is not None and _has_maps(field.message_type, set())
     }
 
 
-def _has_maps(described: Any, seen: set[str]) -> bool:
+def _has_maps(described: _Descriptor, seen: set[str]) -> bool:
     """Whether a message type contains, at any level, a map of messages or a C{Struct}."""
     if described.full_name in seen:
         return False
@@ -126,7 +136,7 @@ def _has_maps(described: Any, seen: set[str]) -> bool:
     return bool(inside and described.GetOptions().map_entry) or any(_has_maps(message, seen) for message in inside)
 
 
-def _converter(field: Any) -> Callable[[Any], Any]:
+def _converter(field: Any) -> Conversion:
     described = field.message_type
     if described.GetOptions().map_entry:
         value = GetMessageClass(described.fields_by_name["value"].message_type)
@@ -139,7 +149,7 @@ def _converter(field: Any) -> Callable[[Any], Any]:
     )
 
 
-def _one(message: type[Message], given: Any) -> Any:
+def _one(message: type[Message], given: Message | dict[str, object]) -> object:
     """Convert a dict to a message; a message is returned unchanged."""
     if isinstance(given, Message):
         return given
@@ -197,7 +207,7 @@ def _declare(message: DescriptorProto, package: str, parts: Iterable[str], enums
 # ---- from records ----
 
 R = TypeVar("R", bound=Record)
-Writer = Callable[[Any], Any]
+Writer = Callable[[Record], dict[str, object]]
 
 
 def writer(message: type[Message], record: type[Record]) -> Writer:
@@ -212,10 +222,10 @@ def writer(message: type[Message], record: type[Record]) -> Writer:
     return _writer(message.DESCRIPTOR, record)
 
 
-def _writer(message: Any, record: type[Record]) -> Writer:
+def _writer(message: _Descriptor, record: type[Record]) -> Writer:
     record_fields = {field.wire: field for field in fields_of(record)}
-    own: list[tuple[str, str, Writer | None]] = []
-    added: list[tuple[str, Writer]] = []
+    own: list[tuple[str, str, Conversion | None]] = []
+    added: list[tuple[str, Conversion]] = []
     for field in message.fields:
         if field.name in record_fields:
             own.append((field.name, record_fields[field.name].attribute, _value(field, record_fields[field.name])))
@@ -229,8 +239,8 @@ def _writer(message: Any, record: type[Record]) -> Writer:
 
 
 def _write_fields(
-    own: list[tuple[str, str, Writer | None]], added: list[tuple[str, Writer]], record: object
-) -> dict[str, Any]:
+    own: list[tuple[str, str, Conversion | None]], added: list[tuple[str, Conversion]], record: object
+) -> dict[str, object]:
     fields = {name: make(record) for name, make in added}
     for name, attribute, make in own:
         value = getattr(record, attribute)
@@ -243,7 +253,7 @@ def _raft_index(record: Any) -> dict[str, int]:
     return {"CreateIndex": record.create_index, "ModifyIndex": record.modify_index}
 
 
-def _value(theirs: FieldDescriptor, record_fields: Field) -> Writer | None:
+def _value(theirs: _FieldDescriptor, record_fields: Field) -> Conversion | None:
     """The conversion of a field's value; None if it is not changed."""
     shape, message = record_fields.shape, theirs.message_type
     if message is None or message.name == "Struct":
@@ -281,7 +291,7 @@ def _timestamp(time: bytes) -> dict[str, int]:
 # ---- to records ----
 
 
-def _reader(message: Any, record: type[Record]) -> Callable[[Any], Record]:
+def _reader(message: _Descriptor, record: type[R]) -> Callable[[Message], R]:
     """The function that converts a message to a record. Fields that the record does not have are ignored."""
     record_fields = {field.wire: field for field in fields_of(record)}
     known = [
@@ -290,7 +300,7 @@ def _reader(message: Any, record: type[Record]) -> Callable[[Any], Record]:
         if field.name in record_fields
     ]
 
-    def read(value: object) -> Record:
+    def read(value: Message) -> R:
         fields = {}
         for name, attribute, make in known:
             converted = make(value, name)
@@ -301,7 +311,7 @@ def _reader(message: Any, record: type[Record]) -> Callable[[Any], Record]:
     return read
 
 
-def _field_reader(theirs: FieldDescriptor, record_fields: Field) -> Callable[[Any, str], Any]:
+def _field_reader(theirs: _FieldDescriptor, record_fields: Field) -> Callable[[Message, str], object]:
     """The function that reads a field's value from a message; it returns None for the default."""
     shape, message = record_fields.shape, theirs.message_type
     if shape.kind is Kind.LIST:
@@ -317,14 +327,14 @@ def _field_reader(theirs: FieldDescriptor, record_fields: Field) -> Callable[[An
 
 
 #: The conversions from Google's messages.
-_GOOGLE_READERS: dict[str, Callable[[Any], Any]] = {
+_GOOGLE_READERS: dict[str, Conversion] = {
     "Duration": lambda time: time.seconds * SECOND + time.nanos,
     "Struct": MessageToDict,
     "Timestamp": lambda time: pack_time(time.seconds * SECOND + time.nanos),
 }
 
 
-def _map_item(message: Any, record_fields: Any) -> Callable[[Any], Any]:
+def _map_item(message: _Descriptor | None, record_fields: Shape) -> Conversion:
     """The conversion of a map's value."""
     if message is None:
         return lambda value: value
@@ -339,9 +349,9 @@ class Coder(Generic[R]):
 
     def __init__(self, message: type[Message], record: type[R]) -> None:
         """@raise TypeError: the message has a field that the record does not have."""
-        self._message: Any = message
+        self._message = message
         self._write = writer(message, record)
-        self._read: Any = _reader(message.DESCRIPTOR, record)
+        self._read = _reader(message.DESCRIPTOR, record)
 
     def encode(self, record: R) -> bytes:
         """Encode a record."""

@@ -56,7 +56,7 @@ def binding_changes(entries: Entries, protocol: Callable[[str], str], now: bytes
     gateways = {entry.name: _Gateway(entry, entries) for entry in entries.list("api-gateway")}
     routes: list[Route] = [*entries.list("http-route"), *entries.list("tcp-route")]
     followed = [(route, _bind_route(route, gateways, protocol)) for route in routes]
-    results: list[tuple[Any, Conditions]] = [
+    results: list[tuple[APIGatewayConfigEntry | Route, Conditions]] = [
         *[(gateway.entry, gateway.conditions()) for gateway in gateways.values()],
         *followed,
     ]

@@ -158,12 +158,13 @@ def _whole(value: object) -> int:
     return int(_number(value))
 
 
-def _number(value: Any) -> float:
+def _number(value: object) -> float:
     if isinstance(value, str):
+        string = value
         try:
-            value = float(value or 0)
+            value = float(string or 0)
         except ValueError:
-            raise ValueError(f"cannot parse {quote(value)} as a number") from None
+            raise ValueError(f"cannot parse {quote(string)} as a number") from None
     if isinstance(value, float) and not isfinite(value):
         raise ValueError(f"{value} is not a finite number")
     if isinstance(value, int | float):
@@ -178,7 +179,7 @@ def _text(value: object) -> str:
 
 
 #: By name in lower case: the field, the name for errors, and the function that reads it.
-_FIELDS: dict[str, tuple[str, str, Callable[[Any], Any]]] = {
+_FIELDS: dict[str, tuple[str, str, Callable[[object], object]]] = {
     shown.lower(): (field, shown, read)
     for field, shown, read in (
         ("leaf_cert_ttl", "LeafCertTTL", _duration),

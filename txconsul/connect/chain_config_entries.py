@@ -7,7 +7,6 @@ Source: Consul's documentation of the discovery chain.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any
 
 from txconsul.records.config_entry.base import ConfigEntry
 
@@ -24,7 +23,7 @@ PROXY_DEFAULTS = ("proxy-defaults", "global")
 
 def entries_of_chain(service: str, read: Read) -> Entries:
     """All entries that may affect requests to a service. Routers only count at the start."""
-    entries: dict[tuple[str, str], Any] = {}
+    entries: dict[tuple[str, str], ConfigEntry | None] = {}
 
     def look(kind: str, name: str) -> tuple[str, ...]:
         """

@@ -6,15 +6,16 @@ Source: Consul's documentation of service resolvers. The error messages are Cons
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from txconsul.connect.chain_config_entries import DEFAULTS, PROXY_DEFAULTS, RESOLVER, Entries
+from txconsul.connect.chain_config_entries import PROXY_DEFAULTS, Entries
 from txconsul.errors import InvalidRequest
 from txconsul.language.duration import SECOND
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.services import MeshGatewayConfig, TransparentProxyConfig
+from txconsul.records.config_entry.base import E, as_kind
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry, ServiceResolverSubset
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
@@ -24,6 +25,8 @@ from txconsul.records.mesh.discovery_chain import (
     DiscoveryResolver,
     DiscoveryTarget,
 )
+
+T = TypeVar("T")
 
 _CONNECT_TIMEOUT = 5 * SECOND
 
@@ -93,10 +96,10 @@ class ChainTargets:
         self._chain = chain
         self._entries = entries
         self._setting = setting
-        self._defaults: ProxyConfigEntry = self._entry(*PROXY_DEFAULTS) or ProxyConfigEntry()
+        self._defaults = as_kind(entries.get(PROXY_DEFAULTS), ProxyConfigEntry) or ProxyConfigEntry()
 
-    def _entry(self, kind: str, name: str) -> Any:
-        return self._entries.get((kind, name))
+    def _entry(self, kind: type[E], name: str) -> E | None:
+        return as_kind(self._entries.get((kind.KIND, name)), kind)
 
     def speaks(self, service: str) -> None:
         """
@@ -104,7 +107,7 @@ class ChainTargets:
 
         @raise InvalidRequest: it differs from the others.
         """
-        defaults = self._entry(DEFAULTS, service) or self._defaults
+        defaults = self._entry(ServiceConfigEntry, service) or self._defaults
         self.protocol_sources.add(defaults.KIND)
         protocol = defaults.protocol.lower() or "tcp"
         if self.protocol and protocol != self.protocol:
@@ -143,7 +146,7 @@ class ChainTargets:
         while f"resolver:{place.id}" not in self.nodes:
             if not place.peer:
                 self.speaks(place.service)
-            resolver: ServiceResolverConfigEntry | None = self._entry(RESOLVER, place.service)
+            resolver = self._entry(ServiceResolverConfigEntry, place.service)
             if resolver is None:
                 return place, ServiceResolverConfigEntry(name=place.service)
             order.append(place.id)
@@ -215,7 +218,7 @@ class ChainTargets:
             subset = (resolver.subsets or {})[place.subset]
         timeout = self._choose("connect_timeout", max(resolver.connect_timeout, 0) or _CONNECT_TIMEOUT)
         name = "" if place.peer else f"{place.sni}.internal.{self._setting.trust_domain}"
-        defaults: ServiceConfigEntry = self._entry(DEFAULTS, place.service) or ServiceConfigEntry()
+        defaults = self._entry(ServiceConfigEntry, place.service) or ServiceConfigEntry()
         sni, mode, directly = defaults.external_sni, "", False
         if sni:
             _check_external(place.service, resolver)
@@ -247,9 +250,9 @@ class ChainTargets:
             request_timeout=resolver.request_timeout,
         )
 
-    def _choose(self, what: str, configured: object) -> Any:
+    def _choose(self, what: str, configured: T) -> T:
         """The value from the config entries, unless the setting overrides it."""
-        other = getattr(self._setting, what)
+        other: T = getattr(self._setting, what)
         if not other or other == configured:
             return configured
         self.customized.add(what)

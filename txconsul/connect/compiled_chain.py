@@ -7,14 +7,16 @@ Source: Consul's documentation of the discovery chain.
 from __future__ import annotations
 
 import struct
-from typing import Any
 
 from msgspec.structs import replace
 
 from txconsul.connect.chain_config_entries import DEFAULTS, PROXY_DEFAULTS, Read
 from txconsul.connect.chain_targets import Setting
 from txconsul.connect.discovery_chain import Chain
+from txconsul.records.config_entry.base import as_kind
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
+from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.config_entry.splitter import ServiceSplit, share
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryGraphNode, DiscoverySplit
 
@@ -30,8 +32,8 @@ def compile_chain(service: str, read: Read, setting: Setting) -> CompiledDiscove
     customized = {*chain.customized}
     if setting.protocol and setting.protocol != chain.protocol:
         customized.add("protocol")
-    defaults: Any = chain.entries.get((DEFAULTS, service))
-    everywhere: Any = chain.entries.get(PROXY_DEFAULTS)
+    defaults = as_kind(chain.entries.get((DEFAULTS, service)), ServiceConfigEntry)
+    everywhere = as_kind(chain.entries.get(PROXY_DEFAULTS), ProxyConfigEntry)
     extensions = [
         extension for entry in (everywhere, defaults) if entry is not None for extension in entry.envoy_extensions or ()
     ]

@@ -9,12 +9,11 @@ Source: Consul's documentation of the discovery chain. The error messages are Co
 
 from __future__ import annotations
 
-from typing import Any
-
-from txconsul.connect.chain_config_entries import ROUTER, SPLITTER, Read, entries_of_chain
+from txconsul.connect.chain_config_entries import Read, entries_of_chain
 from txconsul.connect.chain_targets import ANYWHERE, ChainTargets, Setting
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
+from txconsul.records.config_entry.base import E, as_kind
 from txconsul.records.config_entry.router import (
     ServiceRoute,
     ServiceRouteDestination,
@@ -73,16 +72,16 @@ class Chain:
                 " that does not permit advanced routing or splitting behavior"
             )
 
-    def _dividing(self, kind: str, name: str) -> Any:
+    def _dividing(self, kind: type[E], name: str) -> E | None:
         """A router or splitter, unless the protocol makes it ineffective."""
-        entry = self.entries.get((kind, name))
+        entry = as_kind(self.entries.get((kind.KIND, name)), kind)
         if entry is not None and not self._divides:
             self.customized.add("protocol")
             return None
         return entry
 
     def _start_node(self) -> str:
-        router: ServiceRouterConfigEntry | None = self._dividing(ROUTER, self.service)
+        router = self._dividing(ServiceRouterConfigEntry, self.service)
         if router is None:
             return self._splitter_or_resolver(self.service)
         self._ends.speaks(self.service)
@@ -113,7 +112,7 @@ class Chain:
         key = f"splitter:{name}"
         if key in self.nodes:
             return key
-        splitter: ServiceSplitterConfigEntry | None = self._dividing(SPLITTER, service)
+        splitter = self._dividing(ServiceSplitterConfigEntry, service)
         if splitter is None:
             return ""
         if depth > SPLITTERS_MAX:

@@ -22,13 +22,25 @@ from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntr
 from txconsul.records.config_entry.balancing import HashPolicy
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
-from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
-from txconsul.records.config_entry.intentions import IntentionPermission, ServiceIntentionsConfigEntry
+from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry, IngressService
+from txconsul.records.config_entry.intentions import (
+    IntentionHTTPHeaderPermission,
+    IntentionHTTPPermission,
+    IntentionPermission,
+    ServiceIntentionsConfigEntry,
+)
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
-from txconsul.records.config_entry.router import ServiceRoute, ServiceRouterConfigEntry
+from txconsul.records.config_entry.router import (
+    ServiceRoute,
+    ServiceRouteDestination,
+    ServiceRouteHTTPMatch,
+    ServiceRouteHTTPMatchHeader,
+    ServiceRouteHTTPMatchQueryParam,
+    ServiceRouterConfigEntry,
+)
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
-from txconsul.records.config_entry.splitter import ServiceSplitterConfigEntry
+from txconsul.records.config_entry.splitter import ServiceSplit, ServiceSplitterConfigEntry
 from txconsul.records.config_entry.terminating_gateway import TerminatingGatewayConfigEntry
 
 UINT32_MAX = 2**32 - 1
@@ -166,19 +178,22 @@ def _route_problems(route: ServiceRoute) -> Iterator[str]:
             yield "RetryOnStatusCodes has a number that is out of range"
 
 
-def _match_problems(http: Any) -> Iterator[str]:
+def _match_problems(http: IntentionHTTPPermission | ServiceRouteHTTPMatch) -> Iterator[str]:
     """The conditions that intentions and routers have in common."""
     yield _within("PathExact ", _text_problem(http.path_exact))
     yield _within("PathPrefix ", _text_problem(http.path_prefix))
     yield _within("PathRegex ", regex_problem(http.path_regex))
-    for at, header in enumerate(http.header or ()):
+    headers: Iterable[IntentionHTTPHeaderPermission | ServiceRouteHTTPMatchHeader | None] = http.header or ()
+    for at, header in enumerate(headers):
         if header is not None:
             yield _within(f"Header[{at}].Name ", _name_problem(header.name, _HEADER_BYTES_MAX))
             yield _within(f"Header[{at}].", _condition_problem(header))
     yield _within("Methods ", regex_problem("|".join(http.methods or ())))
 
 
-def _condition_problem(condition: Any) -> str:
+def _condition_problem(
+    condition: IntentionHTTPHeaderPermission | ServiceRouteHTTPMatchHeader | ServiceRouteHTTPMatchQueryParam,
+) -> str:
     texts = "".join([getattr(condition, name, "") for name in ("exact", "prefix", "suffix", "contains")])
     return _within("Regex ", regex_problem(condition.regex)) or _within("Value ", _text_problem(texts))
 
@@ -191,7 +206,7 @@ def hash_policy_problem(policy: HashPolicy) -> str:
 # ---- changing headers ----
 
 
-def modifiers_problem(owner: Any) -> str:
+def modifiers_problem(owner: IngressService | ServiceRouteDestination | ServiceSplit | None) -> str:
     """The problem with the C{RequestHeaders} and C{ResponseHeaders} of a record, which may be None."""
     if owner is None:
         return ""

@@ -7,7 +7,6 @@ Source: Consul's documentation of proxy defaults and service defaults.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -15,6 +14,7 @@ from txconsul.codec.json import to_json
 from txconsul.connect.chain_config_entries import DEFAULTS, PROXY_DEFAULTS, Read
 from txconsul.records.base import Record
 from txconsul.records.catalog.services import MeshGatewayConfig
+from txconsul.records.config_entry.base import as_kind
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry, UpstreamConfig, UpstreamConfiguration
 from txconsul.records.mesh.service_config import OpaqueUpstreamConfig, ServiceConfigRequest, ServiceConfigResponse
@@ -51,8 +51,8 @@ def resolve(request: ServiceConfigRequest, read: Read) -> ServiceConfigResponse:
 
     @param read: C{(kind, name) -> entry}; it is called for every entry that affects the result.
     """
-    everywhere: Any = read(*PROXY_DEFAULTS)
-    own: Any = read(DEFAULTS, request.name)
+    everywhere = as_kind(read(*PROXY_DEFAULTS), ProxyConfigEntry)
+    own = as_kind(read(DEFAULTS, request.name), ServiceConfigEntry)
     common = ServiceConfigResponse() if everywhere is None else _for_all(everywhere)
     resolved = common if own is None else _for_service(common, own)
     if not request.upstream_service_names and "transparent" not in (request.mode, resolved.mode):
@@ -125,7 +125,7 @@ def _upstreams(
     here = {request.name, *(upstream.service_name.name for upstream in named if not upstream.peer)}
     for upstream in named:
         name = upstream.service_name.name
-        service_defaults: Any = read(DEFAULTS, name) if name in here else None
+        service_defaults = as_kind(read(DEFAULTS, name), ServiceConfigEntry) if name in here else None
         override = overrides.get(upstream)
         config = {
             **_protocol(everywhere.protocol.lower()),
@@ -148,7 +148,7 @@ def _peered_name(peer: str, name: str) -> PeeredServiceName:
     return PeeredServiceName(peer=peer, service_name=ServiceName(name=name))
 
 
-def _reached_by(upstream: UpstreamConfig, gateway: MeshGatewayConfig) -> dict[str, Any]:
+def _reached_by(upstream: UpstreamConfig, gateway: MeshGatewayConfig) -> dict[str, object]:
     """
     The fields that are set.
 
@@ -160,6 +160,6 @@ def _reached_by(upstream: UpstreamConfig, gateway: MeshGatewayConfig) -> dict[st
     return {name: _to_config_map(value) for name, value in values.items() if value and value != _NO_GATEWAY}
 
 
-def _to_config_map(value: object) -> Any:
+def _to_config_map(value: object) -> object:
     """Convert a record to the form of the proxy's configuration map."""
     return to_json(type(value))(value) if isinstance(value, Record) else value

@@ -84,7 +84,7 @@ def fields_of(record: type[Record]) -> tuple[Field, ...]:
     hints = typing.get_type_hints(record, include_extras=True)
     fields = []
     for info in msgspec.structs.fields(record):
-        remarks: tuple[Any, ...] = ()
+        remarks: tuple[object, ...] = ()
         hint = hints[info.name]
         if typing.get_origin(hint) is typing.Annotated:
             hint, *extra = typing.get_args(hint)

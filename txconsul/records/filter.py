@@ -43,6 +43,7 @@ FILTERS_KEPT = 128
 _STEPS_KEPT = 4_000
 
 R = TypeVar("R", bound=Record)
+T = TypeVar("T")
 Test = Callable[[Any], bool]
 
 #: The result of each operator for a key that a map does not have.
@@ -86,7 +87,7 @@ class Filter:
         with self._patterns:
             return {name: record for name, record in records.items() if matches(record)}
 
-    def selecting(self, groups: Iterable[list[Any]], record: Callable[[Any], Any]) -> Iterator[list[Any]]:
+    def selecting(self, groups: Iterable[list[T]], record: Callable[[T], object]) -> Iterator[list[T]]:
         """
         Yield for each group of rows those whose records pass. All groups share the time limit of one L{select}.
 
@@ -217,7 +218,7 @@ def _compile_match(match: Match, record: type[Record], patterns: _Patterns) -> T
     selector = quote(".".join(match.selector))
     if match.operator not in last.operators:
         raise BadExpression(f"Invalid match operator {quote(match.operator.value)} for selector {selector}")
-    value: Any = None
+    value: object = None
     if match.value is not None:
         try:
             value = last.value(match.value)
@@ -305,7 +306,7 @@ def _step(step: Selectable, holder: Selectable | None, inner: Test, missing: boo
     return lambda actual: inner(read(actual))
 
 
-def _any(items: Iterable[Any] | None, read: Callable[[Any], Any], inner: Test) -> bool:
+def _any(items: Iterable[object] | None, read: Callable[[object], object], inner: Test) -> bool:
     for item in items or ():  # noqa: SIM110 - a loop takes half the time of a generator
         if item is not None and inner(read(item)):
             return True

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import cache
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from txconsul.language.bexpr_grammar import Operator
 from txconsul.language.go.strconv import parse_bool, parse_float, parse_int, parse_uint
@@ -58,7 +58,7 @@ class Selectable(NamedTuple):
     """
 
     operators: frozenset[Operator]
-    value: Callable[[str], Any]
+    value: Callable[[str], object]
     within: Mapping[str, Selectable]
     every: Selectable | None
     attribute: str
@@ -105,7 +105,7 @@ def _of_shape(shape: Shape, attribute: str = "", unsigned: bool = False) -> Sele
     return Selectable(nothing, str, {}, None, attribute, shape)
 
 
-def _coercion(kind: type, unsigned: bool) -> Callable[[str], Any]:
+def _coercion(kind: type, unsigned: bool) -> Callable[[str], object]:
     """The function that parses a value of this type."""
     if kind is int:
         return parse_uint if unsigned else parse_int
@@ -116,7 +116,7 @@ def _encode(text: str) -> bytes:
     return text.encode("utf-8", "surrogateescape")
 
 
-_PARSED: Mapping[type, Callable[[str], Any]] = {bool: parse_bool, float: parse_float, str: str, bytes: _encode}
+_PARSED: Mapping[type, Callable[[str], object]] = {bool: parse_bool, float: parse_float, str: str, bytes: _encode}
 
 
 def _byte(text: str) -> int:

@@ -53,7 +53,7 @@ class Request(Record, frozen=True):
 
 
 class Resource(Record, frozen=True):
-    """Any message, with the name of its type."""
+    """A message of any type, with the name of its type."""
 
     type_url: str = msgspec.field(name="type_url", default="")
     value: bytes = msgspec.field(name="value", default=b"")

@@ -12,7 +12,7 @@ Source: the documentation of mapstructure's weak decoding; Consul's of configura
 from __future__ import annotations
 
 import math
-from collections.abc import Generator
+from collections.abc import Callable, Generator, Mapping
 from datetime import UTC, datetime, timedelta
 from functools import cache
 from typing import Any, TypeVar
@@ -36,7 +36,7 @@ class BadValue(BadRequest):
     """One or more values are invalid for their fields."""
 
 
-def from_mapping(record: type[R], raw: dict[str, Any], weak: bool = True) -> tuple[R, list[str]]:
+def from_mapping(record: type[R], raw: Mapping[str, object], weak: bool = True) -> tuple[R, list[str]]:
     """
     Convert parsed JSON or HCL to a record.
 
@@ -50,12 +50,12 @@ def from_mapping(record: type[R], raw: dict[str, Any], weak: bool = True) -> tup
     return decoded, reader.unknown
 
 
-def mapping_steps(record: type[R], raw: dict[str, Any]) -> Generator[None, None, tuple[R, list[str]]]:
+def mapping_steps(record: type[R], raw: Mapping[str, object]) -> Generator[None, None, tuple[R, list[str]]]:
     """Convert parsed JSON or HCL to a record in small steps: long lists are converted in parts."""
-    reader, values = _Reader(weak=True), {}
+    reader, values = _Reader(weak=True), dict[str, object]()
     for field, value in reader.chosen(record, raw, ""):
         if field.shape.kind is Kind.LIST and isinstance(value, list) and len(value) > STEP_ELEMENTS:
-            read: list[Any] = []
+            read: list[object] = []
             for start in range(0, len(value), STEP_ELEMENTS):
                 read += reader.elements(field, field.shape, value[start : start + STEP_ELEMENTS], field.wire, start)
                 yield
@@ -97,7 +97,7 @@ class _Reader:
             errors = sorted(self.errors)
             raise BadValue(f"{len(errors)} error(s) decoding:\n\n" + "\n".join(f"* {error}" for error in errors))
 
-    def chosen(self, record: type[Record], raw: dict[str, Any], where: str) -> list[tuple[Field, Any]]:
+    def chosen(self, record: type[Record], raw: Mapping[str, object], where: str) -> list[tuple[Field, object]]:
         """The fields that are present, with their values."""
         names = _names(record)
         chosen = [(names.get(name) or names.get(name.lower()), value) for name, value in raw.items()]
@@ -105,17 +105,17 @@ class _Reader:
             chosen = self._present_fields(names, raw, where)
         return [(field, value) for field, value in chosen if field is not None and value is not None]
 
-    def field(self, field: Field, raw: object, where: str) -> Any:
+    def field(self, field: Field, raw: object, where: str) -> object:
         """Convert the value of a field."""
         if type(raw) is str and field.shape.of is str and not field.time:  # the most frequent case
             return raw
         return self.value(field, field.shape, raw, f"{where}.{field.wire}" if where else field.wire)
 
     def _present_fields(
-        self, names: dict[str, Field], raw: dict[str, Any], where: str
-    ) -> list[tuple[Field | None, Any]]:
+        self, names: dict[str, Field], raw: Mapping[str, object], where: str
+    ) -> list[tuple[Field | None, object]]:
         """The present fields, each once; the original spelling has priority. Unknown names are collected."""
-        chosen: dict[str, tuple[Field | None, Any]] = {}
+        chosen: dict[str, tuple[Field | None, object]] = {}
         for name in sorted(raw, key=lambda name: (name.lower() in names and names[name.lower()].wire != name, name)):
             field = names.get(name.lower())
             if field is None or field.attribute in chosen:
@@ -124,7 +124,7 @@ class _Reader:
                 chosen[field.attribute] = (field, raw[name])
         return list(chosen.values())
 
-    def value(self, field: Field, shape: Shape, raw: object, where: str) -> Any:
+    def value(self, field: Field, shape: Shape, raw: object, where: str) -> object:
         """Convert a value that is not nil, for a field or an element of its lists and maps."""
         if shape.kind is Kind.ANY:
             return opaque(raw)
@@ -138,18 +138,18 @@ class _Reader:
         wanted = bytes if shape.kind is Kind.BYTES else shape.of
         return self.scalar(field, wanted, _single(raw) if self._weak else raw, where)
 
-    def elements(self, field: Field, shape: Shape, raw: list[Any], where: str, start: int = 0) -> list[Any]:
+    def elements(self, field: Field, shape: Shape, raw: list[object], where: str, start: int = 0) -> list[object]:
         """@param start: the position of the first element in its list."""
         return [self.element(field, shape.of, element, f"{where}[{at}]") for at, element in enumerate(raw, start)]
 
-    def element(self, field: Field, shape: Shape, raw: object, where: str) -> Any:
+    def element(self, field: Field, shape: Shape, raw: object, where: str) -> object:
         if raw is not None:
             return self.value(field, shape, raw, where)
         if shape.optional or shape.kind in (Kind.LIST, Kind.MAP):
             return None
         return shape.of()
 
-    def map(self, field: Field, shape: Shape, raw: object, where: str) -> Any:
+    def map(self, field: Field, shape: Shape, raw: object, where: str) -> object:
         parts = raw if isinstance(raw, list) else [raw]  # repeated blocks are one map
         decoded = {}
         for part in parts:
@@ -160,7 +160,7 @@ class _Reader:
                 decoded[name] = self.element(field, shape, value, f"{where}[{name}]")
         return decoded
 
-    def scalar(self, field: Field, wanted: type, raw: Any, where: str) -> Any:
+    def scalar(self, field: Field, wanted: type, raw: Any, where: str) -> object:
         if raw is None:
             return wanted()
         if isinstance(raw, dict | list) or not (self._weak or _is_of(wanted, raw)):
@@ -205,10 +205,14 @@ class _Reader:
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
-def _number(wanted: type, raw: Any, unsigned: bool) -> Any:
+def _number(wanted: type, raw: str | float, unsigned: bool) -> object:
     """@raise ValueError: the text is not a number; C{OverflowError}: the number does not fit into 64 bits."""
     if isinstance(raw, str):
-        parsers: dict[type, Any] = {bool: parse_bool, float: parse_float, int: parse_uint if unsigned else parse_int}
+        parsers: dict[type, Callable[[str], object]] = {
+            bool: parse_bool,
+            float: parse_float,
+            int: parse_uint if unsigned else parse_int,
+        }
         return parsers[wanted](raw or "0")
     if wanted is not int:
         return wanted(raw)
@@ -235,7 +239,7 @@ def _plain_number(value: float) -> str:
     return str(int(value)) if math.isfinite(value) and value == int(value) else format(value, "f").rstrip("0")
 
 
-def _single(raw: object) -> Any:
+def _single(raw: object) -> object:
     """Unwrap a list with one element: a block."""
     return raw[0] if isinstance(raw, list) and len(raw) == 1 else raw
 
@@ -246,12 +250,12 @@ def go_kind(value: object) -> str:
     return names.get(type(value), "invalid")
 
 
-def opaque(raw: object) -> Any:
+def opaque(raw: object) -> object:
     """A value without a declared type: nested blocks, which are lists with one element, are unwrapped."""
     return _plain(raw[0]) if isinstance(raw, list) and len(raw) == 1 else raw
 
 
-def _plain(raw: object) -> Any:
+def _plain(raw: object) -> object:
     if isinstance(raw, dict):
         return {key: _plain(_single(value)) for key, value in raw.items()}
     if isinstance(raw, list):

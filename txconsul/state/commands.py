@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from txconsul.codec.config_entry import read_request, request_content
-from txconsul.codec.gomsgpack import BadMessage, decode, encode, from_wire, pack, to_wire, unpack
+from txconsul.codec.gomsgpack import BadMessage, R, decode, encode, from_wire, pack, to_wire, unpack
 from txconsul.codec.peering import coder
 from txconsul.errors import Corrupt, InvalidRequest, UnknownCommand
 from txconsul.records.acl.objects import (
@@ -71,7 +71,7 @@ class Row(NamedTuple):
 
     record: type[Record]
     function: Callable[[Store, int, Any], object]
-    read: Callable[[bytes], Any] | None = None
+    read: Callable[[bytes], Record] | None = None
     write: Callable[[Any], bytes] | None = None
 
 
@@ -212,7 +212,7 @@ def _virtual_ip(store: Store, index: int, request: ServiceVirtualIP) -> object:
     return AssignServiceManualVIPsResponse(found=True, unassigned_from=losers or None)
 
 
-def _of_peering(record: type[Record], function: Callable[[Store, int, Any], object]) -> Row:
+def _of_peering(record: type[R], function: Callable[[Store, int, R], object]) -> Row:
     """Commands about peerings are protobuf messages."""
     code = coder(record)
     return Row(record, function, code.decode, code.encode)

@@ -30,9 +30,11 @@ from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import Coordinate
 from txconsul.records.catalog.nodes import Node, RegisterRequest
 from txconsul.records.catalog.prepared_queries import PreparedQuery
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.records.health import HealthCheck
 from txconsul.records.kv.keys import DirEntry
 from txconsul.records.kv.sessions import Session
 from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CARoot
@@ -91,7 +93,7 @@ def _only(row: Record) -> str:
     return ""
 
 
-def _uuid(row: Any) -> str:
+def _uuid(row: ACLBindingRule | ACLPolicy | ACLRole) -> str:
     return uuid_key(row.id)
 
 
@@ -161,8 +163,10 @@ def freeze(store: Store) -> Iterator[bytes]:
     )
 
 
+#: The rows of all tables, by the names of the tables. Each has its own types of keys and rows.
+_Rows = dict[str, dict[Any, Any]]
 #: The values of one type, each with its approximate size in bytes.
-_Values = Iterator[tuple[Any, int]]
+_Values = Iterator[tuple[object, int]]
 
 
 def _pieces(index: int, kinds: Iterable[tuple[int, _Values]]) -> Iterator[bytes]:
@@ -195,13 +199,13 @@ _LOOKED_THROUGH = 5000
 
 
 def _kinds(
-    rows: dict[str, dict[Any, Any]],
+    rows: _Rows,
     entries: Range[DirEntry],
     stones: Range[int],
     reaped: int,
-    chunks: dict[str, Any],
-    kept: dict[int, list[Any]],
-    imported: dict[str, dict[str, dict[Any, Any]]],
+    chunks: object,
+    kept: dict[int, list[object]],
+    imported: dict[str, _Rows],
 ) -> Iterator[tuple[int, _Values]]:
     """The values of each type, in Consul's order, generated lazily."""
     writers: dict[int, Callable[[], _Values]] = {
@@ -225,13 +229,13 @@ def _kinds(
             yield type_, ((value, _WEIGHT) for value in kept[type_])
 
 
-def _rows(rows: dict[Any, Any], stored: Stored) -> _Values:
-    write: Callable[[Any], Any] = coder(stored.record).encode if stored.is_message else to_wire(stored.record)
+def _rows(rows: dict[Any, Record], stored: Stored) -> _Values:
+    write: Callable[[Record], object] = coder(stored.record).encode if stored.is_message else to_wire(stored.record)
     for key in sorted(rows):
         yield write(rows[key]), _WEIGHT
 
 
-def _coordinates(rows: dict[Any, Coordinate]) -> _Values:
+def _coordinates(rows: dict[tuple[str, str], Coordinate]) -> _Values:
     """A list for each, as in the log."""
     write = to_wire(Coordinate)
     for key in sorted(rows):
@@ -251,7 +255,7 @@ def _tombstones(stones: Range[int], reaped: int) -> _Values:
             yield write(DirEntry(key=key, modify_index=index)), len(key)
 
 
-def _config_entries(rows: dict[Any, ConfigEntry], unknown: list[Any]) -> _Values:
+def _config_entries(rows: dict[tuple[str, str], ConfigEntry], unknown: list[object]) -> _Values:
     for key in sorted(rows):
         yield request_content(ConfigEntryRequest(entry=rows[key])), _WEIGHT
     for value in unknown:
@@ -273,7 +277,7 @@ def _indexes(rows: dict[str, int], imported: dict[str, dict[str, int]]) -> _Valu
                 yield {"Key": f"peer.{peer}:{name.removeprefix(PEER)}", "Value": own[name]}, len(name)
 
 
-def _registrations(rows: dict[str, dict[Any, Any]]) -> _Values:
+def _registrations(rows: _Rows) -> _Values:
     """For each node a record without a service, then one for each service and each check."""
     write = to_wire(RegisterRequest)
     services, checks = rows["services"], rows["checks"]
@@ -288,7 +292,7 @@ def _registrations(rows: dict[str, dict[Any, Any]]) -> _Values:
             yield write(_registration(node, check=checks[key, id])), _WEIGHT
 
 
-def _by_node(rows: dict[tuple[str, str], Any], ids_by_node: dict[str, list[str]]) -> _Values:
+def _by_node(rows: dict[tuple[str, str], object], ids_by_node: dict[str, list[str]]) -> _Values:
     """The ids of each node's services or checks."""
     for count, (node, id) in enumerate(rows, 1):
         ids_by_node.setdefault(node, []).append(id)
@@ -296,7 +300,7 @@ def _by_node(rows: dict[tuple[str, str], Any], ids_by_node: dict[str, list[str]]
             yield None, _PAUSE
 
 
-def _registration(node: Node, **parts: Any) -> RegisterRequest:
+def _registration(node: Node, service: NodeService | None = None, check: HealthCheck | None = None) -> RegisterRequest:
     return RegisterRequest(
         datacenter=node.datacenter,
         id=node.id,
@@ -308,5 +312,6 @@ def _registration(node: Node, **parts: Any) -> RegisterRequest:
         peer_name=node.peer_name,
         create_index=node.create_index,
         modify_index=node.modify_index,
-        **parts,
+        service=service,
+        check=check,
     )

@@ -89,7 +89,7 @@ def _length(source: BinaryIO) -> int:
     return total
 
 
-def _readers(store: Store, last: int) -> dict[int, Callable[[Any], object]]:
+def _readers(store: Store, last: int) -> dict[int, Callable[[object], object]]:
     """Type -> the function that stores a value of it."""
     tables = store.tables
     by_name = {table.name: table for table in tables.all()}
@@ -189,7 +189,7 @@ def _register(store: Store, request: RegisterRequest) -> None:
         tables.raise_index(check.modify_index, "checks", PEER + "checks")
 
 
-def _into(tables: Tables, table: Table[Any, Any], stored: Stored) -> Callable[[Any], object]:
+def _into(tables: Tables, table: Table[object, Record], stored: Stored) -> Callable[[object], object]:
     """Return the function that stores the values of an ordinary table."""
     read = partial(_message, stored.record) if stored.is_message else from_wire(stored.record)
 
@@ -212,5 +212,5 @@ def _message(record: type[Record], value: object) -> Record:
     return coder(record).decode(value)
 
 
-def _keep(kept: dict[int, list[Any]], type_: int) -> Callable[[Any], object]:
+def _keep(kept: dict[int, list[object]], type_: int) -> Callable[[object], object]:
     return lambda value: kept.setdefault(type_, []).append(value)

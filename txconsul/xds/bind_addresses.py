@@ -9,12 +9,14 @@ Source: Consul's documentation of Envoy's proxy and gateway options.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import TypeVar
 
 from txconsul.records.catalog.services import NodeService, Upstream
-from txconsul.xds.endpoints import address
+from txconsul.xds.endpoints import Address, address
 from txconsul.xds.omitted import Omitted, omitted_on_error
 from txconsul.xds.proxy_config import read_block, read_boolean, read_integer, read_map, settings
+
+T = TypeVar("T")
 
 #: A host and a port.
 HostPort = tuple[str, int]
@@ -44,7 +46,7 @@ def gateway_addresses(service: NodeService) -> dict[str, HostPort | Omitted]:
     config = settings(service.proxy.config)
     omitted: dict[str, Omitted] = {}
 
-    def read(name: str, convert: Callable[[Any], Any], if_invalid: Any) -> Any:
+    def read(name: str, convert: Callable[[object], T], if_invalid: T | None) -> T | None:
         value = config.get(f"envoy_gateway_{name}", config.get(f"envoy_mesh_gateway_{name}"))
         try:
             return None if value in (None, "") else convert(value)
@@ -69,7 +71,7 @@ def gateway_addresses(service: NodeService) -> dict[str, HostPort | Omitted]:
 
 
 @omitted_on_error
-def _host_port(value: Any) -> HostPort:
+def _host_port(value: object) -> HostPort:
     fields = read_block(value)
     return str(fields.get("address", "")), read_integer(fields.get("port", 0))
 
@@ -79,7 +81,7 @@ def shown_address(upstream: Upstream) -> str:
     return upstream.local_bind_socket_path or f"{upstream.local_bind_address or '127.0.0.1'}:{upstream.local_bind_port}"
 
 
-def upstream_address(upstream: Upstream) -> dict[str, Any]:
+def upstream_address(upstream: Upstream) -> Address:
     """
     Envoy's C{Address} of an upstream's listener.
 

@@ -7,7 +7,7 @@ Source: Envoy's documentation of its bootstrap configuration.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from txconsul.xds.envoy_metrics import PAGES, SINKS, admin_cluster, labels, page_listener, sink
 
@@ -25,7 +25,7 @@ class SocketAddress(NamedTuple):
     host: str
     port: int | None = None
 
-    def shown(self) -> dict[str, Any]:
+    def shown(self) -> dict[str, object]:
         """Envoy's C{Address}."""
         if self.port is None:
             return {"pipe": {"path": self.host}}
@@ -42,7 +42,7 @@ def bootstrap(
     authority: str = "",
     addresses: Mapping[str, SocketAddress] = {},
     own_labels: Sequence[str] = (),
-) -> dict[str, Any]:
+) -> dict[str, object]:
     """
     The configuration for starting Envoy, as a JSON value.
 
@@ -97,7 +97,7 @@ def bootstrap(
     }
 
 
-def _tls(authority: str) -> dict[str, Any]:
+def _tls(authority: str) -> dict[str, object]:
     """TLS to an agent with a certificate of this authority."""
     context = {"validation_context": {"trusted_ca": {"inline_string": authority}}}
     return {"name": "tls", "typed_config": {"@type": f"type.googleapis.com/{_TLS}", "common_tls_context": context}}

@@ -7,7 +7,6 @@ Source: Consul's documentation of the discovery chain and of proxy configuration
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
 
 from txconsul.connect.envoy_validation import UINT32_MAX
 from txconsul.connect.spiffe import ServiceID
@@ -16,7 +15,7 @@ from txconsul.records.catalog.services import ConnectProxyConfig, ExposePath, Pe
 from txconsul.records.config_entry.balancing import LoadBalancer
 from txconsul.records.mesh.discovery_chain import DiscoveryGraphNode, DiscoveryResolver, DiscoveryTarget
 from txconsul.xds.config_snapshot import ConfigSnapshot, PeeredService, UpstreamTarget
-from txconsul.xds.endpoints import address, instances, is_ip, nanoseconds, waits, where
+from txconsul.xds.endpoints import Address, address, instances, is_ip, nanoseconds, waits, where
 from txconsul.xds.envoy_protobuf import encoded, typed
 from txconsul.xds.omitted import Omitted, Resource, ResourceSteps, omitted_on_error
 from txconsul.xds.proxy_config import UpstreamSettings, proxy_settings, upstream_settings
@@ -36,14 +35,14 @@ def end_of(reached: UpstreamTarget, target: str) -> str:
     return name if not reached.chain.customization_hash else f"{reached.chain.customization_hash}~{name}"
 
 
-def _tls_to(inputs: ConfigSnapshot, target: DiscoveryTarget) -> dict[str, Any]:
+def _tls_to(inputs: ConfigSnapshot, target: DiscoveryTarget) -> dict[str, object]:
     uri = str(ServiceID(inputs.roots.trust_domain, target.datacenter, target.service))
     roots = trust_in([root.root_cert for root in inputs.roots.roots])
     context = common_tls(roots, inputs.leaf, uri, limits=inputs.tls_outgoing)
     return {"name": _TLS, "typed_config": typed("UpstreamTlsContext", common_tls_context=context, sni=target.sni)}
 
 
-def _tls_to_peer(inputs: ConfigSnapshot, peered: PeeredService, meta: PeeringServiceMeta) -> dict[str, Any]:
+def _tls_to_peer(inputs: ConfigSnapshot, peered: PeeredService, meta: PeeringServiceMeta) -> dict[str, object]:
     trust = trust_in(peered.trust.root_pems)
     context = common_tls(trust, inputs.leaf, *(meta.spiffe_id or ()), limits=inputs.tls_outgoing)
     sni = next(iter(meta.sni or ()), "")
@@ -83,8 +82,7 @@ def peered_name(peered: PeeredService) -> str:
 @omitted_on_error
 def _of_peer(inputs: ConfigSnapshot, peered: PeeredService, meta: PeeringServiceMeta) -> bytes:
     config, name = upstream_settings(peered.upstream.config), peered_name(peered)
-    limits = _limits(config)
-    limits["outlier_detection"].setdefault("max_ejection_percent", {"value": 100})  # all gateways may be ejected
+    config.ejection_counts.setdefault("max_ejection_percent", 100)  # all gateways may be ejected
     return encoded(
         "Cluster",
         name=name,
@@ -92,7 +90,7 @@ def _of_peer(inputs: ConfigSnapshot, peered: PeeredService, meta: PeeringService
         common_lb_config={"healthy_panic_threshold": {}},
         transport_socket=_tls_to_peer(inputs, peered, meta),
         **where(name, peered.instances, is_far=True),
-        **limits,
+        **_limits(config),
         **_spoken(meta.protocol),
     )
 
@@ -104,14 +102,14 @@ def behind(path: ExposePath, proxy: ConnectProxyConfig) -> str:
 
 def _local(proxy: ConnectProxyConfig) -> bytes | Omitted:
     if proxy.local_service_socket_path:
-        place: dict[str, Any] = {"pipe": {"path": proxy.local_service_socket_path}}
+        place: Address = {"pipe": {"path": proxy.local_service_socket_path}}
     else:
         place = address(proxy.local_service_address or _THIS_HOST, proxy.local_service_port)
     return _program(LOCAL, place, proxy_settings(proxy.config).protocol, proxy)
 
 
 @omitted_on_error
-def _program(name: str, place: dict[str, Any], protocol: str, proxy: ConnectProxyConfig) -> bytes:
+def _program(name: str, place: Address, protocol: str, proxy: ConnectProxyConfig) -> bytes:
     """The cluster for a program on the proxy's machine."""
     config = proxy_settings(proxy.config)
     most = config.max_inbound_connections
@@ -129,7 +127,7 @@ def _program(name: str, place: dict[str, Any], protocol: str, proxy: ConnectProx
     )
 
 
-def _spoken(protocol: str) -> dict[str, Any]:
+def _spoken(protocol: str) -> dict[str, object]:
     if protocol not in ("http2", "grpc"):
         return {}
     options = typed("HttpProtocolOptions", explicit_http_config={"http2_protocol_options": {}})
@@ -194,7 +192,7 @@ def _of_target(
     )
 
 
-def _limits(config: UpstreamSettings) -> dict[str, Any]:
+def _limits(config: UpstreamSettings) -> dict[str, object]:
     """Circuit breakers and outlier detection."""
     threshold = {name: {"value": value} for name, value in config.limits.items()}
     ejection = {name: {"value": value} for name, value in config.ejection_counts.items()}
@@ -215,11 +213,11 @@ _POLICIES = {
 }
 
 
-def balanced(balancer: LoadBalancer | None) -> dict[str, Any]:
+def balanced(balancer: LoadBalancer | None) -> dict[str, object]:
     """The load balancing policy."""
     if balancer is None or balancer.policy not in _POLICIES:
         return {}
-    fields: dict[str, Any] = {"lb_policy": _POLICIES[balancer.policy]}
+    fields: dict[str, object] = {"lb_policy": _POLICIES[balancer.policy]}
     if balancer.least_request_config is not None:
         choices = min(max(balancer.least_request_config.choice_count, _CHOICES_MIN), UINT32_MAX)
         fields["least_request_lb_config"] = {"choice_count": {"value": choices}}

@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from ipaddress import ip_address
-from typing import Any
+from typing import TypedDict
 
 from txconsul.language.duration import SECOND
 from txconsul.language.host_port import PORT_MAX
@@ -30,6 +30,18 @@ _WEIGHT_MAX = 65_535
 _INSTANCES_PER_STEP = 200
 _IPV4 = re.compile(r"\.".join(["(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"] * 4))
 ADS = {"ads": {}, "resource_api_version": "V3"}
+
+
+class _SocketAddress(TypedDict):
+    address: str
+    port_value: int
+
+
+class Address(TypedDict, total=False):
+    """Envoy's C{Address}: a host and port, or a Unix socket."""
+
+    socket_address: _SocketAddress
+    pipe: dict[str, object]
 
 
 def nanoseconds(time: int) -> dict[str, int]:
@@ -53,7 +65,7 @@ def waits(time: int = 0) -> dict[str, int]:
 
 def where(
     name: str, nodes: Sequence[CheckServiceNode], *, is_far: bool = False, all_names: bool = False
-) -> dict[str, Any]:
+) -> dict[str, object]:
     """
     The fields of Envoy's C{Cluster} for the discovery of these instances.
 
@@ -95,7 +107,7 @@ def _encoded_endpoints(nodes: Sequence[CheckServiceNode], *, is_far: bool) -> by
     return encoded("LocalityLbEndpoints", **_endpoints(nodes, is_far=is_far))
 
 
-def _endpoints(nodes: Sequence[CheckServiceNode], *, is_far: bool) -> dict[str, Any]:
+def _endpoints(nodes: Sequence[CheckServiceNode], *, is_far: bool) -> dict[str, object]:
     """Instances without a valid address are left out, because Envoy would refuse the others with them."""
     usable = [instance for instance in nodes if _is_usable(*_place(instance, is_far=is_far))]
     return {"lb_endpoints": [endpoint(instance, is_far=is_far) for instance in usable]}
@@ -126,7 +138,7 @@ def is_ip(host: str) -> bool:
     return True
 
 
-def address(host: str, port: int) -> dict[str, Any]:
+def address(host: str, port: int) -> Address:
     """Envoy's C{Address}."""
     return {"socket_address": {"address": host, "port_value": port}}
 
@@ -145,7 +157,7 @@ def _place(instance: CheckServiceNode, *, is_far: bool) -> tuple[str, int]:
     return host, port
 
 
-def endpoint(instance: CheckServiceNode, *, is_far: bool) -> dict[str, Any]:
+def endpoint(instance: CheckServiceNode, *, is_far: bool) -> dict[str, object]:
     """
     Envoy's C{LbEndpoint}. Unhealthy instances are included, because Envoy must know them to avoid them.
 

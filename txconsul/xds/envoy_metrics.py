@@ -7,7 +7,7 @@ Source: Consul's documentation of Envoy's bootstrap configuration, and Envoy's o
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 _MANAGER = "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager"
 _ROUTER = "envoy.extensions.filters.http.router.v3.Router"
@@ -44,11 +44,11 @@ SINKS = {
 }
 
 
-def _typed(type: str, **fields: Any) -> dict[str, Any]:
+def _typed(type: str, **fields: object) -> dict[str, object]:
     return {"@type": f"type.googleapis.com/{type}", **fields}
 
 
-def page_listener(page: AdminPage, address: Mapping[str, Any]) -> dict[str, Any]:
+def page_listener(page: AdminPage, address: Mapping[str, object]) -> dict[str, object]:
     """
     The listener for a page.
 
@@ -68,7 +68,7 @@ def page_listener(page: AdminPage, address: Mapping[str, Any]) -> dict[str, Any]
     return {"name": f"{page.name}_listener", "address": address, "filter_chains": [{"filters": [served]}]}
 
 
-def admin_cluster(address: Mapping[str, Any]) -> dict[str, Any]:
+def admin_cluster(address: Mapping[str, object]) -> dict[str, object]:
     """
     The cluster to which the listeners of L{page_listener} lead.
 
@@ -83,7 +83,7 @@ def admin_cluster(address: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def sink(setting: str, address: Mapping[str, Any]) -> dict[str, Any]:
+def sink(setting: str, address: Mapping[str, object]) -> dict[str, object]:
     """
     A receiver of metrics.
 

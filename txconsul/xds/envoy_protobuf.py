@@ -179,7 +179,7 @@ def _url(name: str) -> str:
 CLUSTER, ENDPOINT, LISTENER, ROUTE = map(_url, ("Cluster", "ClusterLoadAssignment", "Listener", "RouteConfiguration"))
 
 
-def encoded(message: str, **fields: Any) -> bytes:
+def encoded(message: str, **fields: object) -> bytes:
     """
     Encode a message.
 
@@ -189,7 +189,7 @@ def encoded(message: str, **fields: Any) -> bytes:
     return data
 
 
-def typed(message: str, **fields: Any) -> dict[str, Any]:
+def typed(message: str, **fields: object) -> dict[str, object]:
     """A message as C{google.protobuf.Any}."""
     return {"type_url": _url(message), "value": encoded(message, **fields)}
 

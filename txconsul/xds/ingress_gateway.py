@@ -7,7 +7,6 @@ Source: Consul's documentation of C{ingress-gateway} entries; Envoy's API refere
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -67,7 +66,7 @@ def _route_configuration(entrance: IngressPort) -> bytes:
     return encoded("RouteConfiguration", name=str(entrance.listener.port), virtual_hosts=[*_hosts(entrance)])
 
 
-def _hosts(entrance: IngressPort) -> Iterator[dict[str, Any]]:
+def _hosts(entrance: IngressPort) -> Iterator[dict[str, object]]:
     """
     Envoy's C{VirtualHost}s. Clients may include the port in the host name.
 

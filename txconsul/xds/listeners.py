@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
-from typing import Any
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from txconsul.language.host_port import PORT_MAX
 from txconsul.records.catalog.services import ExposePath
@@ -20,7 +19,7 @@ from txconsul.records.peering import PeerTrust
 from txconsul.xds.bind_addresses import default_host, public_address, shown_address, upstream_address
 from txconsul.xds.clusters import LOCAL, behind, end_of, peered_name
 from txconsul.xds.config_snapshot import HTTP_LIKE, ConfigSnapshot, PeeredService, UpstreamTarget, upstream_name
-from txconsul.xds.endpoints import ADS, address, is_ip, nanoseconds
+from txconsul.xds.endpoints import ADS, Address, address, is_ip, nanoseconds
 from txconsul.xds.envoy_protobuf import encoded, typed
 from txconsul.xds.omitted import Omitted, Resource, omitted_on_error
 from txconsul.xds.proxy_config import proxy_settings
@@ -53,7 +52,7 @@ _CLIENT_CERT_HEADERS = {
 }
 
 
-def _filter(name: str, message: str, **fields: Any) -> dict[str, Any]:
+def _filter(name: str, message: str, **fields: object) -> dict[str, object]:
     """One of Envoy's filters."""
     return {"name": f"envoy.filters.{name}", "typed_config": typed(message, **fields)}
 
@@ -100,20 +99,21 @@ def _public(inputs: ConfigSnapshot) -> Resource:
 
 
 @omitted_on_error
-def _public_listener(inputs: ConfigSnapshot, name: str, where: dict[str, Any]) -> bytes | Omitted:
+def _public_listener(inputs: ConfigSnapshot, name: str, where: Address) -> bytes | Omitted:
     config = proxy_settings(inputs.service.proxy.config)
     why = why_closed(inputs.service.proxy, INBOUND, config.protocol)
     if why:
         return Omitted(why)
     timeouts = {"timeout": config.local_request_timeout, "idle_timeout": config.local_idle_timeout}
     action = {"cluster": LOCAL, **{key: nanoseconds(time) for key, time in timeouts.items() if time is not None}}
-    chain = inbound_filter_chain(inputs, inputs.leaf, inputs.intentions, config.protocol, action, PUBLIC)
+    first = []
     if config.max_inbound_connections:
         limit = {
             "stat_prefix": "inbound_connection_limit",
             "max_connections": {"value": config.max_inbound_connections},
         }
-        chain["filters"].insert(0, _filter("network.connection_limit", "ConnectionLimit", **limit))
+        first.append(_filter("network.connection_limit", "ConnectionLimit", **limit))
+    chain = inbound_filter_chain(inputs, inputs.leaf, inputs.intentions, config.protocol, action, PUBLIC, *first)
     return listener(name, where, [chain], INBOUND)
 
 
@@ -122,14 +122,16 @@ def inbound_filter_chain(
     leaf: IssuedCert,
     intentions: Sequence[Intention],
     protocol: str,
-    action: dict[str, Any],
+    action: Mapping[str, object],
     prefix: str,
-) -> dict[str, Any]:
+    *first: dict[str, object],
+) -> dict[str, object]:
     """
-    The filter chain for connections from the mesh: mutual TLS, then the intentions, before anything else.
+    The filter chain for connections from the mesh: mutual TLS, then the intentions, then the proxy.
 
     @param leaf: the proxy's certificate.
     @param action: Envoy's C{RouteAction}, which has a cluster.
+    @param first: filters that run before the intentions are checked.
     @return: Envoy's C{FilterChain}.
     """
     is_http = protocol in HTTP_LIKE
@@ -146,7 +148,7 @@ def inbound_filter_chain(
         protocols: tuple[str, ...] = ("h2", "http/1.1") if protocol != "http" else ("http/1.1",)
     else:
         filters = [_filter("network.rbac", "NetworkRBAC", rules=allowed, stat_prefix="connect_authz")]
-        filters.append(tcp_proxy_filter(prefix, action["cluster"]))
+        filters.append(tcp_proxy_filter(prefix, str(action["cluster"])))
         protocols = ()
     context = typed(
         "DownstreamTlsContext",
@@ -155,7 +157,7 @@ def inbound_filter_chain(
         ),
         require_client_certificate={"value": True},
     )
-    return {"filters": filters, "transport_socket": {"name": "tls", "typed_config": context}}
+    return {"filters": [*first, *filters], "transport_socket": {"name": "tls", "typed_config": context}}
 
 
 def trusted_peers(inputs: ConfigSnapshot) -> list[PeerTrust]:
@@ -167,7 +169,7 @@ def trusted_peers(inputs: ConfigSnapshot) -> list[PeerTrust]:
     return [peer for peer in inputs.peers if claims[peer.trust_domain] == 1 and peer.trust_domain and peer.root_pems]
 
 
-def _trust(roots: IndexedCARoots, peers: Sequence[PeerTrust]) -> dict[str, Any]:
+def _trust(roots: IndexedCARoots, peers: Sequence[PeerTrust]) -> dict[str, object]:
     """Envoy's C{ValidationContext}. Each trust domain is only verified with its own roots."""
     own = [root.root_cert for root in roots.roots]
     if not peers:
@@ -194,7 +196,7 @@ def _exposed_path_listener(inputs: ConfigSnapshot, name: str, path: ExposePath) 
     )
 
 
-def _single_route(name: str, route: dict[str, Any]) -> dict[str, Any]:
+def _single_route(name: str, route: Mapping[str, object]) -> dict[str, object]:
     """
     Envoy's C{RouteConfiguration} within a listener. By default Envoy would reject the listener, with its intentions,
     if it does not have the route's cluster.
@@ -205,8 +207,8 @@ def _single_route(name: str, route: dict[str, Any]) -> dict[str, Any]:
 
 def listener(
     name: str,
-    where: dict[str, Any],
-    chains: list[dict[str, Any]],
+    where: Address,
+    chains: Sequence[Mapping[str, object]],
     direction: str = "UNSPECIFIED",
     *,
     by_name: bool = False,
@@ -241,8 +243,8 @@ def usable_server_names(names: Iterable[str]) -> list[str]:
 
 
 def _inbound_http_filter(
-    mesh: MeshHTTPConfig, allowed: dict[str, Any], protocol: str, action: dict[str, Any], prefix: str
-) -> dict[str, Any]:
+    mesh: MeshHTTPConfig, allowed: dict[str, object], protocol: str, action: Mapping[str, object], prefix: str
+) -> dict[str, object]:
     """The HTTP filters for a program, with the client's certificate in a header; as in Consul, not for gRPC."""
     rules = (mesh.incoming and mesh.incoming.request_normalization) or RequestNormalizationMeshConfig()
     return _filter(
@@ -260,7 +262,7 @@ def _inbound_http_filter(
     )
 
 
-def _http_filters(protocol: str, *first: dict[str, Any]) -> list[dict[str, Any]]:
+def _http_filters(protocol: str, *first: dict[str, object]) -> list[dict[str, object]]:
     return [*(_FOR_GRPC if protocol == "grpc" else ()), *first, _ROUTER]
 
 
@@ -306,17 +308,17 @@ def _peer_listener(name: str, peered: PeeredService, protocol: str) -> bytes | O
     return listener(name, upstream_address(upstream), [{"filters": [proxy_filter]}], OUTBOUND)
 
 
-def tcp_proxy_filter(prefix: str, cluster: str = _NOWHERE) -> dict[str, Any]:
+def tcp_proxy_filter(prefix: str, cluster: str = _NOWHERE) -> dict[str, object]:
     """A TCP proxy. By default it closes connections, so that a client still sees an open port."""
     return _filter("network.tcp_proxy", "TcpProxy", stat_prefix=prefix, cluster=cluster)
 
 
-def sni_proxy_filters(prefix: str) -> list[dict[str, Any]]:
+def sni_proxy_filters(prefix: str) -> list[dict[str, object]]:
     """A TCP proxy to the cluster with the server name (SNI)."""
     return [_filter("network.sni_cluster", "SniCluster"), tcp_proxy_filter(prefix)]
 
 
-def http_proxy_filter(name: str, prefix: str, protocol: str) -> dict[str, Any]:
+def http_proxy_filter(name: str, prefix: str, protocol: str) -> dict[str, object]:
     """An HTTP proxy with the routes of this name."""
     return _filter(
         "network.http_connection_manager",

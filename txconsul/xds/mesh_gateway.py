@@ -8,7 +8,6 @@ Source: Consul's documentation of mesh gateways; Envoy's API reference.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
 
 from txconsul.connect.sni import exported_name, name_within
 from txconsul.records.catalog.nodes import CheckServiceNode
@@ -66,7 +65,7 @@ def listeners(inputs: ConfigSnapshot) -> Iterator[Resource]:
 def _listener(inputs: ConfigSnapshot, name: str, what: str, host_port: HostPort) -> bytes | Omitted:
     """Exported services have their own server names."""
     trust = inputs.roots.trust_domain
-    chains: list[dict[str, Any]] = [
+    chains: list[dict[str, object]] = [
         {
             "filter_chain_match": {"server_names": [f"*.{cluster}"]},
             "filters": [tcp_proxy_filter(f"mesh_gateway_remote.{what}.{datacenter}", cluster)],

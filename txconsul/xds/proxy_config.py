@@ -1,7 +1,7 @@
 """
 The free-form settings of proxies and upstreams: C{Config} in their registrations.
 
-As in Consul, the names are case-insensitive, and C{"8443"} and C{"true"} count as 8443 and true. Any value can be
+As in Consul, the names are case-insensitive, and C{"8443"} and C{"true"} count as 8443 and true. Every value can be
 registered. An invalid one is reported and has no effect; those for addresses are in L{txconsul.xds.bind_addresses}.
 """
 
@@ -54,13 +54,13 @@ class UpstreamSettings(NamedTuple):
     problems: list[str]
 
 
-def settings(config: Mapping[str, Any] | None) -> dict[str, Any]:
+def settings(config: Mapping[str, object] | None) -> dict[str, object]:
     """The settings by their names in lower case. A name that is already in lower case has priority."""
     by_lower_name = {name.lower(): value for name, value in (config or {}).items()}
     return {**by_lower_name, **{name: value for name, value in (config or {}).items() if name in by_lower_name}}
 
 
-def proxy_settings(config: Mapping[str, Any] | None) -> ProxySettings:
+def proxy_settings(config: Mapping[str, object] | None) -> ProxySettings:
     """Read the C{Config} of a sidecar proxy."""
     reader = _Reader(settings(config), [])
     return ProxySettings(
@@ -74,7 +74,7 @@ def proxy_settings(config: Mapping[str, Any] | None) -> ProxySettings:
     )
 
 
-def upstream_settings(config: Mapping[str, Any] | None) -> UpstreamSettings:
+def upstream_settings(config: Mapping[str, object] | None) -> UpstreamSettings:
     """Read the C{Config} of an upstream."""
     reader = _Reader(settings(config), [])
     limits, health = reader.block("limits"), reader.block("passive_health_check")
@@ -106,12 +106,12 @@ def _given(values: Mapping[str, int | None]) -> dict[str, int]:
 class _Reader:
     """Reads the settings of one map, and collects the problems."""
 
-    def __init__(self, values: Mapping[str, Any], problems: list[str], prefix: str = "") -> None:
+    def __init__(self, values: Mapping[str, object], problems: list[str], prefix: str = "") -> None:
         self.problems = problems
         self._values = values
         self._prefix = prefix
 
-    def read(self, name: str, convert: Callable[[Any], T]) -> T | None:
+    def read(self, name: str, convert: Callable[[object], T]) -> T | None:
         """
         Return a setting; None if it is not set, or invalid.
 
@@ -135,20 +135,21 @@ class _Reader:
 # ---- values: each function raises ValueError for an invalid one ----
 
 
-def read_block(value: Any) -> dict[str, Any]:
+def read_block(value: object) -> dict[str, object]:
     """Return a nested map with keys in lower case."""
     return settings(read_map(value))
 
 
-def read_map(value: Any) -> dict[str, Any]:
+def read_map(value: object) -> dict[str, object]:
     """Return a nested map. HCL makes a list of maps from blocks."""
     parts = value if isinstance(value, list | tuple) else [value]
-    if not all(isinstance(part, Mapping) for part in parts):
+    maps = [part for part in parts if isinstance(part, Mapping)]
+    if len(maps) < len(parts):
         raise ValueError(f"{value!r:.60} is not a map")
-    return {str(key): item for part in parts for key, item in part.items()}
+    return {str(key): item for part in maps for key, item in part.items()}
 
 
-def read_boolean(value: Any) -> bool:
+def read_boolean(value: object) -> bool:
     """Return a boolean, which may be given as a string or as a number."""
     if value is None or isinstance(value, int | float):
         return bool(value)
@@ -165,28 +166,28 @@ def read_integer(value: Any) -> int:
         raise ValueError(f"{value!r:.60} is not a number") from None
 
 
-def _count(value: Any) -> int:
+def _count(value: object) -> int:
     number = read_integer(value)
     if not 0 <= number <= UINT32_MAX:
         raise ValueError(f"{value!r:.60} is out of range")
     return number
 
 
-def _percent(value: Any) -> int:
+def _percent(value: object) -> int:
     return min(_count(value), 100)
 
 
-def _milliseconds(value: Any) -> int:
+def _milliseconds(value: object) -> int:
     return _duration(read_integer(value) * _MILLISECOND)
 
 
-def _duration(value: Any) -> int:
+def _duration(value: object) -> int:
     """Return ns, from a number of them or a string such as C{10s}. Negative values become 0."""
     time = parse_duration(value) if isinstance(value, str) else read_integer(value)
     return min(max(time, 0), DURATION_MAX)
 
 
-def _protocol(value: Any) -> str:
+def _protocol(value: object) -> str:
     if not isinstance(value, str) or value.lower() not in _PROTOCOLS:
         raise ValueError(f"{value!r:.60} is not one of {', '.join(_PROTOCOLS)}")
     return value.lower()

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from typing import Any
 
 from txconsul.connect.envoy_validation import permissions_problem
 from txconsul.connect.spiffe import escape_name
@@ -29,7 +28,7 @@ def rules(
     default_allow: bool,
     is_http: bool,
     peers: Mapping[str, str] | None = None,
-) -> dict[str, Any]:
+) -> dict[str, object]:
     """
     Envoy's C{RBAC}.
 
@@ -41,8 +40,8 @@ def rules(
     domains = {"": trust, **(peers or {})}
     wanted = "deny" if default_allow else "allow"
     spoken_of: dict[str, dict[str, None]] = {peer: {} for peer in domains}
-    plain: list[Any] = []
-    policies: dict[str, Any] = {}
+    plain: list[object] = []
+    policies: dict[str, object] = {}
     for intention in intentions:
         name, peer = intention.source_name, intention.source_peer
         seen = spoken_of.get(peer, {_EVERYBODY: None})
@@ -74,34 +73,34 @@ def why_denied(intention: Intention) -> str:
     return permissions_problem(permissions)
 
 
-def _principal(name: str, others: Sequence[str], trust: str) -> dict[str, Any]:
+def _principal(name: str, others: Sequence[str], trust: str) -> dict[str, object]:
     """Matches a service's certificate, except for some other services."""
-    ids = [_named(name, trust), *({"not_id": _named(other, trust)} for other in others)]
-    return ids[0] if len(ids) == 1 else {"and_ids": {"ids": ids}}
+    identity, exceptions = _named(name, trust), [{"not_id": _named(other, trust)} for other in others]
+    return {"and_ids": {"ids": [identity, *exceptions]}} if exceptions else identity
 
 
-def _named(name: str, trust: str) -> dict[str, Any]:
+def _named(name: str, trust: str) -> dict[str, object]:
     service = "[^/]+" if name == _EVERYBODY else re.escape(escape_name(name))
     regex = f"^spiffe://{re.escape(trust)}/ns/default/dc/[^/]+/svc/{service}$"
     return {"authenticated": {"principal_name": {"safe_regex": {"regex": regex}}}}
 
 
-def _requests(permissions: Sequence[IntentionPermission], wanted: str) -> list[dict[str, Any]]:
+def _requests(permissions: Sequence[IntentionPermission], wanted: str) -> list[dict[str, object]]:
     """The requests for which the first matching permission has the wanted action."""
-    found, before = [], list[dict[str, Any]]()
+    matchers, exceptions = [], list[dict[str, object]]()
     for permission in permissions:
         matching = _request(permission)
         if permission.action == wanted:
-            found.append(_all_of([matching, *({"not_rule": earlier} for earlier in before)]))
-        before.append(matching)
-    return found
+            matchers.append(_all_of([matching, *exceptions]))
+        exceptions.append({"not_rule": matching})
+    return matchers
 
 
-def _request(permission: IntentionPermission) -> dict[str, Any]:
+def _request(permission: IntentionPermission) -> dict[str, object]:
     http = permission.http
     if http is None:
         return {"any": True}
-    parts: list[dict[str, Any]] = []
+    parts: list[dict[str, object]] = []
     path = matched_path(http)
     if path:
         parts.append({"url_path": {"path": path}})
@@ -110,7 +109,7 @@ def _request(permission: IntentionPermission) -> dict[str, Any]:
     return _all_of(parts)
 
 
-def _all_of(parts: list[dict[str, Any]]) -> dict[str, Any]:
+def _all_of(parts: list[dict[str, object]]) -> dict[str, object]:
     if len(parts) < 2:
         return parts[0] if parts else {"any": True}
     return {"and_rules": {"rules": parts}}

@@ -7,7 +7,6 @@ Source: Consul's documentation of the discovery chain; Envoy's API reference.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
 
 from txconsul.connect.envoy_validation import changed_header_problem, hash_policy_problem, route_problem
 from txconsul.records.config_entry.balancing import HashPolicy, LoadBalancer
@@ -23,7 +22,7 @@ from txconsul.xds.omitted import Resource, omitted_on_error
 
 #: The total weight, in hundredths of a percent.
 _WHOLE = 10_000
-_ANYTHING = {"prefix": "/"}
+_ANYTHING: dict[str, object] = {"prefix": "/"}
 
 
 def routes(inputs: ConfigSnapshot) -> Iterator[Resource]:
@@ -44,7 +43,7 @@ def _route_configuration(reached: UpstreamTarget) -> bytes:
     return encoded("RouteConfiguration", name=reached.name, virtual_hosts=[host])
 
 
-def routes_to(reached: UpstreamTarget) -> list[dict[str, Any]]:
+def routes_to(reached: UpstreamTarget) -> list[dict[str, object]]:
     """Envoy's C{Route}s to an HTTP service, without those that Envoy would reject."""
     nodes = reached.chain.nodes or {}
     start = nodes[reached.chain.start_node]
@@ -57,17 +56,18 @@ def routes_to(reached: UpstreamTarget) -> list[dict[str, Any]]:
     return [{"match": _ANYTHING, "route": action}]
 
 
-def _route(reached: UpstreamTarget, route: DiscoveryRoute, goes_to: DiscoveryGraphNode) -> dict[str, Any]:
+def _route(reached: UpstreamTarget, route: DiscoveryRoute, goes_to: DiscoveryGraphNode) -> dict[str, object]:
     definition = route.definition
-    fields = {"match": _match(definition.match if definition else None), "route": _action(reached, goes_to)}
+    match, action = _match(definition.match if definition else None), _action(reached, goes_to)
+    fields: dict[str, object] = {"match": match, "route": action}
     destination = definition and definition.destination
     if destination:
-        fields["route"] |= _treated(destination)
+        action |= _treated(destination)
         fields |= changed_headers(destination.request_headers, destination.response_headers)
     return fields
 
 
-def _action(reached: UpstreamTarget, node: DiscoveryGraphNode) -> dict[str, Any]:
+def _action(reached: UpstreamTarget, node: DiscoveryGraphNode) -> dict[str, object]:
     """The destination of requests at a splitter or resolver node."""
     by_hash = hashed(node.load_balancer)
     if node.resolver is not None:
@@ -85,9 +85,9 @@ def _action(reached: UpstreamTarget, node: DiscoveryGraphNode) -> dict[str, Any]
     return {"weighted_clusters": {"clusters": shares}, **by_hash}
 
 
-def _treated(destination: ServiceRouteDestination) -> dict[str, Any]:
+def _treated(destination: ServiceRouteDestination) -> dict[str, object]:
     """Timeouts, retries and the rewriting of the path."""
-    fields: dict[str, Any] = {}
+    fields: dict[str, object] = {}
     if destination.prefix_rewrite:
         fields["prefix_rewrite"] = destination.prefix_rewrite
     if destination.request_timeout:
@@ -100,7 +100,7 @@ def _treated(destination: ServiceRouteDestination) -> dict[str, Any]:
     if destination.retry_on_status_codes:
         when.append("retriable-status-codes")
     if when or destination.num_retries:
-        policy: dict[str, Any] = {"retry_on": ",".join(when)}
+        policy: dict[str, object] = {"retry_on": ",".join(when)}
         policy["retriable_status_codes"] = destination.retry_on_status_codes or ()
         if destination.num_retries:
             policy["num_retries"] = {"value": destination.num_retries}
@@ -108,9 +108,9 @@ def _treated(destination: ServiceRouteDestination) -> dict[str, Any]:
     return fields
 
 
-def changed_headers(request: HTTPHeaderModifiers | None, response: HTTPHeaderModifiers | None) -> dict[str, Any]:
+def changed_headers(request: HTTPHeaderModifiers | None, response: HTTPHeaderModifiers | None) -> dict[str, object]:
     """Header modifications, for the messages of Envoy that have them, without those that Envoy would reject."""
-    fields: dict[str, Any] = {}
+    fields: dict[str, object] = {}
     for what, changes in (("request", request), ("response", response)):
         if changes is None:
             continue
@@ -127,11 +127,11 @@ def changed_headers(request: HTTPHeaderModifiers | None, response: HTTPHeaderMod
     return fields
 
 
-def _match(wanted: ServiceRouteMatch | None) -> dict[str, Any]:
+def _match(wanted: ServiceRouteMatch | None) -> dict[str, object]:
     http = wanted and wanted.http
     if not http:
         return _ANYTHING
-    fields: dict[str, Any] = (
+    fields: dict[str, object] = (
         {"path": http.path_exact}
         if http.path_exact
         else {"safe_regex": {"regex": http.path_regex}}
@@ -151,7 +151,7 @@ def _match(wanted: ServiceRouteMatch | None) -> dict[str, Any]:
     return fields
 
 
-def hashed(balancer: LoadBalancer | None) -> dict[str, Any]:
+def hashed(balancer: LoadBalancer | None) -> dict[str, object]:
     """The hash policies, which send equal requests to the same instance."""
     if balancer is None or not balancer.is_by_hash:
         return {}
@@ -160,14 +160,14 @@ def hashed(balancer: LoadBalancer | None) -> dict[str, Any]:
     return {"hash_policy": [{**_hash(policy), "terminal": policy.terminal} for policy in policies]}
 
 
-def _hash(policy: HashPolicy) -> dict[str, Any]:
+def _hash(policy: HashPolicy) -> dict[str, object]:
     if policy.source_ip:
         return {"connection_properties": {"source_ip": True}}
     if policy.field == "header":
         return {"header": {"header_name": policy.field_value}}
     if policy.field == "query_parameter":
         return {"query_parameter": {"name": policy.field_value}}
-    cookie: dict[str, Any] = {"name": policy.field_value}
+    cookie: dict[str, object] = {"name": policy.field_value}
     made = policy.cookie_config
     if made is not None:
         cookie["path"] = made.path

@@ -8,7 +8,6 @@ Source: Consul's documentation of C{terminating-gateway} entries; Envoy's API re
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
 
 from txconsul.connect.sni import name_within
 from txconsul.xds.bind_addresses import HostPort, gateway_addresses
@@ -46,12 +45,12 @@ def _cluster(inputs: ConfigSnapshot, linked: LinkedService, subset: str) -> byte
     )
 
 
-def _tls(linked: LinkedService) -> dict[str, Any] | None:
+def _tls(linked: LinkedService) -> dict[str, object] | None:
     """TLS to the service itself, if the gateway's entry has a CA file."""
     link = linked.link
     if not link.ca_file:
         return None
-    trust: dict[str, Any] = {"trusted_ca": {"filename": link.ca_file}}
+    trust: dict[str, object] = {"trusted_ca": {"filename": link.ca_file}}
     if link.sni:
         kinds = ("URI", "DNS", "EMAIL", "IP_ADDRESS")
         trust["match_typed_subject_alt_names"] = [{"san_type": kind, "matcher": {"exact": link.sni}} for kind in kinds]
@@ -93,13 +92,13 @@ def listeners(inputs: ConfigSnapshot) -> ResourceSteps:
 
 
 @omitted_on_error
-def _listener(name: str, what: str, host_port: HostPort, chains: list[dict[str, Any]]) -> bytes | Omitted:
+def _listener(name: str, what: str, host_port: HostPort, chains: list[dict[str, object]]) -> bytes | Omitted:
     unknown = {"filters": [tcp_proxy_filter(f"terminating_gateway.{what}")]}
     return listener(name, address(*host_port), [*chains, unknown], "INBOUND", by_name=True)
 
 
 @omitted_on_error
-def _chain(inputs: ConfigSnapshot, linked: LinkedService, subset: str) -> dict[str, Any]:
+def _chain(inputs: ConfigSnapshot, linked: LinkedService, subset: str) -> dict[str, object]:
     name, service = _name(inputs, linked, subset), linked.link.service.name
     action = {"cluster": name, **hashed(linked.resolver.load_balancer)}
     if linked.link.auto_host_rewrite:

@@ -7,7 +7,6 @@ Source: Consul's documentation of C{mesh} entries; Envoy's API reference.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
 
 from txconsul.records.config_entry.mesh import MeshDirectionalTLSConfig
 from txconsul.records.mesh.certificate_requests import IssuedCert
@@ -24,12 +23,12 @@ _EXCHANGES = {"TLS_ECDHE_ECDSA": "ECDHE-ECDSA-", "TLS_ECDHE_RSA": "ECDHE-RSA-", 
 
 
 def common_tls(
-    trust: dict[str, Any],
+    trust: dict[str, object],
     leaf: IssuedCert,
     *others: str,
     protocols: tuple[str, ...] = (),
     limits: MeshDirectionalTLSConfig | None = None,
-) -> dict[str, Any]:
+) -> dict[str, object]:
     """
     The settings that both ends of a connection need.
 
@@ -50,7 +49,7 @@ def common_tls(
     }
 
 
-def _parameters(limits: MeshDirectionalTLSConfig | None) -> dict[str, Any] | None:
+def _parameters(limits: MeshDirectionalTLSConfig | None) -> dict[str, object] | None:
     if limits is None:
         return None
     return {
@@ -70,7 +69,7 @@ def cipher_name(suite: str) -> str:
     return _EXCHANGES[exchange] + _CIPHERS[cipher]
 
 
-def trust_in(roots: Iterable[str]) -> dict[str, Any]:
+def trust_in(roots: Iterable[str]) -> dict[str, object]:
     """Envoy's C{ValidationContext} for all certificates signed by these roots."""
     return {"trusted_ca": {"inline_string": bundle(roots)}}
 

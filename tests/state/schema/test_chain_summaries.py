@@ -13,6 +13,7 @@ from txconsul.connect.chain_config_entries import CHAIN_KINDS, entries_of_chain
 from txconsul.connect.discovery_chain import HTTP_LIKE, Chain
 from txconsul.errors import InvalidRequest
 from txconsul.records.command import Command
+from txconsul.records.config_entry.kinds import KINDS
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.state.mesh.config_entry_validation import Change
 from txconsul.state.schema.chain_summaries import export_problem, exported_names, has_permissions
@@ -60,20 +61,20 @@ def random_entry(rng: Random) -> Any:
 def is_accepted(change: Change) -> bool:
     """Consul's rules, which compile the chains of all intentions for most kinds."""
     after: Any = change.after
-    chained = {entry.name for kind in CHAIN_KINDS for entry in change.present(kind)}
+    chained = {entry.name for kind in CHAIN_KINDS for entry in change.present(KINDS[kind])}
     listed = exported_names(change.read("exported-services", "default"))
     exported = listed - {"*"}
     if "*" in listed:
         exported |= chained | {change.name} if after else chained - {change.name}
     if change.kind == "exported-services":
         return not any(export_problem(entries_of_chain(name, change.read)) for name in exported)
-    services, gateways, intentions = set(), [], change.present("service-intentions")
+    services, gateways, intentions = set(), [], change.present(KINDS["service-intentions"])
     if change.kind in ("service-intentions", "ingress-gateway"):
         if after is None:
             return True
         gateways, intentions = ([], [after]) if change.kind == "service-intentions" else ([after], [])
     elif change.kind == "proxy-defaults":
-        services, gateways = chained, change.present("ingress-gateway")
+        services, gateways = chained, change.present(KINDS["ingress-gateway"])
     else:
         sources = change.leading_to(change.name)
         services = {change.name, *(entry.name for entry in sources if entry.KIND in CHAIN_KINDS)}

@@ -82,6 +82,11 @@ class ConfigEntry(Record, frozen=True):
 E = TypeVar("E", bound=ConfigEntry)
 
 
+def as_kind(entry: ConfigEntry | None, kind: type[E]) -> E | None:
+    """Return the entry if it is of this kind, else None."""
+    return entry if isinstance(entry, kind) else None
+
+
 def refuse(problems: list[str]) -> None:
     """@raise InvalidRequest: there are problems; the message has all of them."""
     if problems:

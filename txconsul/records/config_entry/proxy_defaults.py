@@ -94,7 +94,7 @@ class ProxyConfigEntry(ConfigEntry, frozen=True):
         check_mutual_tls_mode(self.mutual_tls_mode)
 
 
-def _protocol(config: dict[str, Any]) -> str:
+def _protocol(config: dict[str, object]) -> str:
     """The default protocol in the proxies' configuration."""
     protocol = config.get("protocol", next((value for key, value in config.items() if key.lower() == "protocol"), ""))
     if isinstance(protocol, dict | list):

@@ -8,7 +8,7 @@ again.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any
+from typing import Generic, TypeVar
 
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import NodeService
@@ -21,12 +21,16 @@ STEP_ROWS = 100
 LOOKS = 10
 
 
-class _Callback:
+K = TypeVar("K")
+R = TypeVar("R")
+
+
+class _Callback(Generic[K, R]):
     """Calls a function for each change of a table."""
 
     __slots__ = ("move",)
 
-    def __init__(self, move: Callable[[Any, Any, Any], None]) -> None:
+    def __init__(self, move: Callable[[K, R | None, R | None], None]) -> None:
         self.move = move
 
 

@@ -52,11 +52,11 @@ class Row:
 
     __slots__ = ("_json", "_make", "_record", "name")
 
-    def __init__(self, name: str, make: Callable[[str], Any]) -> None:
+    def __init__(self, name: str, make: Callable[[str], object]) -> None:
         self.name = name
-        self._make: Callable[[str], Any] | None = make
-        self._record: Any = None
-        self._json: Any = None
+        self._make: Callable[[str], object] | None = make
+        self._record: object = None
+        self._json: Raw | None = None
 
     @property
     def is_made(self) -> bool:
@@ -79,7 +79,7 @@ class Row:
                 pass
         return self._record
 
-    def shown(self) -> Any:
+    def shown(self) -> object:
         """The row for the JSON encoder, rendered once unless it is long; None if the object no longer exists."""
         if self._json is None:
             record = self.record

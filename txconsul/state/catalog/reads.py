@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
-from typing import Any
 
 from txconsul.language.ip_addresses import canonical_address
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode
@@ -115,15 +114,15 @@ class Catalog:
 
     def instances_of_kind(self, kind: str) -> list[CheckServiceNode]:
         """All gateways of a kind, with their nodes and checks."""
-        by_kind: Any = self._tables.services_by_kind_and_name
-        keys = [key for name in by_kind.names() if name[0] == kind for key in by_kind.keys(name)]
+        by_kind = self._tables.services_by_kind_and_name
+        keys = [key for name in self._tables.names_of_kind(kind) for key in by_kind.keys((kind, name))]
         return self._instances.all(sorted(keys))
 
     def typical_names(self) -> list[str]:
         """The names of all services except proxies and gateways."""
-        by_kind: Any = self._tables.services_by_kind_and_name
+        by_kind = self._tables.services_by_kind_and_name
         rows = self._tables.services.rows
-        return [rows[by_kind.keys(key)[0]].service for key in by_kind.names() if key[0] == "typical"]
+        return [rows[by_kind.keys(("typical", name))[0]].service for name in self._tables.names_of_kind("typical")]
 
     def service(self, node: str, id: str) -> NodeService | None:
         """One service of a node, or None."""

@@ -10,12 +10,12 @@ Source: Consul's documentation of transparent proxy.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
 
 from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.services import ServiceAddress
+from txconsul.records.config_entry.terminating_gateway import TerminatingGatewayConfigEntry
 from txconsul.records.mesh.virtual_ip import FreeVirtualIP, PeeredServiceName, ServiceName, ServiceVirtualIP
 from txconsul.state.schema.gateways import TERMINATING
 from txconsul.state.schema.tables import Tables
@@ -63,8 +63,8 @@ class VirtualIPs:
 
         @return: None if there is no such gateway, or if its services have no virtual addresses.
         """
-        entry: Any = self._tables.config_entries.rows.get((TERMINATING, gateway.lower()))
-        if entry is None or not self.reach_gateways:
+        entry = self._tables.config_entries.rows.get((TERMINATING, gateway.lower()))
+        if not isinstance(entry, TerminatingGatewayConfigEntry) or not self.reach_gateways:
             return None
         names = [service.name for service in entry.services or ()]
         return {f"{TAG}:{name}": ServiceAddress(address=self.assign(index, name)) for name in names}

@@ -8,7 +8,6 @@ garbage collector finds them.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
 
 from txconsul.state.db.ordered_table import PartedDict
 from txconsul.state.db.sorted_rows import OrderedRows
@@ -28,7 +27,7 @@ def clearing(parts: list[object]) -> Iterator[None]:
     """
     todo, seen = [*parts], set[int]()
     while todo:
-        part: Any = todo.pop()
+        part = todo.pop()
         if id(part) in seen or isinstance(part, Watches):  # watches survive the replacement of the state
             continue
         seen.add(id(part))

@@ -15,13 +15,12 @@ Source: the documentation of go-immutable-radix.
 
 from __future__ import annotations
 
-from typing import Any
-
+from txconsul.records.kv.keys import DirEntry
 from txconsul.state.db.sorted_rows import OrderedRows
 from txconsul.state.db.watches import Key, kv_key, kv_prefix
 
 
-def watched_instead(keys: OrderedRows[Any], prefix: bytes) -> tuple[Key, ...]:
+def watched_instead(keys: OrderedRows[DirEntry], prefix: bytes) -> tuple[Key, ...]:
     """The additional watch keys of a prefix without keys; none if it has some."""
     before, first, after = keys.around(prefix)
     if first is not None:

@@ -77,7 +77,7 @@ class ConfigEntries:
         return True
 
     def _put(self, index: int, entry: ConfigEntry, present: Any, keeps_status: bool) -> None:
-        values: dict[str, Any] = {
+        values: dict[str, object] = {
             "create_index": index if present is None else present.create_index,
             "modify_index": index,
         }

@@ -8,16 +8,20 @@ Source: Consul's documentation of configuration entries. The error messages are 
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import cached_property
-from typing import Any
 
 from txconsul.connect.chain_config_entries import CHAIN_KINDS, PROXY_DEFAULTS, entries_of_chain
 from txconsul.connect.discovery_chain import HTTP_LIKE, Chain
 from txconsul.errors import InvalidRequest, several
 from txconsul.language.go.quote import quote
-from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.base import ConfigEntry, E, as_kind
 from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
 from txconsul.records.config_entry.intentions import IntentionJWTRequirement, ServiceIntentionsConfigEntry
+from txconsul.records.config_entry.jwt_provider import JWTProviderConfigEntry
+from txconsul.records.config_entry.mesh import MeshConfigEntry
+from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.mesh.discovery_chain import DiscoveryTarget
 from txconsul.state.schema.chain_summaries import (
     INTENTIONS,
@@ -36,6 +40,7 @@ from txconsul.state.schema.tables import Tables
 _RIVALS = {"ingress-gateway": "terminating-gateway", "terminating-gateway": "ingress-gateway"}
 #: Kinds that do not affect any discovery chain.
 _APART = frozenset({"mesh"})
+_DEFAULTS = (ProxyConfigEntry, ServiceConfigEntry)
 
 
 class Change:
@@ -54,7 +59,7 @@ class Change:
         self.before = self.read_before(self.kind, self.name)
         self.after = None if deleted else entry
 
-    def read(self, kind: str, name: str) -> Any:
+    def read(self, kind: str, name: str) -> ConfigEntry | None:
         """
         An entry as it would be after the change. As in Consul, a name in another letter case returns the present entry.
         """
@@ -65,11 +70,11 @@ class Change:
         """A present entry."""
         return self._rows.get((kind, name.lower()))
 
-    def present(self, kind: str) -> list[Any]:
+    def present(self, kind: type[E]) -> list[E]:
         """The present entries of a kind."""
-        return [self._rows[key] for key in self._tables.config_entries_by_kind.keys(kind)]
+        return _of_kind([self._rows[key] for key in self._tables.config_entries_by_kind.keys(kind.KIND)], kind)
 
-    def present_among(self, kind: str, names: set[str]) -> list[Any]:
+    def present_among(self, kind: str, names: set[str]) -> list[ConfigEntry]:
         """The present entries of a kind with one of these names, which are in lower case."""
         rows = self._rows
         return [rows[kind, name] for name in sorted([name for name in names if (kind, name) in rows])]
@@ -79,15 +84,19 @@ class Change:
         """The names that are exported after the change; see L{exported_names}."""
         return exported_names(self.read("exported-services", "default"))
 
-    def leading_to(self, service: str) -> list[Any]:
+    def leading_to(self, service: str) -> list[ConfigEntry]:
         """The present entries that route requests to a service."""
         return [self._rows[key] for key in self._tables.config_entries_by_service.keys(service)]
 
 
+def _of_kind(entries: Iterable[ConfigEntry], kind: type[E]) -> list[E]:
+    return [entry for entry in entries if isinstance(entry, kind)]
+
+
 def check_change(change: Change) -> None:
     """@raise InvalidRequest: the change is inconsistent with other entries."""
-    after: Any = change.after
-    if change.kind in ("proxy-defaults", "service-defaults") and after is not None:
+    after = change.after
+    if isinstance(after, _DEFAULTS):
         _check_mutual_tls(change, after.mutual_tls_mode)
     rival = _RIVALS.get(change.kind)
     if rival is not None and change.read_before(rival, change.name) is not None:
@@ -95,7 +104,7 @@ def check_change(change: Change) -> None:
             f"cannot create a {quote(change.kind)} config entry with name {quote(change.name)},"
             f" a {quote(rival)} config entry with that name already exists"
         )
-    if change.kind == "service-intentions" and after is not None:
+    if isinstance(after, ServiceIntentionsConfigEntry):
         _check_providers(change, after)
     if change.kind == "jwt-provider" and after is None and change.before is not None:
         _check_unused(change, change.before.entry_name)
@@ -104,10 +113,10 @@ def check_change(change: Change) -> None:
 
 
 def _check_mutual_tls(change: Change, mode: str) -> None:
-    before: Any = change.before
-    if mode != "permissive" or (before is not None and before.mutual_tls_mode == mode):
+    before = change.before
+    if mode != "permissive" or (isinstance(before, _DEFAULTS) and before.mutual_tls_mode == mode):
         return
-    mesh: Any = change.read_before("mesh", "mesh")
+    mesh = as_kind(change.read_before("mesh", "mesh"), MeshConfigEntry)
     if mesh is None or not mesh.allow_enabling_permissive_mutual_tls:
         raise InvalidRequest(
             "cannot set MutualTLSMode=permissive"
@@ -132,7 +141,7 @@ def _providers(entry: ServiceIntentionsConfigEntry) -> list[str]:
 
 
 def _check_providers(change: Change, entry: ServiceIntentionsConfigEntry) -> None:
-    known = {provider.entry_name for provider in change.present("jwt-provider")}
+    known = {provider.entry_name for provider in change.present(JWTProviderConfigEntry)}
     missing = [name for name in _providers(entry) if name not in known]
     if missing:
         raise InvalidRequest(
@@ -141,7 +150,7 @@ def _check_providers(change: Change, entry: ServiceIntentionsConfigEntry) -> Non
 
 
 def _check_unused(change: Change, provider: str) -> None:
-    for entry in change.present(INTENTIONS):
+    for entry in change.present(ServiceIntentionsConfigEntry):
         if provider in _providers(entry):
             raise InvalidRequest(
                 "cannot delete jwt provider config entry referenced by an intention."
@@ -161,29 +170,32 @@ def _check_chains(change: Change) -> None:
         if change.after is not None:
             _check_exports(change)
         return
-    after: Any = change.after
+    after = change.after
     touched = _affected_services(change)
     services: dict[str, None] = {}
-    gateways: list[Any] = []
+    gateways: list[IngressGatewayConfigEntry] = []
     intentions: list[ServiceIntentionsConfigEntry] = []
     if change.kind in (INTENTIONS, "ingress-gateway"):
         if after is None:
             return
-        (intentions if change.kind == INTENTIONS else gateways).append(after)
+        intentions = _of_kind([after], ServiceIntentionsConfigEntry)
+        gateways = _of_kind([after], IngressGatewayConfigEntry)
     elif change.kind == "proxy-defaults":
         names = {*summaries.invalid}
         if affects_chains(change.kind, change.before, after):
             names |= summaries.depending_on_default(default_protocol(change.read))
-        services = {entry.name: None for kind in CHAIN_KINDS for entry in change.present_among(kind, names)}
-        gateways, intentions = change.present("ingress-gateway"), change.present_among(INTENTIONS, names)
+        services = {entry.entry_name: None for kind in CHAIN_KINDS for entry in change.present_among(kind, names)}
+        gateways = change.present(IngressGatewayConfigEntry)
+        intentions = _of_kind(change.present_among(INTENTIONS, names), ServiceIntentionsConfigEntry)
     else:
-        intentions = change.present_among(INTENTIONS, summaries.invalid | touched | {change.name.lower()})
+        names = summaries.invalid | touched | {change.name.lower()}
+        intentions = _of_kind(change.present_among(INTENTIONS, names), ServiceIntentionsConfigEntry)
         services[change.name] = None
-        for entry in change.leading_to(change.name):
-            if entry.KIND in CHAIN_KINDS:
-                services[entry.name] = None
-            elif entry.KIND == "ingress-gateway":
-                gateways.append(entry)
+        for source in change.leading_to(change.name):
+            if source.KIND in CHAIN_KINDS:
+                services[source.entry_name] = None
+            elif isinstance(source, IngressGatewayConfigEntry):
+                gateways.append(source)
     for gateway in gateways:
         services |= dict.fromkeys(gateway.related_services)
     # An untouched service without a router, splitter or resolver has a valid chain. There may be thousands.
@@ -261,7 +273,7 @@ def _is_exported(change: Change, service: str) -> bool:
 def _check_exports(change: Change) -> None:
     """@raise InvalidRequest: the chain of an exported service leads to other datacenters or peers."""
     names = change.summaries.invalid | change.summaries.not_exportable
-    spellings = {entry.name for kind in CHAIN_KINDS for entry in change.present_among(kind, names)}
+    spellings = {entry.entry_name for kind in CHAIN_KINDS for entry in change.present_among(kind, names)}
     for service in sorted({*spellings, *change.exported, change.name}):
         if service.lower() in names and _is_exported(change, service):
             problem = export_problem(entries_of_chain(service, change.read))

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
+from txconsul.records.config_entry.base import as_kind
+from txconsul.records.config_entry.exported_services import ExportedServicesConfigEntry
 from txconsul.state.db.watches import Key, config_entries, table
 
 if TYPE_CHECKING:
@@ -19,7 +21,7 @@ EXPORTED: tuple[Key, ...] = (config_entries(_KIND), table("services"))
 
 def exported(store: Store) -> dict[str, set[str]]:
     """The names of the peers that may use each service. An entry for all services is expanded."""
-    entry: Any = store.config_entries.get(_KIND, "default")
+    entry = as_kind(store.config_entries.get(_KIND, "default"), ExportedServicesConfigEntry)
     peers: dict[str, set[str]] = {}
     for service in (entry and entry.services) or ():
         names = store.catalog.typical_names() if service.name == "*" else [service.name]

@@ -13,13 +13,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from hashlib import blake2b
 from itertools import chain
-from typing import Any
 
 from msgspec.structs import replace
 
 from txconsul.codec.gohash import go_hash
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
+from txconsul.records.config_entry.base import ConfigEntry, as_kind
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.mesh.intentions import ANY, DEFAULT_NAMESPACE, Intention, IntentionMutation
@@ -72,8 +72,7 @@ class Intentions:
 
     def _with_key(self, id: str) -> ServiceIntentionsConfigEntry | None:
         keys = self._tables.intentions_by_id.keys(id)
-        entry: Any = self._tables.config_entries.rows[keys[0]] if keys else None
-        return entry  # type: ignore[no-any-return]
+        return as_kind(self._tables.config_entries.rows[keys[0]], ServiceIntentionsConfigEntry) if keys else None
 
     def of(self, source: str, destination: str, peer: str = "") -> Intention | None:
         """The intention for exactly these names."""
@@ -85,8 +84,7 @@ class Intentions:
 
     def entry(self, destination: str) -> ServiceIntentionsConfigEntry | None:
         """The entry for exactly this destination."""
-        entry: Any = self._entries.get(KIND, destination)
-        return entry  # type: ignore[no-any-return]
+        return as_kind(self._entries.get(KIND, destination), ServiceIntentionsConfigEntry)
 
     def about_destination(self, name: str) -> list[Intention]:
         """All intentions that match a destination, sorted by precedence."""
@@ -96,7 +94,7 @@ class Intentions:
     def about_source(self, name: str) -> list[Intention]:
         """All intentions that match a source, sorted by precedence."""
         keys = {key for source in (name, ANY) for key in self._tables.intentions_by_source.keys(source)}
-        entries: list[Any] = [self._tables.config_entries.rows[key] for key in keys]
+        entries = [self._tables.config_entries.rows[key] for key in keys]
         return _by_precedence(
             intention
             for entry in entries
@@ -199,9 +197,11 @@ def _require_ids(entry: ServiceIntentionsConfigEntry) -> None:
         )
 
 
-def _of_entry(entry: Any) -> list[Intention]:
+def _of_entry(entry: ConfigEntry | None) -> list[Intention]:
     """The intentions of an entry."""
-    return [] if entry is None else [_intention(entry, source) for source in _sources(entry)]
+    if not isinstance(entry, ServiceIntentionsConfigEntry):
+        return []
+    return [_intention(entry, source) for source in _sources(entry)]
 
 
 def _intention(entry: ServiceIntentionsConfigEntry, source: SourceIntention) -> Intention:

@@ -13,12 +13,15 @@ Source: Consul's internal UI endpoints and its documentation of transparent prox
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING
 
 from txconsul.connect.discovery_chain import HTTP_LIKE
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import NodeService
+from txconsul.records.config_entry.api_gateway import APIGatewayConfigEntry, BoundAPIGatewayConfigEntry
+from txconsul.records.config_entry.base import as_kind
+from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
 from txconsul.records.ui import IntentionDecision, ServiceNeighbours, ServiceTopology, TopologySummary
 from txconsul.state.catalog.reads import Catalog
 from txconsul.state.catalog.service_summaries import summarize
@@ -77,8 +80,8 @@ def _registered_name(tables: Tables, name: str) -> str:
 
 def _gateway_protocol(tables: Tables, name: str, kind: str) -> str:
     """The common protocol of a gateway's listeners; C{tcp} if they differ, and empty if there is none."""
-    entry: Any = tables.config_entries.rows.get((kind, name.lower()))
-    if entry is None:
+    entry = tables.config_entries.rows.get((kind, name.lower()))
+    if not isinstance(entry, APIGatewayConfigEntry | IngressGatewayConfigEntry):
         return ""
     listeners = entry.listeners or ()
     return "http" if listeners and all(listener.protocol in HTTP_LIKE for listener in listeners) else "tcp"
@@ -88,7 +91,7 @@ def _behind(tables: Tables, name: str, kind: str) -> Iterable[str]:
     """Names, in lower case, of a gateway's services."""
     if kind != _API_GATEWAY:
         return [row.service.name.lower() for row in tables.gateways.rows(name)]
-    entry: Any = tables.config_entries.rows.get((_BOUND, name.lower()))
+    entry = as_kind(tables.config_entries.rows.get((_BOUND, name.lower())), BoundAPIGatewayConfigEntry)
     if entry is None:
         raise InvalidRequest("not an APIGateway")
     return [service.lower() for service in entry.services or ()]
@@ -98,8 +101,8 @@ def _gateways_before(tables: Tables, name: str) -> Iterator[str]:
     """Names, in lower case, of the ingress and API gateways for a service."""
     yield from tables.gateways.names("ingress-gateway", name.lower())
     for key in tables.config_entries_by_kind.keys(_BOUND):
-        entry: Any = tables.config_entries.rows[key]
-        if name.lower() in [service.lower() for service in entry.services or ()]:
+        entry = as_kind(tables.config_entries.rows[key], BoundAPIGatewayConfigEntry)
+        if entry is not None and name.lower() in [service.lower() for service in entry.services or ()]:
             yield key[1]
 
 
@@ -137,9 +140,7 @@ def _downstreams(tables: Tables, name: str) -> Iterator[str]:
 
 def _reachable(tables: Tables) -> Iterator[str]:
     """Names, in lower case, of all services that can receive connections."""
-    for kind, name in cast("Iterable[tuple[str, str]]", tables.services_by_kind_and_name.names()):
-        if kind == "typical":
-            yield name
+    yield from tables.names_of_kind("typical")
     for peer, name in tables.virtual_ips.rows:
         if not peer:
             yield name

@@ -10,20 +10,23 @@ knows these. It is derived from the entries alone, so it does not matter when a 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from txconsul.connect.chain_config_entries import (
     CHAIN_KINDS,
     DEFAULTS,
     PROXY_DEFAULTS,
-    RESOLVER,
     Entries,
     Read,
 )
 from txconsul.connect.discovery_chain import HTTP_LIKE, Chain
 from txconsul.errors import InvalidRequest
 from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.exported_services import ExportedServicesConfigEntry
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry
+from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
+from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.state.db.table import Index
 
 INTENTIONS = ServiceIntentionsConfigEntry.KIND
@@ -98,18 +101,18 @@ class ChainSummaries:
             self._verify(self._unverified.pop())
             yield
 
-    def _read(self, kind: str, name: str) -> Any:
+    def _read(self, kind: str, name: str) -> ConfigEntry | None:
         return self._rows.get((kind, name.lower()))
 
     def _verify(self, name: str) -> None:
         self.invalid.discard(name)
         self.not_exportable.discard(name)
         for kind in (*CHAIN_KINDS, INTENTIONS):
-            entry: Any = self._rows.get((kind, name))
+            entry = self._rows.get((kind, name))
             if entry is None:
                 continue
             try:
-                summary = self.cached(entry.name, self._read) or self._compile(entry.name)
+                summary = self.cached(entry.entry_name, self._read) or self._compile(entry.entry_name)
             except InvalidRequest:
                 self.invalid.add(name)
                 continue
@@ -117,7 +120,8 @@ class ChainSummaries:
                 self.not_exportable.add(name)
                 if name in self._exported or "*" in self._exported:
                     self.invalid.add(name)
-            if kind == INTENTIONS and summary.protocol not in HTTP_LIKE and has_permissions(entry):
+            is_http = summary.protocol in HTTP_LIKE
+            if not is_http and isinstance(entry, ServiceIntentionsConfigEntry) and has_permissions(entry):
                 self.invalid.add(name)
 
     def touched_by(self, names: list[str]) -> set[str]:
@@ -177,7 +181,7 @@ def summary_of(chain: Chain) -> ChainSummary:
 
 
 def _plain_summary(service: str, read: Read) -> ChainSummary:
-    defaults: Any = read(DEFAULTS, service)
+    defaults = read(DEFAULTS, service)
     return ChainSummary(default_protocol(read) if defaults is None else _protocol(defaults))
 
 
@@ -191,15 +195,15 @@ def default_protocol(read: Read) -> str:
     return _protocol(read(*PROXY_DEFAULTS))
 
 
-def _protocol(defaults: Any) -> str:
-    return "tcp" if defaults is None else defaults.protocol.lower() or "tcp"
+def _protocol(defaults: ConfigEntry | None) -> str:
+    return (isinstance(defaults, (ProxyConfigEntry, ServiceConfigEntry)) and defaults.protocol.lower()) or "tcp"
 
 
-def affects_chains(kind: str, before: Any, after: Any) -> bool:
+def affects_chains(kind: str, before: ConfigEntry | None, after: ConfigEntry | None) -> bool:
     """Whether the change of an entry can change the summary of a chain, or make it invalid."""
     if kind == PROXY_DEFAULTS[0]:
         return _protocol(before) != _protocol(after)
-    if kind == DEFAULTS and before is not None and after is not None:
+    if isinstance(before, ServiceConfigEntry) and isinstance(after, ServiceConfigEntry):
         return (_protocol(before), before.external_sni) != (_protocol(after), after.external_sni)
     return kind == DEFAULTS or kind in CHAIN_KINDS
 
@@ -209,22 +213,22 @@ def has_permissions(entry: ServiceIntentionsConfigEntry) -> bool:
     return entry.name != "*" and any(source.permissions for source in entry.sources or () if source is not None)
 
 
-def exported_names(entry: Any) -> set[str]:
+def exported_names(entry: ConfigEntry | None) -> set[str]:
     """The names that an C{exported-services} entry, or None, exports to some peer; maybe the wildcard."""
-    services = (entry.services or ()) if entry is not None else ()
+    services = (entry.services or ()) if isinstance(entry, ExportedServicesConfigEntry) else ()
     return {service.name for service in services if any(consumer.peer_name for consumer in service.consumers or ())}
 
 
 def export_problem(entries: Entries) -> str:
     """What leads to another datacenter or to a peer in the entries of a chain; empty for nothing."""
-    for (kind, _), entry in entries.items():
-        problem = _abroad(entry) if kind == RESOLVER and entry is not None else ""
+    for entry in entries.values():
+        problem = _abroad(entry) if isinstance(entry, ServiceResolverConfigEntry) else ""
         if problem:
             return problem
     return ""
 
 
-def _abroad(resolver: Any) -> str:
+def _abroad(resolver: ServiceResolverConfigEntry) -> str:
     to = resolver.redirect
     if to is not None and to.datacenter:
         return "cross-datacenter resolver redirect"

@@ -13,8 +13,6 @@ Source: docs/internals/wire/raft.md, sections 2 and 3.1.
 
 from __future__ import annotations
 
-from typing import Any
-
 from txconsul.codec.gomsgpack import BadMessage, from_wire, to_wire
 from txconsul.errors import Corrupt, InvalidRequest
 from txconsul.records.command import IGNORABLE, Command
@@ -111,7 +109,7 @@ class Chunks:
 
     # ---- snapshots ----
 
-    def frozen(self) -> dict[str, Any]:
+    def frozen(self) -> dict[str, object]:
         """The record for a snapshot."""
         write = to_wire(ChunkInfo)
         return {

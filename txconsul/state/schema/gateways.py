@@ -13,7 +13,8 @@ Only the service kind does, which is derived from the indexes, see L{Gateways._k
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, Any
+from functools import partial
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -130,7 +131,7 @@ class Gateways:
         names = [name for kind, name in self._tables.config_entries.rows if kind in (INGRESS, TERMINATING)]
         return [row for name in sorted(names) for row in self.rows(name)]
 
-    def _rows(self, entry: ConfigEntry | None, kind: str) -> Iterator[GatewayService]:
+    def _rows(self, entry: ConfigEntry, kind: str) -> Iterator[GatewayService]:
         """For a service that is listed by name, its own settings count, not those of the wildcard."""
         given = list(_ways(entry))
         named = {(row.service.name.lower(), row.port) for row in given}
@@ -161,16 +162,15 @@ class Gateways:
         tables = self._tables
         listed = "typical" if kind == TERMINATING else "connect-enabled"
         links = {}
-        by_kind: Any = tables.services_by_kind_and_name
-        for key in by_kind.names():
-            if key[0] == listed and self._is_led_to(kind, key[1]):
-                service = tables.services.rows[by_kind.keys(key)[0]]
+        for name in tables.names_of_kind(listed):
+            if self._is_led_to(kind, name):
+                service = tables.services.rows[tables.services_by_kind_and_name.keys((listed, name))[0]]
                 proxied = service.kind == "connect-proxy"
-                links[key[1]] = service.proxy.destination_service_name if proxied else service.service
+                links[name] = service.proxy.destination_service_name if proxied else service.service
         if kind == TERMINATING:
             for key in tables.config_entries_by_kind.keys("service-defaults"):
-                entry: Any = tables.config_entries.rows[key]
-                if entry.destination is not None:
+                entry = tables.config_entries.rows[key]
+                if isinstance(entry, ServiceConfigEntry) and entry.destination is not None:
                     links.setdefault(key[1], entry.name)
         return dict(sorted(links.items()))
 
@@ -188,8 +188,8 @@ class Gateways:
         return self._is_destination(service)
 
     def _is_destination(self, service: str) -> bool:
-        entry: Any = self._tables.config_entries.rows.get(("service-defaults", service))
-        return entry is not None and entry.destination is not None
+        entry = self._tables.config_entries.rows.get(("service-defaults", service))
+        return isinstance(entry, ServiceConfigEntry) and entry.destination is not None
 
     def _kind(self, row: GatewayService, service: str) -> str:
         """
@@ -235,32 +235,27 @@ class Gateways:
         )
 
 
-def _ways(entry: Any) -> Iterator[GatewayService]:
+def _ways(entry: ConfigEntry) -> Iterator[GatewayService]:
     """The services of an entry, one row each."""
-    common = {
-        "gateway": ServiceName(name=entry.name),
-        "gateway_kind": entry.KIND,
-        "create_index": entry.modify_index,
-        "modify_index": entry.modify_index,
-    }
+    gateway, index = ServiceName(name=entry.entry_name), entry.modify_index
+    row = partial(GatewayService, gateway=gateway, gateway_kind=entry.KIND, create_index=index, modify_index=index)
     if isinstance(entry, TerminatingGatewayConfigEntry):
         for service in entry.services or ():
-            yield GatewayService(
+            yield row(
                 service=ServiceName(name=service.name),
                 auto_host_rewrite=not service.disable_auto_host_rewrite,
                 ca_file=service.ca_file,
                 cert_file=service.cert_file,
                 key_file=service.key_file,
                 sni=service.sni,
-                **common,
             )
+    if not isinstance(entry, IngressGatewayConfigEntry):
         return
     for listener in entry.listeners or ():
-        for service in listener.services or ():
-            yield GatewayService(
-                service=ServiceName(name=service.name),
-                hosts=service.hosts,
+        for routed in listener.services or ():
+            yield row(
+                service=ServiceName(name=routed.name),
+                hosts=routed.hosts,
                 port=listener.port,
                 protocol=listener.protocol,
-                **common,
             )

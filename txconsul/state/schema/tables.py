@@ -83,7 +83,7 @@ class Tables:
         self.peer = peer
         self.imported: dict[str, Tables] = {}
         self.chunks = Chunks()
-        self.kept: dict[int, list[Any]] = {}
+        self.kept: dict[int, list[object]] = {}
 
         #: Consul's index table: name of a table, or of a part of one, in lower case -> index of its last change.
         self.indexes: Table[str, int] = Table("index", journal)
@@ -278,7 +278,7 @@ class Tables:
             for table in self.all():
                 table.touches = table.touches and partial(self._touched, table.touches)
 
-    def _touched(self, touches: Callable[..., Iterable[Key]], *change: Any) -> Iterable[Key]:
+    def _touched(self, touches: Callable[..., Iterable[Key]], *change: object) -> Iterable[Key]:
         """Imported data has its own watch keys, so that watches of the cluster's own data are not called."""
         return [imported(self.peer, key) for key in touches(*change)]
 
@@ -289,6 +289,10 @@ class Tables:
     def all(self) -> tuple[Table[Any, Any], ...]:
         """Every table."""
         return (*(value for value in vars(self).values() if isinstance(value, Table)), *self.acl.all())
+
+    def names_of_kind(self, kind: str) -> list[str]:
+        """The names, in lower case, of the services of a kind; see L{kinds_and_names}."""
+        return [pair[1] for pair in self.services_by_kind_and_name.names() if type(pair) is tuple and pair[0] == kind]
 
     def index(self, *names: str) -> int:
         """The highest of these index table entries; 0 if there is none."""

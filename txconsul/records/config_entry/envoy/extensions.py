@@ -45,7 +45,7 @@ def check_extensions(extensions: Sequence[EnvoyExtension] | None) -> list[str]:
     return problems
 
 
-def _problem(name: str, given: dict[str, Any]) -> str:
+def _problem(name: str, given: dict[str, object]) -> str:
     kind = _KINDS.get(name)
     if kind is None:
         return f"name {quote(name)} is not a built-in extension"
