@@ -175,6 +175,7 @@ class LayerTests(SynchronousTestCase):
         wrong = []
         for module, path in modules().items():
             if module in (
+                "txconsul.net.interfaces",  # only defines global_reactor
                 "txconsul.tap",
                 "txconsul.gossip.tap",
                 "txconsul.cli.commands.agent",
@@ -184,7 +185,7 @@ class LayerTests(SynchronousTestCase):
             ):
                 continue
             for name, line in imports(path):
-                if name == "twisted.internet.reactor":
+                if name in ("twisted.internet.reactor", "txconsul.net.interfaces.global_reactor"):
                     wrong.append(f"{path.name}:{line}: {module}")
         self.assertEqual(wrong, [])
 
