@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from functools import lru_cache
 from json import dumps
-from typing import Any
 
 from msgspec import Struct
 from twisted.internet.defer import Deferred
@@ -24,12 +23,13 @@ from twisted.python.failure import Failure
 from txconsul.api.request_dispatch import API, TARGET_BYTES_KEPT, TARGETS_KEPT
 from txconsul.api.request_log import HIDDEN, shown_target, without_tokens
 from txconsul.api.request_target import BadQuery, Target, parse_query
-from txconsul.api.route_definition import datacenter
+from txconsul.api.route_definition import V, datacenter
 from txconsul.codec import json
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.errors import NotCaughtUp, NotYetWritten, TxconsulError
 from txconsul.http.request import Request, RequestUnreadable
 from txconsul.http.response import Response
+from txconsul.http.server import Application
 from txconsul.http.streaming import close
 from txconsul.language.duration import SECOND
 
@@ -51,9 +51,6 @@ _EVENT = (
 _START, _COMPLETE = b"OperationStart", b"OperationComplete"
 _DISCONNECTED = b'"response":{"error":"the client has disconnected"},'
 
-#: Handles a request; see L{Application<txconsul.http.server.Application>}.
-Handle = Callable[[Request], Any]
-
 
 class _Operation(Struct, eq=False):
     """
@@ -66,7 +63,7 @@ class _Operation(Struct, eq=False):
     token: str
     request: bytes
     auth: bytes | None = None
-    resolving: Deferred[Any] | None = None
+    resolving: Deferred[None] | None = None
 
 
 class AuditLog:
@@ -98,10 +95,10 @@ class AuditLog:
 
     # ---- for the HTTP server ----
 
-    def before(self, application: Handle) -> Handle:
+    def before(self, application: Application) -> Application:
         """Wrap an application, so that its requests are recorded as events."""
 
-        def handle(request: Request) -> Any:
+        def handle(request: Request) -> Response | Deferred[Response]:
             operation = self._start(request)
             response = application(request)
             if isinstance(response, Deferred):
@@ -112,7 +109,7 @@ class AuditLog:
 
     def refused(self, refuse: Callable[[Request, Exception], Response]) -> Callable[[Request, Exception], Response]:
         """Wrap the handler of refused bodies, so that their requests are recorded as events."""
-        return lambda request, reason: self.before(lambda _: refuse(request, reason))(request)  # type: ignore[no-any-return]
+        return lambda request, reason: self.before(lambda _: refuse(request, reason))(request)  # type: ignore[return-value]
 
     def unreadable(
         self, refuse: Callable[[str, RequestUnreadable], Response]
@@ -182,11 +179,11 @@ class AuditLog:
         else:
             self._identify(operation)
 
-    def _on_response(self, response: object, operation: _Operation) -> Any:
+    def _on_response(self, response: V, operation: _Operation) -> V | Response:
         """Note the outcome, now or when a stream has ended."""
         if operation.auth is None and operation.resolving is None:
             self._identify(operation)
-        if type(response) is not Response:  # the only failure is that the request was cancelled
+        if not isinstance(response, Response):  # the only failure is that the request was cancelled
             self._note(operation, _COMPLETE, _DISCONNECTED)
             return response
         outcome = _outcome(response)
@@ -226,14 +223,14 @@ class AuditLog:
 class _Body:
     """The body of a stream. C{ended} is called once: after its last part, or when it is closed before that."""
 
-    def __init__(self, parts: Iterator[Any], ended: Callable[[], object]) -> None:
+    def __init__(self, parts: Iterator[object], ended: Callable[[], object]) -> None:
         self._parts = parts
         self._on_response: Callable[[], object] | None = ended
 
     def __iter__(self) -> _Body:
         return self
 
-    def __next__(self) -> Any:
+    def __next__(self) -> object:
         try:
             return next(self._parts)
         except StopIteration:

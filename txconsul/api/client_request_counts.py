@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable
-from typing import Any
 
 from msgspec import Struct
+from twisted.internet.defer import Deferred
 
 from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.http.server import Application
 from txconsul.language.duration import SECOND
 from txconsul.records.operator.doctor import RequestCount, RequestCounts
 
@@ -49,10 +51,10 @@ class RequestCounting:
         self._began = process_seconds()
         self._counts: dict[tuple[str, str], _Count] = {}
 
-    def before(self, application: Callable[[Request], Any]) -> Callable[[Request], Any]:
+    def before(self, application: Application) -> Application:
         """Wrap an application, so that its requests are counted."""
 
-        def handle(request: Request) -> Any:
+        def handle(request: Request) -> Response | Deferred[Response]:
             started = self._thread_seconds()
             try:
                 return application(request)

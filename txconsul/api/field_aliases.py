@@ -9,7 +9,6 @@ Source: Consul's documentation of the agent and catalog HTTP APIs, and of servic
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any
 
 from txconsul.language.duration import SECOND
 from txconsul.records.field_declarations import fields_of
@@ -89,12 +88,12 @@ def _replace_check_aliases(given: object, spellings: Mapping[str, str]) -> objec
     return fields
 
 
-def _interval(given: Any) -> object:
+def _interval(given: object) -> object:
     """
     A number as a string with its unit. Other durations refuse a small number, but the agent raises a short interval to
     one second. Some clients rely on that.
     """
-    return f"{max(int(given), 1)}ns" if type(given) in (int, float) and 0 < given < SECOND else given
+    return f"{max(int(given), 1)}ns" if (type(given) is int or type(given) is float) and 0 < given < SECOND else given
 
 
 def _check(given: object) -> object:

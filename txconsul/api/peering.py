@@ -6,7 +6,7 @@ Source: Consul's documentation of the cluster peering HTTP API.
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
@@ -25,6 +25,7 @@ from txconsul.api.route_definition import (
     text,
 )
 from txconsul.door.method_registry import ReadResponse
+from txconsul.endpoints import peering as methods
 from txconsul.errors import BadRequest, NotFound
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -53,7 +54,7 @@ def _generate(api: API, call: Call, request: Request) -> PeeringGenerateTokenReq
     return replace(peering_request, datacenter="", token="")
 
 
-def _render_token(api: API, call: Call, token: str) -> Response:
+def _render_token(api: API, call: Call, token: object) -> Response:
     return json_value(api.settings, {"PeeringToken": token}, call.pretty)
 
 
@@ -89,13 +90,9 @@ def _delete(api: API, call: Call, request: Request) -> PeeringQuery:
     return PeeringQuery(name=text(call.path_suffix))
 
 
-def _peering_json(peering: Peering) -> dict[str, Any]:
+def _peering_json(peering: Peering) -> dict[str, object]:
     status, remote = peering.stream_status or StreamStatus(), peering.remote or RemoteInfo()
-    times = {
-        "LastHeartbeat": status.last_heartbeat,
-        "LastReceive": status.last_receive,
-        "LastSend": status.last_send,
-    }
+    times = {"LastHeartbeat": status.last_heartbeat, "LastReceive": status.last_receive, "LastSend": status.last_send}
     given = {
         "Partition": peering.partition,
         "DeletedAt": peering.deleted_at and format_time(peering.deleted_at),
@@ -121,13 +118,13 @@ def _peering_json(peering: Peering) -> dict[str, Any]:
     }
 
 
-def _render_all(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_all(api: API, call: Call, result: ReadResponse[Sequence[Peering]]) -> Response:
     return json_value(
         api.settings, [_peering_json(peering) for peering in result.value], call.pretty, meta_head(result)
     )
 
 
-def _render_one(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_one(api: API, call: Call, result: ReadResponse[Sequence[Peering]]) -> Response:
     if not result.value:
         raise NotFound(f"Peering not found for {quote(call.prepared.name)}")
     (peering,) = result.value
@@ -135,17 +132,16 @@ def _render_one(api: API, call: Call, result: ReadResponse) -> Response:
 
 
 ROUTES = [
-    Route(b"/v1/peerings", {"GET": reads("Peering.List", _all, _render_all, PARTITION)}),
-    Route(b"/v1/peering/token", {"POST": asks("Peering.GenerateToken", _generate, _render_token, tenancy=PARTITION)}),
+    Route(b"/v1/peerings", {"GET": reads(methods.list_, _all, _render_all, PARTITION)}),
+    Route(b"/v1/peering/token", {"POST": asks(methods.generate_token, _generate, _render_token, tenancy=PARTITION)}),
     Route(
-        b"/v1/peering/establish",
-        {"POST": asks("Peering.Establish", _establish, _render_established, tenancy=PARTITION)},
+        b"/v1/peering/establish", {"POST": asks(methods.establish, _establish, _render_established, tenancy=PARTITION)}
     ),
     Route(
         b"/v1/peering/",
         {
-            "GET": reads("Peering.List", _one, _render_one, PARTITION),
-            "DELETE": asks("Peering.Delete", _delete, render_nothing, tenancy=PARTITION),
+            "GET": reads(methods.list_, _one, _render_one, PARTITION),
+            "DELETE": asks(methods.delete, _delete, render_nothing, tenancy=PARTITION),
         },
     ),
 ]

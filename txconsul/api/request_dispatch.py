@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterable
 from functools import lru_cache
 from ipaddress import ip_address
 from time import perf_counter
-from typing import Any
 from urllib.parse import unquote_to_bytes
 
 from msgspec.structs import replace
@@ -42,6 +41,7 @@ from txconsul.http.response import Response
 from txconsul.interfaces import ICaller
 from txconsul.metrics.instruments import OTHER, Counter, Sample
 from txconsul.metrics.metrics import Metrics
+from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.query import Context
 
 #: Request targets whose route is cached, and the longest of them. Clients repeat short targets; others must not fill
@@ -92,7 +92,7 @@ class API:
         cache: ICaller | None = None,
         metrics: Metrics | None = None,
         seconds: Callable[[], float] = perf_counter,
-        do_long: Callable[[Steps[Any]], Any] = finish,
+        do_long: Callable[[Steps[ConfigEntry]], ConfigEntry | Deferred[ConfigEntry]] = finish,
     ) -> None:
         """
         @param cache: called instead of C{door} where C{?cached} has an effect.
@@ -137,20 +137,21 @@ class API:
             if call is None:
                 target = request.target
                 resolve = self._kept if len(target) <= TARGET_BYTES_KEPT else self._resolve
-                call = resolve(request.method, target)
-                if type(call) is Response:
-                    return call
+                resolved = resolve(request.method, target)
+                if isinstance(resolved, Response):
+                    return resolved
+                call = resolved  # an error in the headers is counted for the route
                 call = self._add_headers(call, request)
             if self.settings.write_networks and request.method not in _READING:
                 self._check_writer(request)
-            response: Any = call.action.serve(self, call, request)
+            response = call.action.serve(self, call, request)
         except TxconsulError as error:
             if call is not None:
                 call.timer.add((self._seconds() - started) * 1000)
             return self._refuse(error, call, request)
         except Exception:
             return self._broken(Failure(), request)
-        if type(response) is Deferred:
+        if not isinstance(response, Response):
             response.addCallbacks(
                 self._on_response,
                 self._on_failure,
@@ -180,7 +181,7 @@ class API:
             token = ""
         return token or self._context(request.headers).token
 
-    def _resolve(self, verb: bytes, raw: bytes) -> Any:
+    def _resolve(self, verb: bytes, raw: bytes) -> Call | Response:
         """The L{Call} for a target, or a L{Response} if that never changes."""
         method = verb.decode("latin-1")
         raw_path, _, query = raw.partition(b"?")

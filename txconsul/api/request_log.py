@@ -9,14 +9,18 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from time import perf_counter
-from typing import Any
+from typing import TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from txconsul.http.request import Request
+from txconsul.http.response import Response
+from txconsul.http.server import Application
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.quote import quote
+
+V = TypeVar("V")
 
 #: What stands for a secret.
 HIDDEN = "<hidden>"
@@ -57,12 +61,12 @@ class RequestLog:
 
     _log = Logger("txconsul.http")
 
-    def __init__(self, application: Callable[[Request], Any], seconds: Callable[[], float] = perf_counter) -> None:
+    def __init__(self, application: Application, seconds: Callable[[], float] = perf_counter) -> None:
         """@param seconds: monotonic time."""
         self._application = application
         self._seconds = seconds
 
-    def __call__(self, request: Request) -> Any:
+    def __call__(self, request: Request) -> Response | Deferred[Response]:
         """Pass a request on."""
         started = self._seconds()
         response = self._application(request)
@@ -70,7 +74,7 @@ class RequestLog:
             return response.addBoth(self._log_request, request, started)
         return self._log_request(response, request, started)
 
-    def _log_request(self, response: object, request: Request, started: float) -> Any:
+    def _log_request(self, response: V, request: Request, started: float) -> V:
         latency = format_duration(int((self._seconds() - started) * SECOND))
         self._log.debug(
             "Request finished: method={method} url={url} from={source} latency={latency}",

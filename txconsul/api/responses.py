@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from functools import lru_cache
 from html import escape
 from itertools import chain
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from txconsul.api.request_target import Misdirected, Redirected
 from txconsul.codec import json
@@ -16,6 +16,7 @@ from txconsul.codec.json_pieces import PIECE_BYTES, pieces, weigh
 from txconsul.errors import MethodNotAllowed, TxconsulError
 from txconsul.http.response import Response
 from txconsul.http.streaming import slices
+from txconsul.language.duration import SECOND
 
 if TYPE_CHECKING:
     from txconsul.api.request_dispatch import API
@@ -23,6 +24,8 @@ if TYPE_CHECKING:
     from txconsul.api.settings import HTTPSettings
     from txconsul.door.method_registry import AgentResponse, CacheStatus, ReadResponse
     from txconsul.records.query import QueryOptions
+
+V = TypeVar("V")
 
 JSON = b"Content-Type: application/json\r\n"
 PLAIN = b"Content-Type: text/plain; charset=utf-8\r\n"
@@ -54,7 +57,7 @@ HIDDEN = b"X-Consul-Results-Filtered-By-Acls: true\r\n"
 NO_META = _META % (1, b"false", 0)
 
 
-def meta_head(result: ReadResponse) -> bytes:
+def meta_head(result: ReadResponse[object]) -> bytes:
     """The header lines with the metadata of a read."""
     known = b"true" if result.known_leader else b"false"
     head = _META % (result.index, known, int(result.last_contact * 1000))
@@ -63,7 +66,20 @@ def meta_head(result: ReadResponse) -> bytes:
     return head if result.cached is None else head + cache_head(result.cached)
 
 
-def gzip_meta_head(call: Call, result: ReadResponse) -> bytes:
+def meta_fields(result: ReadResponse[object], consistency_level: str = "") -> dict[str, object]:
+    """The metadata of a read, for the few responses that have it in their JSON body."""
+    return {
+        "Index": result.index,
+        "LastContact": int(result.last_contact * SECOND),
+        "KnownLeader": result.known_leader,
+        "ConsistencyLevel": consistency_level,
+        "NotModified": False,
+        "Backend": 0,
+        "ResultsFilteredByACLs": result.hidden,
+    }
+
+
+def gzip_meta_head(call: Call, result: ReadResponse[object]) -> bytes:
     """L{meta_head} for the few responses in which Consul sends it only to clients that accept gzip."""
     return meta_head(result) if call.accepts_gzip else b""
 
@@ -78,12 +94,12 @@ def cache_head(cached: CacheStatus) -> bytes:
     return b"X-Cache: HIT\r\nAge: %.0f\r\n" % cached.age if cached.hit else b"X-Cache: MISS\r\n"
 
 
-def consistency_head(options: QueryOptions, result: ReadResponse) -> bytes:
+def consistency_head(options: QueryOptions, result: ReadResponse[object]) -> bytes:
     """The header line with the consistency mode of a read."""
     return b"X-Consul-Effective-Consistency: %b\r\n" % consistency(options, result).encode()
 
 
-def consistency(options: QueryOptions, result: ReadResponse) -> str:
+def consistency(options: QueryOptions, result: ReadResponse[object]) -> str:
     """The consistency mode of a read."""
     return (
         "stale"
@@ -119,7 +135,7 @@ def body(settings: HTTPSettings, data: bytes, pretty: bool) -> bytes:
 
 
 def view_response(
-    api: API, call: Call, result: ReadResponse, show: Callable[[Any], Any], head: bytes = b""
+    api: API, call: Call, result: ReadResponse[V], show: Callable[[V], object], head: bytes = b""
 ) -> Response:
     """
     The value of a read as JSON, which is cached with the value.
@@ -140,7 +156,7 @@ def view_response(
     return Response(200, head, iter(data))
 
 
-def cached_json_response(api: API, call: Call, source: object, make: Callable[[], Any], head: bytes) -> Response:
+def cached_json_response(api: API, call: Call, source: object, make: Callable[[], object], head: bytes) -> Response:
     """
     A value as JSON. Short JSON is reused until the data that it is made from changes.
 

@@ -16,8 +16,9 @@ from twisted.internet.defer import Deferred
 from txconsul.api.request_target import Target, cache_control, read_options, with_cache_control
 from txconsul.api.responses import JSON, filtered_head, json_value, meta_head, value
 from txconsul.codec import json
-from txconsul.door.method_registry import AgentResponse, ReadResponse
+from txconsul.door.method_registry import AgentResponse, Method, ReadResponse
 from txconsul.errors import BadRequest
+from txconsul.interfaces import ICaller
 from txconsul.metrics.instruments import Counter, Sample
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
     from txconsul.http.response import Response
 
 R = TypeVar("R", bound=Record)
+V = TypeVar("V")
 
 
 class Tenancy(NamedTuple):
@@ -58,11 +60,15 @@ PARTITION = Tenancy(False, True)
 IGNORED = Tenancy()
 
 #: The cached body of a request that has had no response yet; it matches no result.
-_NO_BODY: tuple[Any, bytes] = (object(), b"")
+_NO_BODY: tuple[object, bytes] = (object(), b"")
 
 Serve = Callable[["API", "Call", "Request"], "Response | Deferred[Response]"]
-Prepare = Callable[["API", Target, bytes], Any]
-Render = Callable[["API", "Call", Any], "Response"]
+#: Makes a request record from the target alone.
+Prepare = Callable[["API", Target, bytes], V]
+#: Makes a request record from the target and the body.
+Build = Callable[["API", "Call", "Request"], V]
+#: Makes the response from the result of a method.
+Render = Callable[["API", "Call", V], "Response"]
 
 
 class Action(NamedTuple):
@@ -74,7 +80,7 @@ class Action(NamedTuple):
     """
 
     serve: Serve
-    prepare: Prepare | None = None
+    prepare: Prepare[object] | None = None
     tenancy: Tenancy = BOTH
     meta_on_error: bool = False
 
@@ -111,7 +117,7 @@ class Call(msgspec.Struct):
     errors: Counter | None
     control: str = ""
     accepts_gzip: bool = False
-    cached_body: tuple[Any, bytes] = _NO_BODY
+    cached_body: tuple[object, bytes] = _NO_BODY
 
 
 def datacenter(api: API, target: Target) -> str:
@@ -171,7 +177,7 @@ def read_body(
     record: type[R],
     body: bytes,
     problem: str = "Request decode failed",
-    change: Callable[[Any], Any] = lambda given: given,
+    change: Callable[[object], object] = lambda given: given,
     *,
     explains_namespaces: bool = False,
 ) -> R:
@@ -191,11 +197,31 @@ def read_body(
         raise BadRequest(f"{problem}: {error}{hint}") from None
 
 
-def done(api: API, outcome: object, call: Call, render: Render) -> Response | Deferred[Response]:
+def done(api: API, outcome: V | Deferred[V], call: Call, render: Render[V]) -> Response | Deferred[Response]:
     """Render a result, at once or when its Deferred fires."""
+    if isinstance(outcome, Deferred):
+        return outcome.addCallback(lambda result: render(api, call, result))
+    return render(api, call, outcome)
+
+
+def respond(
+    api: API, call: Call, method: Method[R, V], record: R, render: Render[V], door: ICaller | None = None
+) -> Response | Deferred[Response]:
+    """
+    Call a method with the request's token, and render its result.
+
+    @param door: called instead of C{api.door}.
+    """
+    outcome = (api.door if door is None else door).call(method.name, record, call.context)
     if type(outcome) is Deferred:
         return outcome.addCallback(lambda result: render(api, call, result))
     return render(api, call, outcome)
+
+
+def call_door(door: ICaller, method: Method[R, V], record: R, context: Context) -> V | Deferred[V]:
+    """Call a method, for routes that need another token than the request's, or translate errors."""
+    outcome: V | Deferred[V] = door.call(method.name, record, context)
+    return outcome
 
 
 def check_cache_control(call: Call) -> None:
@@ -233,15 +259,15 @@ def render_true(api: API, call: Call, _: object) -> Response:
     return json_value(api.settings, True, call.pretty)
 
 
-def render_id(api: API, call: Call, id: str) -> Response:
+def render_id(api: API, call: Call, id: object) -> Response:
     """The ID of a new object."""
     return json_value(api.settings, {"ID": id}, call.pretty)
 
 
 def reads(
-    method: str,
-    prepare: Prepare,
-    render: Render = render_value,
+    method: Method[R, V],
+    prepare: Prepare[R],
+    render: Render[V] = render_value,
     tenancy: Tenancy = BOTH,
     meta_on_error: bool = False,
     uses_cache_control: bool = True,
@@ -259,23 +285,22 @@ def reads(
         if call.control and uses_cache_control:
             record = msgspec.structs.replace(record, options=with_cache_control(record.options, call.control))
         door = api.cache if cached and record.options.use_cache else api.door
-        return done(api, door.call(method, record, call.context), call, render)
+        return respond(api, call, method, record, render, door)
 
     return Action(serve, prepare, tenancy, meta_on_error)
 
 
 def asks(
-    method: str,
-    build: Callable[[API, Call, Request], Any],
-    render: Render = render_value,
-    prepare: Prepare | None = None,
+    method: Method[R, V],
+    build: Build[R],
+    render: Render[V] = render_value,
+    prepare: Prepare[object] | None = None,
     tenancy: Tenancy = BOTH,
     meta_on_error: bool = False,
 ) -> Action:
     """A request that calls one method with a record made from target and body."""
 
     def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-        record = build(api, call, request)
-        return done(api, api.door.call(method, record, call.context), call, render)
+        return respond(api, call, method, build(api, call, request), render)
 
     return Action(serve, prepare, tenancy, meta_on_error)

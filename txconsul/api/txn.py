@@ -7,12 +7,13 @@ Source: Consul's documentation of the transaction HTTP API.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
 import msgspec
 from twisted.internet.defer import Deferred
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.responses import json_value
+from txconsul.api.responses import json_value, meta_fields
 from txconsul.api.route_definition import (
     IGNORED,
     Action,
@@ -20,12 +21,13 @@ from txconsul.api.route_definition import (
     Route,
     check_cache_control,
     datacenter,
-    done,
     options_of,
+    respond,
 )
 from txconsul.api.txn_input import OpInput, read_operation
 from txconsul.codec import json
 from txconsul.door.method_registry import ReadResponse
+from txconsul.endpoints import txn
 from txconsul.endpoints.kv.keys import STORING_VERBS
 from txconsul.endpoints.txn import writes
 from txconsul.errors import BadRequest, TooLarge
@@ -80,44 +82,31 @@ def _convert(api: API, op: OpInput) -> TxnOp | None:
 def _txn(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     ops = _read_ops(api, request.body)
     where = datacenter(api, call.target)
-    context = call.context
     if any(writes(op) for op in ops):
-        result = api.door.call("Txn.Apply", TxnRequest(datacenter=where, ops=ops), context)
-        return done(api, result, call, _render_applied)
+        return respond(api, call, txn.apply, TxnRequest(datacenter=where, ops=ops), _render_applied)
     options = options_of(api, call.target)
     check_cache_control(call)
     # Transactions never block, whatever the index.
     record = TxnReadRequest(datacenter=where, ops=ops, options=msgspec.structs.replace(options, min_query_index=0))
-    return done(api, api.door.call("Txn.Read", record, context), call, _render_read)
+    return respond(api, call, txn.read_all, record, _render_read)
 
 
 def _with_status(response: Response, errors: Sequence[object] | None) -> Response:
     return Response(409, response.head, response.body) if errors else response
 
 
-def _render_applied(api: API, call: Call, response: TxnResponse) -> Response:
+def _render_applied(api: API, call: Call, outcome: Any) -> Response:
+    response: TxnResponse = outcome
     return _with_status(json_value(api.settings, response, call.pretty), response.errors)
 
 
 def _render_read(api: API, call: Call, result: ReadResponse) -> Response:
     response, carried_out = result.value
-    known = result.known_leader and carried_out
-    contact = result.last_contact if carried_out else 0.0
-    body = {
-        "Results": response.results,
-        "Errors": response.errors,
-        "Index": result.index if carried_out else 0,
-        "LastContact": int(contact * 1e9),
-        "KnownLeader": known,
-        "ConsistencyLevel": "",
-        "NotModified": False,
-        "Backend": 0,
-        "ResultsFilteredByACLs": result.hidden,
-    }
-    head = b"X-Consul-Knownleader: %b\r\nX-Consul-Lastcontact: %d\r\n" % (
-        b"true" if known else b"false",
-        int(contact * 1000),
-    )
+    if not carried_out:
+        result = ReadResponse(0, None, known_leader=False, hidden=result.hidden)
+    body = {"Results": response.results, "Errors": response.errors, **meta_fields(result)}
+    known = b"true" if result.known_leader else b"false"
+    head = b"X-Consul-Knownleader: %b\r\nX-Consul-Lastcontact: %d\r\n" % (known, int(result.last_contact * 1000))
     return _with_status(json_value(api.settings, body, call.pretty, head), response.errors)
 
 

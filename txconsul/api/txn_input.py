@@ -10,7 +10,7 @@ Source: Consul's documentation of the transaction HTTP API.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -136,20 +136,20 @@ def read_operation(given: object) -> OpInput:
     return json.from_json(OpInput, given, strict=True)
 
 
-def _with_catalog_names(kind: str, body: object) -> Any:
+def _with_catalog_names(kind: str, body: object) -> object:
     """Replace alternative names. Like a catalog registration, an operation has its value in C{Service} or C{Check}."""
     if kind == "check":
         body = _replace_field(body, "check", lambda check: _replace_field(check, "definition", _with_durations))
     return registration(body) if kind in ("service", "check") else body
 
 
-def _replace_field(given: object, field: str, change: Callable[[Any], Any]) -> Any:
+def _replace_field(given: object, field: str, change: Callable[[object], object]) -> object:
     if not isinstance(given, dict):
         return given
     return {name: change(value) if name.lower() == field else value for name, value in given.items()}
 
 
-def _with_durations(definition: object) -> Any:
+def _with_durations(definition: object) -> object:
     """
     A check's definition in which C{IntervalDuration} and the like replace the fields without that suffix.
 

@@ -7,7 +7,7 @@ Source: Consul's internal UI endpoints, which its web UI uses; they are not docu
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -23,8 +23,10 @@ from txconsul.api.route_definition import (
     Action,
     Call,
     Prepare,
+    R,
     Render,
     Route,
+    V,
     datacenter,
     named,
     of_datacenter,
@@ -33,7 +35,8 @@ from txconsul.api.route_definition import (
     reads,
 )
 from txconsul.codec.json_pieces import each
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.method_registry import Method, ReadResponse
+from txconsul.endpoints import ui
 from txconsul.endpoints.ui import behind_gateway
 from txconsul.errors import BadRequest, NotFound
 from txconsul.http.request import Request
@@ -41,7 +44,10 @@ from txconsul.http.response import Response
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
 from txconsul.records.query import Context
-from txconsul.records.ui import ServiceListing
+from txconsul.records.ui import NodeInfo, ServiceListing, ServiceTopology
+
+if TYPE_CHECKING:
+    from txconsul.state.catalog.list_cache import Row
 
 _VERSION = "consul-version"
 _KINDS = frozenset({"", "ingress-gateway", "api-gateway"})
@@ -76,11 +82,11 @@ def _render_rows(api: API, call: Call, result: ReadResponse) -> Response:
     return view_response(api, call, result, _rows_json, meta_head(result))
 
 
-def _rows_json(rows: Sequence[Any]) -> Iterable[Any]:
+def _rows_json(rows: Sequence[Row]) -> Iterable[object]:
     return _there(each(lambda row: row.shown(), rows))
 
 
-def _there(rows: Iterable[Any]) -> Iterable[Any]:
+def _there(rows: Iterable[object]) -> Iterable[object]:
     """The rows without those that are gone."""
     return [row for row in rows if row is not None] if isinstance(rows, list) else filter(_is_there, rows)
 
@@ -92,7 +98,7 @@ def _is_there(row: object) -> bool:
 def _render_nodes(api: API, call: Call, result: ReadResponse) -> Response:
     versions = _versions(api)
 
-    def show(row: Any) -> Any:
+    def show(row: Row) -> object:
         node = row.record
         known = None if node is None else _with_version(node, versions)
         return row.shown() if known is node else known
@@ -103,11 +109,11 @@ def _render_nodes(api: API, call: Call, result: ReadResponse) -> Response:
 
 def _versions(api: API) -> dict[str, str]:
     """Versions by address."""
-    versions: dict[str, str] = api.door.call("UI.Versions", DCSpecificRequest(), Context())
+    versions: dict[str, str] = api.door.call(ui.versions.name, DCSpecificRequest(), Context())
     return versions
 
 
-def _with_version(node: Any, versions: dict[str, str]) -> Any:
+def _with_version(node: NodeInfo, versions: dict[str, str]) -> NodeInfo:
     """A node without a version of Consul gets that of its address."""
     version = versions.get(node.address)
     if version is None or _VERSION in (node.meta or {}):
@@ -126,7 +132,7 @@ def _render_topology(api: API, call: Call, result: ReadResponse) -> Response:
     return view_response(api, call, result, _part if result.hidden else _only, meta_head(result))
 
 
-def _only(values: Sequence[Any]) -> Any:
+def _only(values: Sequence[ServiceTopology]) -> ServiceTopology:
     return values[0]
 
 
@@ -146,34 +152,24 @@ def _metrics_proxy(api: API, call: Call, request: Request) -> Response:
     raise NotFound("UI is not enabled")
 
 
-def _reads(method: str, prepare: Prepare, render: Render | None = None) -> dict[str, Action]:
+def _reads(method: Method[R, V], prepare: Prepare[R], render: Render[V]) -> dict[str, Action]:
     """A read whose errors also have an index."""
-    if render is None:
-        return {"GET": reads(method, prepare, tenancy=BOTH, meta_on_error=True)}
     return {"GET": reads(method, prepare, render, BOTH, True)}
 
 
-def _part(values: Sequence[Any]) -> Any:
+def _part(values: Sequence[ServiceTopology]) -> ServiceTopology:
     """The one value, with a field that says that rows were left out."""
     return msgspec.structs.replace(values[0], filtered_by_acls=True)
 
 
 ROUTES = [
     Route(b"/v1/internal/ui/metrics-proxy/", {"GET": Action(_metrics_proxy, tenancy=IGNORED)}),
-    Route(b"/v1/internal/ui/nodes", _reads("UI.Nodes", of_datacenter, _render_nodes)),
-    Route(b"/v1/internal/ui/node/", _reads("UI.Node", _of_node, _render_node)),
-    Route(b"/v1/internal/ui/services", _reads("UI.Services", _of_all_from_peer, _render_rows)),
-    Route(
-        b"/v1/internal/ui/exported-services",
-        _reads("Internal.ExportedServicesForPeer", _of_all_from_peer, _render_exported),
-    ),
-    Route(
-        b"/v1/internal/ui/catalog-overview",
-        {"GET": reads("Internal.CatalogOverview", of_datacenter, tenancy=PARTITION)},
-    ),
-    Route(
-        b"/v1/internal/ui/gateway-services-nodes/", _reads("Internal.GatewayServiceDump", of_gateway, _render_behind)
-    ),
-    Route(b"/v1/internal/ui/gateway-intentions/", _reads("Internal.GatewayIntentions", of_gateway, render_intentions)),
-    Route(b"/v1/internal/ui/service-topology/", _reads("UI.Topology", _of_topology, _render_topology)),
+    Route(b"/v1/internal/ui/nodes", _reads(ui.nodes, of_datacenter, _render_nodes)),
+    Route(b"/v1/internal/ui/node/", _reads(ui.node, _of_node, _render_node)),
+    Route(b"/v1/internal/ui/services", _reads(ui.services, _of_all_from_peer, _render_rows)),
+    Route(b"/v1/internal/ui/exported-services", _reads(ui.exported_services, _of_all_from_peer, _render_exported)),
+    Route(b"/v1/internal/ui/catalog-overview", {"GET": reads(ui.catalog_overview, of_datacenter, tenancy=PARTITION)}),
+    Route(b"/v1/internal/ui/gateway-services-nodes/", _reads(ui.gateway_service_dump, of_gateway, _render_behind)),
+    Route(b"/v1/internal/ui/gateway-intentions/", _reads(ui.gateway_intentions, of_gateway, render_intentions)),
+    Route(b"/v1/internal/ui/service-topology/", _reads(ui.topology, _of_topology, _render_topology)),
 ]

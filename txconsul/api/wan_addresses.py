@@ -6,9 +6,9 @@ Source: Consul's documentation of C{translate_wan_addrs}.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import cache
-from typing import Any
+from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
@@ -18,7 +18,8 @@ from txconsul.endpoints.catalog.translate_addresses import reached_address, reac
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode
 from txconsul.records.catalog.services import NodeService, ServiceAddress
 
-Show = Callable[[Any], Any]
+V = TypeVar("V")
+Show = Callable[[Iterable[V]], object]
 
 
 def is_far(settings: HTTPSettings, datacenter: str) -> bool:
@@ -26,7 +27,7 @@ def is_far(settings: HTTPSettings, datacenter: str) -> bool:
     return settings.translate_wan_addrs and datacenter != settings.datacenter
 
 
-def showing(settings: HTTPSettings, datacenter: str, show: Show) -> Show:
+def showing(settings: HTTPSettings, datacenter: str, show: Show[V]) -> Show[V]:
     """
     The function that renders a list of rows of a datacenter.
 
@@ -37,11 +38,11 @@ def showing(settings: HTTPSettings, datacenter: str, show: Show) -> Show:
 
 
 @cache
-def _showing_far(show: Show) -> Show:
+def _showing_far(show: Show[V]) -> Show[V]:
     return lambda rows: show(each(reached, rows))
 
 
-def reached(row: object) -> Any:
+def reached(row: V) -> V:
     """A node or an instance with its WAN address; other values unchanged."""
     reach = _REACHED.get(type(row))
     return row if reach is None else reach(row)

@@ -19,12 +19,10 @@ from txconsul.endpoints.mesh import gateways
 from txconsul.errors import TxconsulError, UnknownMethod
 from txconsul.language.duration import SECOND
 from txconsul.language.ip_addresses import canonical_address
+from txconsul.records.base import Record
 from txconsul.records.catalog.dns_lookups import CatalogName, NameSuffixRequest, ReverseLookupRequest
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
-from txconsul.records.catalog.prepared_queries import (
-    PreparedQueryExecuteRequest,
-    PreparedQueryExecuteResponse,
-)
+from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRequest, PreparedQueryExecuteResponse
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
 from txconsul.records.health import CRITICAL
 from txconsul.records.query import DEFAULT, NOWHERE, Context, QueryOptions, QuerySource
@@ -50,10 +48,10 @@ MISSING_METHOD_SECONDS = 300.0
 class IDoor(Protocol):
     """The part of L{Door<txconsul.door.dispatcher.Door>} that DNS uses."""
 
-    def call(self, method: str, request: Any, context: Context) -> Any:
+    def call(self, method: str, request: Record, context: Context) -> Any:
         """Send a request. The result is the response, or a Deferred of it."""
 
-    def watch(self, asked: Iterable[tuple[str, Any]], callback: Callable[[], object]) -> Callable[[], None] | None:
+    def watch(self, asked: Iterable[tuple[str, Record]], callback: Callable[[], object]) -> Callable[[], None] | None:
         """Call back once when the result of any of these reads may have changed; None if changes cannot be watched."""
 
 
@@ -99,7 +97,7 @@ class Lookups:
         self._options = options
         self._missing = missing
         self.client_address = client_address
-        self.reads: list[tuple[str, Any]] = []
+        self.reads: list[tuple[str, Record]] = []
         self.is_cacheable = True
         self.is_stale = False
         self.is_random = False

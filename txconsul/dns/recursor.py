@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from random import Random
-from typing import Any
 
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectionLost, ConnectionRefusedError
+from twisted.internet.interfaces import IListeningPort
 from twisted.internet.protocol import DatagramProtocol, Factory
 from twisted.logger import Logger
 from twisted.protocols.basic import Int16StringReceiver
@@ -202,7 +202,7 @@ class Recursor:
     ) -> tuple[bytes, Message]:
         protocol = _UDPQuery(server, question, id)
         interface = r"\:\:" if ":" in server[0] else "0.0.0.0"
-        port: Any = await self._network.datagrams(f"udp:0:interface={interface}", protocol)
+        port: IListeningPort = await self._network.datagrams(f"udp:0:interface={interface}", protocol)
         try:
             assert protocol.transport is not None
             protocol.transport.connect(*server)
@@ -221,7 +221,7 @@ class Recursor:
         factory = Factory.forProtocol(lambda: protocol)  # type: ignore[arg-type]
         factory.noisy = False
         clock = self._network.clock
-        connected: Deferred[Any] = self._network.connect(f"tcp:{host}:{server[1]}", factory)
+        connected: Deferred[object] = self._network.connect(f"tcp:{host}:{server[1]}", factory)
         await connected.addTimeout(self._timeout, clock)
         try:
             return await protocol.answer.addTimeout(self._timeout, clock)

@@ -12,19 +12,7 @@ from struct import Struct
 
 from msgspec.structs import replace
 
-from txconsul.dns.message import (
-    AAAA,
-    ANY,
-    NS,
-    SRV,
-    TXT,
-    A,
-    BadName,
-    Name,
-    Record,
-    make_name,
-    make_text,
-)
+from txconsul.dns.message import AAAA, ANY, NS, SRV, TXT, A, BadName, Name, Record, make_name, make_text
 from txconsul.dns.settings import DNSSettings
 from txconsul.endpoints.catalog.translate_addresses import reached_address, reached_port
 from txconsul.language.host_port import PORT_MAX

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IDelayedCall, IPushProducer
+from twisted.internet.interfaces import IDelayedCall, IPushProducer, IReactorTime
 from twisted.internet.protocol import DatagramProtocol, Factory, connectionDone
 from twisted.logger import Logger
 from twisted.protocols.basic import Int16StringReceiver
@@ -252,7 +252,7 @@ class _TCPProtocol(Int16StringReceiver, TimeoutMixin):
         self._client_address = ""
 
     def callLater(self, period: float, func: Callable[[], object]) -> IDelayedCall:
-        return self._factory.clock.callLater(period, func)  # type: ignore[no-any-return]
+        return self._factory.clock.callLater(period, func)
 
     def connectionMade(self) -> None:
         self._is_open = True
@@ -310,7 +310,7 @@ class _TCPFactory(Factory):
 
     noisy = False
 
-    def __init__(self, server: DNSServer, clock: Any) -> None:
+    def __init__(self, server: DNSServer, clock: IReactorTime) -> None:
         self.server = server
         self.clock = clock
         self.open: set[_TCPProtocol] = set()

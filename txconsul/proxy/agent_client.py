@@ -59,7 +59,7 @@ class AgentClient:
         except ValueError as error:
             raise Unavailable(f"{path}: the agent's response is not JSON: {error}") from None
 
-    async def follow(self, watched: Mapping[str, Any] | Plan, changed: Callable[[Any], object]) -> None:
+    async def follow(self, watched: Mapping[str, object] | Plan, changed: Callable[[Any], object]) -> None:
         """
         Call C{changed} with the present data, and again after every change, until cancelled.
 

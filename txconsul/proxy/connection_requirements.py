@@ -43,7 +43,7 @@ class Requirements:
             Plan(_INTENTIONS, "/v1/connect/intentions/match", match, AS_IS),
         ]
 
-    def update(self, plan: Plan, entry: Any) -> None:
+    def update(self, plan: Plan, entry: object) -> None:
         """@param entry: None if there is no such entry."""
         self._entries[plan.type] = entry or {}
 
@@ -57,7 +57,7 @@ class Requirements:
         """Whether C{proxy-defaults} and C{service-defaults} have arrived. Incoming connections need them."""
         return _GLOBAL in self._entries and _SERVICE in self._entries
 
-    def restrictions(self) -> dict[str, Any]:
+    def restrictions(self) -> dict[str, object]:
         """The settings in these two entries that restrict the listener for the mesh, in the form of C{Config}."""
         common = settings(self._entries.get(_GLOBAL, {}).get("Config"))
         config = {name: common.get(name) for name in ("bind_address", "max_inbound_connections", OWN_LISTENER)}
@@ -103,5 +103,5 @@ class Requirements:
         return False
 
 
-def _version(name: str | None) -> Any:
+def _version(name: str | None) -> object:
     return None if name in (None, "", "TLS_AUTO") else TLS_VERSIONS[name]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any
 
@@ -51,7 +51,7 @@ class MeshIdentity(Service):
 
     def startService(self) -> None:
         super().startService()
-        followed: list[tuple[Mapping[str, Any] | Plan, Callable[[Any], object]]] = [
+        followed: list[tuple[Mapping[str, object] | Plan, Callable[[Any], object]]] = [
             ({"type": "connect_roots"}, self._roots_changed),
             ({"type": "connect_leaf", "service": self._service}, self._leaf_changed),
             *((plan, partial(self._requirement_changed, plan)) for plan in self.requirements.plans()),
@@ -72,15 +72,15 @@ class MeshIdentity(Service):
                 "Stopped following the certificates of {service} after an error", reason, service=self._service
             )
 
-    def _roots_changed(self, data: Any) -> None:
+    def _roots_changed(self, data: Mapping[str, Iterable[Mapping[str, str]] | None]) -> None:
         self._trusted = "\n".join(root["RootCert"] for root in data["Roots"] or ()).encode()
         self._renew()
 
-    def _leaf_changed(self, data: Any) -> None:
+    def _leaf_changed(self, data: Mapping[str, str]) -> None:
         self._shown = (data["CertPEM"].encode(), data["PrivateKeyPEM"].encode())
         self._renew()
 
-    def _requirement_changed(self, plan: Plan, entry: Any) -> None:
+    def _requirement_changed(self, plan: Plan, entry: object) -> None:
         self.requirements.update(plan, entry)
         self._changed()  # before the listeners open
         self._renew()

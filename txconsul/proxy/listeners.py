@@ -9,6 +9,7 @@ from __future__ import annotations
 from random import Random
 from typing import Any, NamedTuple
 
+from twisted.internet.interfaces import IProtocolFactory
 from twisted.internet.protocol import Factory
 
 from txconsul.codec.apipath import api_path
@@ -47,12 +48,12 @@ class Inbound:
         self._identity = identity
         self._service = service
         self._public = public
-        self._led_on: set[Any] = set()
+        self._led_on: set[object] = set()
 
-    def factory(self) -> Any:
+    def factory(self) -> IProtocolFactory:
         """Create the protocol factory for the port."""
         clock, seconds = self._agent.network.clock, self._public.handshake_seconds
-        inner: Any = Factory.forProtocol(
+        inner = Factory.forProtocol(
             lambda: AcceptedTLSRelay(  # type: ignore[arg-type]
                 "inbound", self._traffic, self._reach, lambda end: clock.callLater(seconds, end), self._led_on.discard
             )
@@ -60,7 +61,7 @@ class Inbound:
         inner.noisy = False
         return wrap(self._identity.incoming, inner, clock)
 
-    async def _reach(self, transport: Any) -> RelayProtocol:
+    async def _reach(self, transport: object) -> RelayProtocol:
         client, number = stranger(transport)
         body = {"Target": self._service, "ClientCertURI": str(client), "ClientCertSerial": number}
         response = await self._agent.ask("POST", "/v1/agent/connect/authorize", body=body)
@@ -102,14 +103,14 @@ class Outbound:
         self._upstream = upstream
         self._rng = rng
 
-    def factory(self) -> Any:
+    def factory(self) -> IProtocolFactory:
         """Create the protocol factory for the port."""
         name = f"upstream {self._upstream}"
-        factory: Any = Factory.forProtocol(lambda: AcceptedRelay(name, self._traffic, self._reach))  # type: ignore[arg-type]
+        factory = Factory.forProtocol(lambda: AcceptedRelay(name, self._traffic, self._reach))  # type: ignore[arg-type]
         factory.noisy = False
         return factory
 
-    async def _reach(self, transport: Any) -> RelayProtocol:
+    async def _reach(self, transport: object) -> RelayProtocol:
         _check_direction(self._identity, OUTBOUND)
         instances = await self._instances()
         if not instances:
@@ -119,7 +120,7 @@ class Outbound:
         side = await _connect(self._agent, Target(instance.host, instance.port, secure), self._upstream.seconds)
         client, _ = stranger(side.transport)
         if client.path().lower() != instance.who.path().lower():  # the TLS handshake has verified the trust domain
-            side.transport.abortConnection()  # type: ignore[union-attr]
+            side.transport.abortConnection()
             raise PermissionDenied(
                 f"{client} answers at {instance.host}:{instance.port} instead of {instance.who.path()}"
             )

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from random import Random
-from typing import Any
 
 from twisted.application.service import MultiService
-from twisted.internet.defer import CancelledError, Deferred, DeferredLock
+from twisted.internet.defer import CancelledError, Deferred, DeferredLock, maybeDeferred
 from twisted.internet.error import CannotListenError
+from twisted.internet.interfaces import IListeningPort
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -61,7 +61,7 @@ class Proxy(MultiService):
         self._id = id
         self._settings = settings
         self._identity: MeshIdentity | None = None
-        self._ports: dict[_Port, Any] = {}
+        self._ports: dict[_Port, IListeningPort] = {}
         #: The listeners that could not be opened at the latest attempt.
         self._failing: set[_Port] = set()
         self._files = files
@@ -71,7 +71,7 @@ class Proxy(MultiService):
         self._defaults_alarm = Alarm(agent.network.clock, self._stop_waiting_for_defaults)
         self._awaits_defaults = True
         #: The latest valid registration, and its problems, which were logged.
-        self._registration: Any = None
+        self._registration: Mapping[str, object] | None = None
         self._problems: list[str] = []
         self._following: Deferred[None] | None = None
 
@@ -84,13 +84,13 @@ class Proxy(MultiService):
         self._following = Deferred.fromCoroutine(following)
         self._following.addErrback(self._ended)
 
-    def stopService(self) -> Deferred[Any]:
+    def stopService(self) -> Deferred[None]:
         """See L{MultiService}. Open connections end with the process."""
         self._alarm.cancel()
         self._defaults_alarm.cancel()
         if self._following is not None:
             self._following.cancel()
-        stopped: Deferred[Any] = super().stopService()
+        stopped: Deferred[object] = super().stopService()
         return stopped.addCallback(lambda _: self._update_listeners())
 
     def _ended(self, reason: Failure) -> None:
@@ -99,7 +99,7 @@ class Proxy(MultiService):
 
     # ---- settings ----
 
-    def _registration_changed(self, service: Any) -> None:
+    def _registration_changed(self, service: Mapping[str, object]) -> None:
         # The agent cannot merge config entries if the registration's token was deleted. The proxy has its own token.
         restrictions = {} if self._identity is None else self._identity.requirements.restrictions()
         try:
@@ -165,7 +165,7 @@ class Proxy(MultiService):
         reported, self._failing = self._failing, set()
         for port in [port for port in self._ports if port not in wanted]:
             self._log.info("No longer listening for {name}", name=port[1])
-            await self._ports.pop(port).stopListening()
+            await maybeDeferred(self._ports.pop(port).stopListening)
         for port, listener in wanted.items():
             name = port[1]
             place = f"tcp:{name.port}:interface=" + name.address.replace(":", r"\:")

@@ -6,8 +6,6 @@ Source: Consul's documentation of C{consul connect proxy -register}.
 
 from __future__ import annotations
 
-from typing import Any
-
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.internet.task import LoopingCall
@@ -48,7 +46,7 @@ class Registration(Service):
         super().startService()
         self._beating.start(BEAT_SECONDS)
 
-    def stopService(self) -> Deferred[Any]:
+    def stopService(self) -> Deferred[None]:
         """See L{Service}. Deregisters the proxy."""
         super().stopService()
         self._beating.stop()

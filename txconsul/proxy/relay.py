@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred
-from twisted.internet.interfaces import IHandshakeListener
+from twisted.internet.interfaces import IDelayedCall, IHandshakeListener
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -14,6 +13,7 @@ from zope.interface import implementer
 
 from txconsul.errors import TxconsulError
 from txconsul.metrics.instruments import Counter
+from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.tls.errors import tls_error
 from txconsul.proxy.metrics import Traffic
 
@@ -26,6 +26,7 @@ class RelayProtocol(Protocol):
     """
 
     counter: Counter
+    transport: IStreamTransport
 
     def __init__(self) -> None:
         self._other: RelayProtocol | None = None
@@ -37,7 +38,7 @@ class RelayProtocol(Protocol):
         for side, another in ((self, other), (other, self)):
             side._other = another
             if not side._lost:
-                side._stream().registerProducer(another._stream(), True)
+                side.transport.registerProducer(another.transport, True)
         for side in (self, other):
             early, side._early = side._early, []
             for data in early:
@@ -45,15 +46,12 @@ class RelayProtocol(Protocol):
             if side._lost:
                 side._leave()
 
-    def _stream(self) -> Any:
-        return self.transport
-
     def dataReceived(self, data: bytes) -> None:
         if self._other is None:
             self._early.append(data)
         elif not self._other._lost:
             self.counter.count += len(data)
-            self._other._stream().write(data)
+            self._other.transport.write(data)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         """See L{Protocol}. The other connection still sends its pending bytes."""
@@ -65,8 +63,12 @@ class RelayProtocol(Protocol):
         other, self._other = self._other, None
         if other is not None and not other._lost:
             other._other = None
-            other._stream().unregisterProducer()
-            other._stream().loseConnection()
+            other.transport.unregisterProducer()
+            other.transport.loseConnection()
+
+
+#: Opens the outgoing connection for the transport of an accepted one.
+Connect = Callable[[object], Coroutine[Deferred[RelayProtocol], object, RelayProtocol]]
 
 
 class AcceptedRelay(RelayProtocol):
@@ -78,9 +80,7 @@ class AcceptedRelay(RelayProtocol):
 
     _log = Logger("txconsul.proxy")
 
-    def __init__(
-        self, name: object, traffic: Traffic, reach: Callable[[Any], Coroutine[Deferred[Any], Any, RelayProtocol]]
-    ) -> None:
+    def __init__(self, name: object, traffic: Traffic, reach: Connect) -> None:
         """@param name: the purpose, for the log."""
         super().__init__()
         self._name = name
@@ -93,7 +93,7 @@ class AcceptedRelay(RelayProtocol):
         self._begin()
 
     def _begin(self) -> None:
-        self._stream().pauseProducing()
+        self.transport.pauseProducing()
         self._reaching = Deferred.fromCoroutine(self._reach(self.transport))
         self._reaching.addCallbacks(self._reached, self._not_reached)
 
@@ -105,7 +105,7 @@ class AcceptedRelay(RelayProtocol):
             self._counted = True
         self.join(other)
         if not self._lost:
-            self._stream().resumeProducing()
+            self.transport.resumeProducing()
 
     def _not_reached(self, reason: Failure) -> None:
         self._reaching = None
@@ -115,7 +115,7 @@ class AcceptedRelay(RelayProtocol):
             self._log.error("{name}: {error}", name=self._name, error=reason.getErrorMessage())
         else:
             self._log.failure("{name}: error in a connection", reason, name=self._name)
-        self._stream().abortConnection()
+        self.transport.abortConnection()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         super().connectionLost(reason)
@@ -138,16 +138,16 @@ class AcceptedTLSRelay(AcceptedRelay):
         self,
         name: object,
         traffic: Traffic,
-        reach: Any,
-        late: Callable[[Callable[[], object]], Any],
-        ended: Callable[[Any], object],
+        reach: Connect,
+        late: Callable[[Callable[[], object]], IDelayedCall],
+        ended: Callable[[object], object],
     ) -> None:
         super().__init__(name, traffic, reach)
         self._late = late
         self._ended = ended
 
     def connectionMade(self) -> None:
-        self._timer = self._late(lambda: self._stream().abortConnection())
+        self._timer = self._late(lambda: self.transport.abortConnection())
 
     def handshakeCompleted(self) -> None:
         self._timer.cancel()

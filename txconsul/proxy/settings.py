@@ -103,7 +103,9 @@ def read_upstream(text: str) -> Upstream:
     return Upstream(name=name, port=number, address=address.strip("[]") or "127.0.0.1", is_query=kind == "query")
 
 
-def read_service(service: Mapping[str, Any], defaults: Mapping[str, Any] | None = None) -> tuple[Settings, list[str]]:
+def read_service(
+    service: Mapping[str, Any], defaults: Mapping[str, object] | None = None
+) -> tuple[Settings, list[str]]:
     """
     Read the settings from a proxy's registration, as the agent returns it.
 
@@ -128,7 +130,7 @@ def read_service(service: Mapping[str, Any], defaults: Mapping[str, Any] | None 
     return Settings(proxy["DestinationServiceName"], public, tuple(upstreams), config.get("telemetry")), problems
 
 
-def _public(service: Mapping[str, Any], config: dict[str, Any], problems: list[str]) -> Public | None:
+def _public(service: Mapping[str, Any], config: dict[str, object], problems: list[str]) -> Public | None:
     """The listener for the mesh; None if its port is invalid."""
     proxy = service["Proxy"]
     common = proxy_settings(config)

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from socket import gethostname
-from typing import Any
 
 import msgspec
 
@@ -46,7 +45,7 @@ def _settings(service: str, given: object) -> TelemetrySettings:
         values = {
             "metrics_prefix": f"consul.proxy.{service}",
             **_DEFAULTS,
-            **msgspec.convert(given, dict[str, Any]),
+            **msgspec.convert(given, dict[str, object]),
         }
         return msgspec.convert({**values, **_FIXED}, TelemetrySettings, strict=False)
     except msgspec.ValidationError as error:

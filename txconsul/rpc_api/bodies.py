@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import cached_property, lru_cache
 from itertools import chain
-from typing import Any, Protocol, runtime_checkable
+from typing import Any, Protocol, TypeVar, runtime_checkable
 
 import msgspec
 
@@ -31,6 +31,9 @@ from txconsul.records.base import Record
 from txconsul.records.field_declarations import Kind, Shape, fields_of
 from txconsul.records.query import DEFAULT, QueryOptions
 from txconsul.rpc.call import Body
+
+Request = TypeVar("Request", bound=Record)
+Wire = TypeVar("Wire", bound=Record)
 
 #: An empty map.
 EMPTY = b"\x80"
@@ -52,19 +55,20 @@ class RequestForm:
 
     def __init__(
         self,
-        record: type[Record],
-        outward: Callable[[Any], Record] | None = None,
-        inward: Callable[[Any], Record] | None = None,
+        record: type[Wire],
+        outward: Callable[[Request], Wire] | None = None,
+        inward: Callable[[Wire], Request] | None = None,
     ) -> None:
-        self.record = record
-        self._outward, self._inward = outward, inward
+        self.record: type[Record] = record
+        self._outward: Callable[[Any], Record] | None = outward
+        self._inward: Callable[[Any], Record] | None = inward
 
     @cached_property
     def _has_options(self) -> bool:
         return any(field.wire == "Options" for field in fields_of(self.record))
 
     @cached_property
-    def _map(self) -> Callable[..., dict[str, Any]]:
+    def _map(self) -> Callable[..., dict[str, object]]:
         fields = {field.wire: (field.shape, f"r.{field.attribute}") for field in fields_of(self.record)}
         if self._has_options:
             del fields["Options"]
@@ -74,37 +78,37 @@ class RequestForm:
         return compiled_map(fields, "r, t")
 
     @cached_property
-    def _read(self) -> Callable[[Any], Any]:
+    def _read(self) -> Callable[[object], Record]:
         return from_wire(self.record)
 
-    def encode(self, request: Any, token: str) -> bytes:
+    def encode(self, request: Record, token: str) -> bytes:
         """@param token: the token's secret id, which replaces one in the request."""
         body = request if self._outward is None else self._outward(request)
         return pack(self._map(body, token or getattr(body, "token", "")))
 
-    def decode(self, body: bytes) -> tuple[Any, str]:
+    def decode(self, body: bytes) -> tuple[Record, str]:
         """
         @return: the request, and its token.
         @raise BadMessage: the body is not a map, or a value does not have the declared type.
         """
         return _request(self, body) if self._has_options and len(body) <= _REMEMBERED_BYTES_MAX else self.read(body)
 
-    def read(self, body: bytes) -> tuple[Any, str]:
+    def read(self, body: bytes) -> tuple[Record, str]:
         """Decode a body without the cache."""
         fields = _fields(unpack(body))
-        request: Any = self._read(fields)
+        request = self._read(fields)
         if self._has_options:
             options = _read_options(fields)
             if options != DEFAULT:
                 request = msgspec.structs.replace(request, options=options)
         if self._inward is not None:
             request = self._inward(request)
-        token: bytes = fields.get(b"Token") or b""
+        token = fields.get(b"Token") or b""
         return request, token.decode("utf-8", "surrogateescape") if type(token) is bytes else ""
 
 
 @lru_cache(_REMEMBERED)
-def _request(form: RequestForm, body: bytes) -> tuple[Any, str]:
+def _request(form: RequestForm, body: bytes) -> tuple[Record, str]:
     return form.read(body)
 
 
@@ -120,10 +124,10 @@ class RawReply(msgspec.Struct, frozen=True):
 class ReplyForm(Protocol):
     """The encoding of a method's replies."""
 
-    def encode(self, response: Any, request: Any) -> Body:
+    def encode(self, response: Any, request: Record) -> Body:
         """Encode an endpoint's response. A long body is returned in pieces."""
 
-    def decode(self, body: bytes, request: Any) -> Any:
+    def decode(self, body: bytes, request: Record) -> Any:
         """
         Decode a body to the endpoint's response.
 
@@ -146,16 +150,20 @@ class EmptyReply:
     @param value: the endpoint's response for it.
     """
 
-    def __init__(self, value: Any = None) -> None:
+    def __init__(self, value: object = None) -> None:
         self._value = value
 
-    def encode(self, response: Any, request: Any) -> bytes:
+    def encode(self, response: object, request: Record) -> bytes:
         """An empty map."""
         return EMPTY
 
-    def decode(self, body: bytes, request: Any) -> Any:
+    def decode(self, body: bytes, request: Record) -> object:
         """The content is ignored."""
         return self._value
+
+
+#: Converts a value between its form in the endpoint and on the wire. The second argument is the request.
+ConvertValue = Callable[[Any, Any], object]
 
 
 class ValueReply:
@@ -167,16 +175,14 @@ class ValueReply:
     @param answers: the endpoint returns the value in a L{ReadResponse}.
     """
 
-    def __init__(
-        self, outward: Callable[[Any, Any], Any], inward: Callable[[Any, Any], Any], answers: bool = False
-    ) -> None:
+    def __init__(self, outward: ConvertValue, inward: ConvertValue, answers: bool = False) -> None:
         self._outward, self._inward, self._answers = outward, inward, answers
 
-    def encode(self, response: Any, request: Any) -> bytes:
+    def encode(self, response: object, request: Record) -> bytes:
         """Only the value."""
         return pack(self._outward(response.value if type(response) is ReadResponse else response, request))
 
-    def decode(self, body: bytes, request: Any) -> Any:
+    def decode(self, body: bytes, request: Record) -> object:
         """The value, with an unknown index."""
         value = self._inward(unpack(body), request)
         return ReadResponse(1, value) if self._answers else value
@@ -201,12 +207,12 @@ class RecordReply:
         return any(field.attribute == "results_filtered_by_acls" for field in fields_of(self._record))
 
     @cached_property
-    def _read(self) -> Callable[[Any], Any]:
+    def _read(self) -> Callable[[object], Record]:
         return from_wire(self._record)
 
-    def encode(self, response: Any, request: Any) -> Body:
+    def encode(self, response: Record | ReadResponse[Record], request: Record) -> Body:
         """Only the record."""
-        if type(response) is not ReadResponse:
+        if not isinstance(response, ReadResponse):
             return encode_record(response)
         value = response.value
         if self._knows:
@@ -220,7 +226,7 @@ class RecordReply:
                 value = msgspec.structs.replace(value, results_filtered_by_acls=True)
         return encode_record(value)
 
-    def decode(self, body: bytes, request: Any) -> Any:
+    def decode(self, body: bytes, request: Record) -> Any:
         """The record, or a L{ReadResponse} if it has metadata."""
         return self._with_metadata(self._read(unpack(body)))
 
@@ -238,7 +244,7 @@ class RecordReply:
 
 
 #: The metadata of a response without any.
-_META: dict[str, Any] = {
+_META: dict[str, object] = {
     "Backend": 0,
     "ConsistencyLevel": "",
     "Index": 0,
@@ -252,7 +258,7 @@ _TRUE, _FALSE = pack(True), pack(False)
 _PLACE = b"\xc1value\xc1"
 
 
-def _unchanged(value: Any) -> Any:
+def _unchanged(value: object) -> object:
     return value
 
 
@@ -272,9 +278,9 @@ class IndexedReply:
         self,
         field: str,
         shape: Shape,
-        outward: Callable[[Any], Any] = _unchanged,
-        inward: Callable[[Any], Any] = _unchanged,
-        beside: Mapping[str, Any] | None = None,
+        outward: Callable[[Any], object] = _unchanged,
+        inward: Callable[[Any], object] = _unchanged,
+        beside: Mapping[str, object] | None = None,
         by_items: bool = False,
     ) -> None:
         self._field = field.encode()
@@ -292,14 +298,14 @@ class IndexedReply:
         self._layout = b"".join(parts)
 
     @cached_property
-    def _write(self) -> Callable[[Any], Any]:
+    def _write(self) -> Callable[[object], object]:
         return encoder(self._shape._replace(optional=True))
 
     @cached_property
-    def _read(self) -> Callable[[Any], Any]:
+    def _read(self) -> Callable[[object], object]:
         return decoder(self._shape)
 
-    def encode(self, response: ReadResponse, request: Any) -> Body:
+    def encode(self, response: ReadResponse, request: Record) -> Body:
         """Encode the map. If the value is cached, its bytes are cached, too."""
         view = response.view
         value = self._written(response.value) if view is None else view.rendering(self, self._written)
@@ -317,11 +323,11 @@ class IndexedReply:
             b"hidden": _TRUE if response.hidden else _FALSE,
         }
 
-    def _written(self, value: Any) -> Body:
+    def _written(self, value: object) -> Body:
         value = self._outward(value)
         return pack(self._write(value)) if weigh(value) <= PIECE_BYTES else pieces(self._shape, value)
 
-    def decode(self, body: bytes, request: Any) -> ReadResponse:
+    def decode(self, body: bytes, request: Record) -> ReadResponse:
         """Decode the response with its metadata."""
         return _indexed(self, body) if len(body) <= _REMEMBERED_BYTES_MAX else self.read(body)
 
@@ -341,7 +347,7 @@ class IndexedReply:
             return (yield from reader.items(self._shape, self._inward))
         return self._inward((yield from reader.value(self._shape)))
 
-    def _made(self, value: Any, fields: dict[bytes, Any]) -> ReadResponse:
+    def _made(self, value: object, fields: dict[bytes, object]) -> ReadResponse:
         contact = _number(fields.get(b"LastContact")) / SECOND
         known, hidden = (fields.get(name) is True for name in (b"KnownLeader", b"ResultsFilteredByACLs"))
         return ReadResponse(_number(fields.get(b"Index")), value, contact, known, hidden=hidden)
@@ -352,11 +358,11 @@ def _indexed(form: IndexedReply, body: bytes) -> ReadResponse:
     return form.read(body)
 
 
-def _number(value: Any) -> int:
+def _number(value: object) -> int:
     return value if type(value) is int else 0
 
 
-def _fields(value: Any) -> dict[bytes, Any]:
+def _fields(value: object) -> dict[bytes, object]:
     """@raise BadMessage: the value is not a map."""
     if type(value) is not dict:
         raise BadMessage(f"expected a map, found {type(value).__name__}")

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -19,6 +18,7 @@ from txconsul.codec.msgpack_pieces import StepReader, Steps, list_header, map_he
 from txconsul.door.method_registry import ReadResponse
 from txconsul.driver import finish
 from txconsul.language.duration import SECOND
+from txconsul.records.base import Record
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.field_declarations import Kind
@@ -35,15 +35,16 @@ _LONG_STRING = b"\xdb"
 class _Change(RequestForm):
     """The encoding of requests that change an entry."""
 
-    def encode(self, request: Any, token: str) -> bytes:
+    def encode(self, request: Record, token: str) -> bytes:
+        assert isinstance(request, ConfigEntryRequest)
         return pack(request_content(replace(request, token=token or request.token)))
 
-    def decode(self, body: bytes) -> tuple[Any, str]:
+    def decode(self, body: bytes) -> tuple[ConfigEntryRequest, str]:
         request = read_request(unpack(body))
         return request, request.token
 
 
-def _known(response: ReadResponse) -> dict[str, Any]:
+def _known(response: ReadResponse[object]) -> dict[str, object]:
     """Return the metadata of a response."""
     return {
         "Backend": 0,
@@ -56,8 +57,9 @@ def _known(response: ReadResponse) -> dict[str, Any]:
     }
 
 
-def _answer(value: Any, known: Any) -> ReadResponse:
-    index, contact = (known.get(name) for name in (b"Index", b"LastContact")) if type(known) is dict else (None, None)
+def _answer(value: object, metadata: object) -> ReadResponse:
+    known = metadata if type(metadata) is dict else {}
+    index, contact = known.get(b"Index"), known.get(b"LastContact")
     if type(index) is not int or type(contact) is not int:
         raise BadMessage("expected the metadata of an answer")
     hidden = known.get(b"ResultsFilteredByACLs") is True
@@ -79,12 +81,12 @@ def _reader(body: bytes) -> StepReader:
 class _Entry:
     """One entry, or none."""
 
-    def encode(self, response: Any, request: Any) -> bytes:
-        entry: ConfigEntry | None = response.value
+    def encode(self, response: ReadResponse[ConfigEntry | None], request: Record) -> bytes:
+        entry = response.value
         encoded = pack("") if entry is None else pack(entry.KIND) + _packed(entry, entry.KIND)
         return pack(encoded + pack(_known(response)))
 
-    def decode(self, body: bytes, request: Any) -> ReadResponse:
+    def decode(self, body: bytes, request: Record) -> ReadResponse:
         reader = _reader(body)
         kind = reader.plain()
         entry = None if kind == b"" else read_entry(kind, reader.plain())
@@ -122,7 +124,7 @@ def _packed(entry: ConfigEntry, kind: str) -> bytes:
 class _Entries:
     """All entries of one kind. Another server cannot read a list with several kinds, as in Consul."""
 
-    def encode(self, response: Any, request: Any) -> Body:
+    def encode(self, response: ReadResponse[list[ConfigEntry]], request: Record) -> Body:
         return _in_string(self._parts(response), len(response.value))
 
     def _parts(self, response: ReadResponse) -> Iterator[bytes]:
@@ -138,7 +140,7 @@ class _Entries:
             else:
                 yield pack(name) + pack(value)
 
-    def decode(self, body: bytes, request: Any) -> ReadResponse:
+    def decode(self, body: bytes, request: Record) -> ReadResponse:
         response: ReadResponse = finish(self.reading(body))
         return response
 
@@ -160,12 +162,12 @@ class _Entries:
 class _AllEntries:
     """Entries of several kinds."""
 
-    def encode(self, response: Any, request: Any) -> Body:
+    def encode(self, response: ReadResponse[list[ConfigEntry]], request: Record) -> Body:
         count = len(response.value)
         entries = (pack(entry.KIND) + _packed(entry, entry.KIND) for entry in response.value)
         return _in_string(chain([pack(count)], entries, [pack(_known(response))]), count)
 
-    def decode(self, body: bytes, request: Any) -> ReadResponse:
+    def decode(self, body: bytes, request: Record) -> ReadResponse:
         response: ReadResponse = finish(self.reading(body))
         return response
 
@@ -186,11 +188,11 @@ class _Resolved:
 
     _form = RecordReply(ServiceConfigResponse)
 
-    def encode(self, response: Any, request: Any) -> bytes:
+    def encode(self, response: ReadResponse[ServiceConfigResponse], request: Record) -> bytes:
         body = self._form.encode(response, request)
         return pack(body if isinstance(body, bytes) else b"".join(body))
 
-    def decode(self, body: bytes, request: Any) -> Any:
+    def decode(self, body: bytes, request: Record) -> object:
         packed = unpack(body)
         if type(packed) is not bytes:
             raise BadMessage("expected a packed record")

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
 
 from twisted.internet.defer import Deferred
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.errors import BadRequest, UnknownMethod, UnknownService
 from txconsul.interfaces import ICaller
+from txconsul.records.base import Record
 from txconsul.records.query import Relayed
 from txconsul.rpc.call import Body
 from txconsul.rpc_api.bodies import RawReply
@@ -50,13 +50,13 @@ class RPCEndpoint:
         except BadMessage as error:
             raise BadRequest(str(error)) from None
         context = Relayed(token=token, source=source, method=method, body=body)
-        response: Any = self._door.call(row.name, request, context)
+        response = self._door.call(row.name, request, context)
         if type(response) is Deferred:
             return response.addCallback(_written, row, request)
         return _written(response, row, request)
 
 
-def _written(response: Any, row: Method, request: Any) -> Body:
+def _written(response: object, row: Method, request: Record) -> Body:
     if type(response) is not RawReply:
         return row.reply.encode(response, request)
     body = response.body

@@ -18,6 +18,7 @@ from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.method_registry import ReadResponse
 from txconsul.door.request_routing import Destination
 from txconsul.door.retries import blocking_seconds
+from txconsul.endpoints.operator import snapshot
 from txconsul.errors import (
     CallLost,
     CallTimedOut,
@@ -31,9 +32,12 @@ from txconsul.errors import (
 )
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
+from txconsul.records.base import Record
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.records.query import Context, Relayed
+from txconsul.rpc.dialer import Peer
 from txconsul.rpc.router import Router, Server
+from txconsul.rpc.snapshot.client import SavedThere
 from txconsul.rpc_api.bodies import LongReplyForm, RawReply
 from txconsul.rpc_api.methods import ASKED, Method
 from txconsul.rpc_api.remote_errors import HOP, refusal
@@ -50,17 +54,17 @@ _NO_CONNECTION = "rpc error getting client: "
 class Calls(Protocol):
     """Sends calls. L{txconsul.rpc.pool.ConnectionPool} implements it."""
 
-    def call(self, peer: Any, method: str, body: bytes, timeout: float) -> Deferred[bytes]:
+    def call(self, peer: Peer, method: str, body: bytes, timeout: float) -> Deferred[bytes]:
         """See L{ConnectionPool<txconsul.rpc.pool.ConnectionPool>}."""
 
 
 class Snapshots(Protocol):
     """Requests snapshots. L{txconsul.rpc.snapshot.client.SnapshotClient} implements it."""
 
-    def save(self, peer: Any, request: SnapshotRequest, token: str) -> Deferred[Any]:
+    def save(self, peer: Peer, request: SnapshotRequest, token: str) -> Deferred[SavedThere]:
         """See L{SnapshotClient<txconsul.rpc.snapshot.client.SnapshotClient>}."""
 
-    def restore(self, peer: Any, request: SnapshotRequest, token: str) -> Deferred[None]:
+    def restore(self, peer: Peer, request: SnapshotRequest, token: str) -> Deferred[None]:
         """See L{SnapshotClient<txconsul.rpc.snapshot.client.SnapshotClient>}."""
 
 
@@ -75,7 +79,7 @@ class Forwarder:
         self,
         calls: Calls,
         router: Router,
-        peer_of: Callable[[Any], Any],
+        peer_of: Callable[[Any], Peer],
         *,
         leader_address: Callable[[], str],
         snapshots: Snapshots | None = None,
@@ -83,7 +87,7 @@ class Forwarder:
         default_query_time: float = 300.0,
         max_query_time: float = 600.0,
         call_timeout: float = CALL_TIMEOUT,
-        do_long: Callable[[Generator[None, None, Any]], Any] | None = None,
+        do_long: Callable[[Generator[None, None, object]], object] | None = None,
         metrics: Metrics | None = None,
     ) -> None:
         """
@@ -98,9 +102,9 @@ class Forwarder:
         self._router = router
         self._peer_of = peer_of
         self._leader_address = leader_address
-        self._streamed: dict[str, Callable[[Any, SnapshotRequest, str], Deferred[Any]]] = {}
+        self._streamed: dict[str, Callable[[Peer, SnapshotRequest, str], Deferred[Any]]] = {}
         if snapshots is not None:
-            self._streamed = {"Snapshot.Save": snapshots.save, "Snapshot.Restore": snapshots.restore}
+            self._streamed = {snapshot.save.name: snapshots.save, snapshot.restore.name: snapshots.restore}
         self._hold_timeout = hold_timeout
         self._default_query_time = default_query_time
         self._max_query_time = max_query_time
@@ -138,7 +142,7 @@ class Forwarder:
             response.addCallback(_without_filtered_flag)
         return response
 
-    def ask(self, server: Any, method: str, request: Any, token: str = "") -> Deferred[Any]:
+    def ask(self, server: Server, method: str, request: Record, token: str = "") -> Deferred[Any]:
         """
         Send a request to a given server, without retries.
 
@@ -147,10 +151,10 @@ class Forwarder:
         """
         row = ASKED[method]
         body = row.request.encode(request, token)
-        response: Deferred[Any] = self._calls.call(self._peer_of(server), row.wire_name, body, self.call_timeout)
+        response = self._calls.call(self._peer_of(server), row.wire_name, body, self.call_timeout)
         return response.addCallback(self._answered, row, request)
 
-    def _answered(self, body: bytes, row: Method, request: Any) -> Any:
+    def _answered(self, body: bytes, row: Method, request: Record) -> object:
         """Decode a reply. This returns a Deferred if it takes long."""
         form = row.reply
         if self._do_long is not None and len(body) > LONG_BYTES and isinstance(form, LongReplyForm):
@@ -178,7 +182,7 @@ class Forwarder:
             raise SenderLeads()
         return leader
 
-    def _timeout(self, request: Any) -> float:
+    def _timeout(self, request: Record) -> float:
         options = getattr(request, "options", None)
         longest = blocking_seconds(options, self._default_query_time, self._max_query_time)
         return longest + self._hold_timeout if longest else self.call_timeout
@@ -204,14 +208,14 @@ def _misbehaved(row: Method, error: Exception) -> PeerMisbehaved:
     return PeerMisbehaved(f"a reply to {row.wire_name} cannot be read: {error}")
 
 
-def _reading(form: LongReplyForm, body: bytes, row: Method) -> Generator[None, None, Any]:
+def _reading(form: LongReplyForm, body: bytes, row: Method) -> Generator[None, None, object]:
     try:
         return (yield from form.reading(body))
     except (BadMessage, RecursionError) as error:  # a record may contain one of its own class
         raise _misbehaved(row, error) from None
 
 
-def _without_filtered_flag(response: Any) -> Any:
+def _without_filtered_flag(response: object) -> object:
     """The anonymous token never learns that results were filtered, even if the server is one that reports it."""
     if type(response) is not ReadResponse or not response.hidden:
         return response
@@ -221,7 +225,7 @@ def _without_filtered_flag(response: Any) -> Any:
     return replace(response, value=value, hidden=False)
 
 
-def _relayed(body: bytes, row: Method, request: Any) -> RawReply:
+def _relayed(body: bytes, row: Method, request: Record) -> RawReply:
     return RawReply(body)
 
 

@@ -17,7 +17,9 @@ from twisted.python.failure import Failure
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peering import coder
 from txconsul.codec.protobuf import Coder, declare_messages, writer
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.method_registry import Method, ReadResponse
+from txconsul.endpoints import peering as peering_methods
+from txconsul.endpoints.mesh import config_entries
 from txconsul.errors import BadRequest, Unavailable
 from txconsul.grpc.server import Serve, Stream
 from txconsul.interfaces import ICaller
@@ -51,12 +53,12 @@ class _Row(NamedTuple):
     @ivar write: encodes the response.
     """
 
-    method: str
+    method: Method[Any, object]
     request: type[Record]
     write: Callable[[Any], bytes]
 
 
-def _message(name: str, **fields: Any) -> bytes:
+def _message(name: str, **fields: object) -> bytes:
     return _MESSAGES[name](**fields).SerializeToString()
 
 
@@ -69,15 +71,15 @@ _write_exported = writer(_MESSAGES["ResolvedExportedService"], ResolvedExportedS
 
 _PEERING = "/hashicorp.consul.internal.peering.PeeringService/"
 _ROWS = {
-    f"{_PEERING}PeeringList": _Row("Peering.List", PeeringQuery, _peerings),
-    f"{_PEERING}PeeringRead": _Row("Peering.List", PeeringQuery, _peerings),
-    f"{_PEERING}PeeringDelete": _Row("Peering.Delete", PeeringQuery, lambda _: b""),
+    f"{_PEERING}PeeringList": _Row(peering_methods.list_, PeeringQuery, _peerings),
+    f"{_PEERING}PeeringRead": _Row(peering_methods.list_, PeeringQuery, _peerings),
+    f"{_PEERING}PeeringDelete": _Row(peering_methods.delete, PeeringQuery, lambda _: b""),
     f"{_PEERING}GenerateToken": _Row(
-        "Peering.GenerateToken", PeeringGenerateTokenRequest, lambda token: _message("Text", Text=token)
+        peering_methods.generate_token, PeeringGenerateTokenRequest, lambda token: _message("Text", Text=token)
     ),
-    f"{_PEERING}Establish": _Row("Peering.Establish", PeeringEstablishRequest, lambda _: b""),
+    f"{_PEERING}Establish": _Row(peering_methods.establish, PeeringEstablishRequest, lambda _: b""),
     "/hashicorp.consul.internal.configentry.ConfigEntryService/GetResolvedExportedServices": _Row(
-        "ConfigEntry.ResolvedExportedServices",
+        config_entries.exported_services,
         DCSpecificRequest,
         lambda found: _message("Resolved", Services=[_write_exported(service) for service in found]),
     ),
@@ -101,16 +103,16 @@ class GRPCMethods:
 
     def _serve(self, row: _Row, body: bytes, stream: Stream) -> UnaryAnswer:
         try:
-            request: Any = _READERS[row.request].decode(body)
+            request = _READERS[row.request].decode(body)
         except BadMessage as error:
             raise BadRequest(str(error)) from None
         if hasattr(request, "options"):
             request = replace(request, options=_options(stream.metadata))
         context = Context(token=stream.metadata.get("x-consul-token", ""), source="gRPC")
-        response = maybeDeferred(self._door.call, row.method, request, context)
+        response = maybeDeferred(self._door.call, row.method.name, request, context)
         return UnaryAnswer(stream, response.addCallback(self._encoded, row, stream))
 
-    def _encoded(self, response: Any, row: _Row, stream: Stream) -> bytes:
+    def _encoded(self, response: object, row: _Row, stream: Stream) -> bytes:
         if isinstance(response, ReadResponse):
             stream.headers += _known(response)
             response = response.value

@@ -10,7 +10,7 @@ Source: docs/internals/wire/rpc.md, section 8.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 from twisted.internet.defer import Deferred
@@ -18,6 +18,7 @@ from twisted.python.failure import Failure
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.method_registry import ReadResponse
+from txconsul.endpoints.catalog import reads as catalog
 from txconsul.errors import BadRequest, Unavailable
 from txconsul.grpc.server import Aborted, Serve, Stream
 from txconsul.interfaces import ICaller
@@ -136,7 +137,9 @@ class _Followed:
             options = QueryOptions(allow_stale=True, min_query_index=self.index)
             question = msgspec.structs.replace(request, options=options)
             try:
-                response = self._door.call("Health.ServiceNodes", question, Context(token=token, source="subscription"))
+                response = self._door.call(
+                    catalog.health_service_nodes.name, question, Context(token=token, source="subscription")
+                )
             except Exception as error:
                 self._fail(error)
                 return
@@ -149,12 +152,12 @@ class _Followed:
             elif not self._take(response):
                 return
 
-    def _answered(self, response: ReadResponse) -> None:
+    def _answered(self, response: ReadResponse[Iterable[CheckServiceNode]]) -> None:
         self._waiting = None
         if self._take(response):
             self.ask()
 
-    def _take(self, response: ReadResponse) -> bool:
+    def _take(self, response: ReadResponse[Iterable[CheckServiceNode]]) -> bool:
         """Handle a response. Return false if this service has no more subscribers."""
         if response.index < self.index:
             self._fail(Reset())

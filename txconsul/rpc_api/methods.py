@@ -11,9 +11,25 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import cache
 from types import NoneType
+from typing import Protocol
 
 from txconsul.door.method_registry import Reply, Row, Rows
+from txconsul.endpoints import txn, ui
+from txconsul.endpoints.acl import queries
+from txconsul.endpoints.catalog import coordinates
+from txconsul.endpoints.catalog import reads as catalog
+from txconsul.endpoints.kv import keys, sessions
+from txconsul.endpoints.mesh import (
+    ca,
+    central_config,
+    config_entries,
+    discovery_chain,
+    federation,
+    gateways,
+    intentions,
+)
 from txconsul.endpoints.methods import METHODS as ENDPOINTS
+from txconsul.endpoints.operator import cluster, status
 from txconsul.records.acl.requests import ACLAuthorizationResponse
 from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import DatacenterMap
@@ -48,6 +64,13 @@ class Method:
         return self.wire or self.name
 
 
+class Named(Protocol):
+    """A declared method, or its declaration."""
+
+    @property
+    def name(self) -> str: ...
+
+
 _VALUES: dict[type, ReplyForm] = {str: replies.TEXT, bool: replies.DONE, NoneType: replies.NOTHING}
 
 
@@ -65,65 +88,65 @@ def _reply_form(reply: Reply) -> ReplyForm:
 
 
 def _row(
-    name: str, reply: ReplyForm, request: RequestForm | None = None, wire: str = "", *, served: bool = True
+    method: Named, reply: ReplyForm, request: RequestForm | None = None, wire: str = "", *, served: bool = True
 ) -> Method:
-    return Method(name, request or _request_form(ENDPOINTS[name].request), reply, wire, served)
+    return Method(method.name, request or _request_form(ENDPOINTS[method.name].request), reply, wire, served)
 
 
 def _declared() -> Iterator[Method]:
-    for name, method in ENDPOINTS.items():
+    for method in ENDPOINTS.values():
         if method.reply is not None:
-            yield _row(name, _reply_form(method.reply))
+            yield _row(method, _reply_form(method.reply))
 
 
 #: Every row.
 METHODS = (
     *_declared(),
-    _row("ACL.Authorize", replies.records(ACLAuthorizationResponse)),
-    _row("Catalog.ListDatacenters", replies.TEXTS, requests.DATACENTERS),
-    _row("Catalog.ListServices", replies.SERVICES),
-    _row("Catalog.ListServices", replies.SERVICE_NAMES, wire="Catalog.ServiceList"),
-    _row("Catalog.NodeServices", replies.NODE_SERVICES),
-    _row("Catalog.NodeServices", replies.NODE_SERVICE_LIST, wire="Catalog.NodeServiceList"),
-    _row("Catalog.VirtualIPForService", replies.ANSWERED_TEXT),
-    _row("ConfigEntry.Apply", replies.DONE, config_entry_bodies.CHANGE),
-    _row("ConfigEntry.Delete", RecordReply(ConfigEntryDeleteResponse), config_entry_bodies.CHANGE),
-    _row("ConfigEntry.Get", config_entry_bodies.ENTRY),
-    _row("ConfigEntry.List", config_entry_bodies.ENTRIES),
-    _row("ConfigEntry.ListAll", config_entry_bodies.ALL_ENTRIES),
-    _row("ConfigEntry.ResolvedExportedServices", replies.EXPORTED_SERVICES),
-    _row("ConfigEntry.ResolveServiceConfig", config_entry_bodies.RESOLVED),
-    _row("ConnectCA.ConfigurationSet", replies.NIL),
-    _row("Coordinate.ListDatacenters", replies.records(DatacenterMap), requests.NOBODY),
-    _row("DiscoveryChain.Get", replies.CHAIN),
-    _row("FederationState.Get", replies.FEDERATION_STATE),
-    _row("FederationState.List", replies.FEDERATION_STATES),
-    _row("FederationState.ListMeshGateways", replies.MESH_GATEWAYS),
-    _row("Intention.Get", replies.INTENTIONS),
-    _row("Intention.List", replies.ALL_INTENTIONS),
-    _row("Intention.Match", replies.INTENTION_MATCHES),
-    _row("Internal.ExportedServicesForPeer", replies.rows("Services", ServiceName), requests.OF_PEER),
-    _row("Internal.GatewayIntentions", replies.INTENTIONS, requests.DESTINATION),
-    _row("Internal.ServiceDump", replies.SERVICE_DUMP),
-    _row("Internal.ServiceTopology", replies.SERVICE_TOPOLOGY),
-    _row("KVS.Apply", replies.CHANGED),
-    _row("KVS.Get", replies.ENTRY),
-    _row("KVS.ListKeys", replies.KEYS),
-    _row("Operator.AutopilotSetConfiguration", replies.SETTINGS_WRITTEN),
-    _row("Operator.AutopilotState", replies.AUTOPILOT_STATE),
-    _row("Operator.RaftRemovePeerByAddress", replies.NO_FIELDS),
-    _row("Operator.RaftRemovePeerByID", replies.NO_FIELDS),
-    _row("Operator.Usage", replies.USAGE),
-    _row("Session.Apply", replies.SESSION_WRITTEN),
-    _row("Status.Peers", replies.TEXTS),
-    _row("Status.Ping", replies.NOTHING, requests.NOBODY),
-    _row("Status.RaftStats", RecordReply(RaftStats), requests.NOBODY),
-    _row("Txn.Read", replies.TxnRead()),
-    _row("UI.Node", replies.NODE_INFO, wire="Internal.NodeInfo"),
-    _row("UI.Nodes", replies.NODE_DUMP, wire="Internal.NodeDump"),
+    _row(queries.authorize, replies.records(ACLAuthorizationResponse)),
+    _row(catalog.datacenters, replies.TEXTS, requests.DATACENTERS),
+    _row(catalog.services, replies.SERVICES),
+    _row(catalog.services, replies.SERVICE_NAMES, wire="Catalog.ServiceList"),
+    _row(catalog.node_services, replies.NODE_SERVICES),
+    _row(catalog.node_services, replies.NODE_SERVICE_LIST, wire="Catalog.NodeServiceList"),
+    _row(gateways.virtual_ip_for_service, replies.ANSWERED_TEXT),
+    _row(config_entries.apply, replies.DONE, config_entry_bodies.CHANGE),
+    _row(config_entries.delete, RecordReply(ConfigEntryDeleteResponse), config_entry_bodies.CHANGE),
+    _row(config_entries.get, config_entry_bodies.ENTRY),
+    _row(config_entries.list_, config_entry_bodies.ENTRIES),
+    _row(config_entries.list_all, config_entry_bodies.ALL_ENTRIES),
+    _row(config_entries.exported_services, replies.EXPORTED_SERVICES),
+    _row(central_config.resolve_service_config, config_entry_bodies.RESOLVED),
+    _row(ca.set_configuration, replies.NIL),
+    _row(coordinates.datacenters, replies.records(DatacenterMap), requests.NOBODY),
+    _row(discovery_chain.get, replies.CHAIN),
+    _row(federation.get, replies.FEDERATION_STATE),
+    _row(federation.list_, replies.FEDERATION_STATES),
+    _row(federation.mesh_gateways, replies.MESH_GATEWAYS),
+    _row(intentions.get, replies.INTENTIONS),
+    _row(intentions.list_, replies.ALL_INTENTIONS),
+    _row(intentions.match, replies.INTENTION_MATCHES),
+    _row(ui.exported_services, replies.rows("Services", ServiceName), requests.OF_PEER),
+    _row(ui.gateway_intentions, replies.INTENTIONS, requests.DESTINATION),
+    _row(ui.service_dump, replies.SERVICE_DUMP),
+    _row(ui.neighbours, replies.SERVICE_TOPOLOGY),
+    _row(keys.apply, replies.CHANGED),
+    _row(keys.get, replies.ENTRY),
+    _row(keys.list_keys, replies.KEYS),
+    _row(cluster.set_autopilot_settings, replies.SETTINGS_WRITTEN),
+    _row(cluster.autopilot_state, replies.AUTOPILOT_STATE),
+    _row(cluster.remove_by_address, replies.NO_FIELDS),
+    _row(cluster.remove_by_id, replies.NO_FIELDS),
+    _row(cluster.usage, replies.USAGE),
+    _row(sessions.apply, replies.SESSION_WRITTEN),
+    _row(status.peers, replies.TEXTS),
+    _row(status.ping, replies.NOTHING, requests.NOBODY),
+    _row(status.raft_stats, RecordReply(RaftStats), requests.NOBODY),
+    _row(txn.read_all, replies.TxnRead()),
+    _row(ui.node, replies.NODE_INFO, wire="Internal.NodeInfo"),
+    _row(ui.nodes, replies.NODE_DUMP, wire="Internal.NodeDump"),
     # Called on other servers only: their reply becomes what the method returns here.
-    _row("UI.Services", replies.UI_SERVICES, requests.OF_PEER, wire="Internal.ServiceDump", served=False),
-    _row("UI.Topology", replies.UI_TOPOLOGY, wire="Internal.ServiceTopology", served=False),
+    _row(ui.services, replies.UI_SERVICES, requests.OF_PEER, wire="Internal.ServiceDump", served=False),
+    _row(ui.topology, replies.UI_TOPOLOGY, wire="Internal.ServiceTopology", served=False),
 )
 
 
@@ -144,4 +167,4 @@ SERVED = _by_wire(METHODS)
 #: How each of the door's methods is called on other servers.
 ASKED = _by_name(METHODS)
 #: What is served only to agents that have no certificate yet.
-WITHOUT_CERTIFICATE = _by_wire([_row("AutoEncrypt.Sign", RecordReply(SignedResponse), RequestForm(CASignRequest))])
+WITHOUT_CERTIFICATE = _by_wire([_row(ca.sign_first, RecordReply(SignedResponse), RequestForm(CASignRequest))])

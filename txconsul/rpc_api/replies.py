@@ -7,7 +7,7 @@ Source: docs/internals/wire/rpc.md, section 6.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
+from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -16,6 +16,7 @@ from txconsul.codec.msgpack_pieces import StepReader, Steps
 from txconsul.door.method_registry import ReadResponse
 from txconsul.driver import finish
 from txconsul.endpoints.ui import ServiceRows, node_rows, topologies
+from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, NodeServices
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.catalog.usage import ServiceUsage
@@ -33,43 +34,45 @@ from txconsul.records.ui import InstanceDump, NodeInfo, ServiceNeighbours
 from txconsul.rpc.call import Body
 from txconsul.rpc_api.bodies import EmptyReply, IndexedReply, RecordReply, ValueReply
 
+V = TypeVar("V")
+
 # ---- plain values ----
 
 
-def _text(value: Any) -> str:
+def _text(value: object) -> str:
     """@raise BadMessage: it is no text."""
     if type(value) is not bytes:
         raise BadMessage(f"expected a string, found {type(value).__name__}")
     return value.decode("utf-8", "surrogateescape")
 
 
-def _list(value: Any) -> list[Any]:
+def _list(value: object) -> list[object]:
     """@raise BadMessage: it is no list, and not nil."""
     if value is not None and type(value) is not list:
         raise BadMessage(f"expected a list, found {type(value).__name__}")
     return value or []
 
 
-def _map(value: Any) -> dict[bytes, Any]:
+def _map(value: object) -> dict[bytes, object]:
     """@raise BadMessage: it is no map, and not nil."""
     if value is not None and type(value) is not dict:
         raise BadMessage(f"expected a map, found {type(value).__name__}")
     return value or {}
 
 
-def _texts(value: Any) -> list[str]:
+def _texts(value: object) -> list[str]:
     return [_text(item) for item in _list(value)]
 
 
-def _as_it_is(value: Any, request: Any = None) -> Any:
+def _as_it_is(value: object, request: object = None) -> object:
     return value
 
 
-def _optional(record: type[Any]) -> Shape:
+def _optional(record: type[Record]) -> Shape:
     return Shape(Kind.RECORD, record, True)
 
 
-def _list_of(record: type[Any]) -> Shape:
+def _list_of(record: type[Record]) -> Shape:
     return Shape(Kind.LIST, _optional(record), False)
 
 
@@ -77,12 +80,12 @@ def _map_of(shape: Shape) -> Shape:
     return Shape(Kind.MAP, shape, False)
 
 
-def _present(rows: Iterable[Any]) -> list[Any]:
+def _present(rows: Iterable[V | None]) -> list[V]:
     """The rows that are not nil."""
     return [row for row in rows if row is not None]
 
 
-def records(record: type[Any]) -> ValueReply:
+def records(record: type[Record]) -> ValueReply:
     """A list of records without metadata."""
     shape = _list_of(record)
     return ValueReply(
@@ -121,7 +124,7 @@ SESSION_WRITTEN = ValueReply(
 # ---- values and what is known of them ----
 
 
-def rows(field: str, record: type[Any], none_is_nil: bool = False, **beside: Any) -> IndexedReply:
+def rows(field: str, record: type[Record], none_is_nil: bool = False, **beside: object) -> IndexedReply:
     """
     A list of records.
 
@@ -131,12 +134,12 @@ def rows(field: str, record: type[Any], none_is_nil: bool = False, **beside: Any
     return IndexedReply(field, _list_of(record), outward, _present, beside, by_items=True)
 
 
-def row(field: str, record: type[Any]) -> IndexedReply:
+def row(field: str, record: type[Record]) -> IndexedReply:
     """A record, or nil where there is none."""
     return IndexedReply(field, _optional(record))
 
 
-def _row_in_list(field: str, record: type[Any], **beside: Any) -> IndexedReply:
+def _row_in_list(field: str, record: type[Record], **beside: object) -> IndexedReply:
     """A list with one record, or nil where there is none."""
     return IndexedReply(
         field,
@@ -173,7 +176,7 @@ NODE_SERVICES = IndexedReply(
 )
 
 
-def _node_list_out(value: Any) -> NodeServiceList:
+def _node_list_out(value: tuple[Node, dict[str, NodeService]] | None) -> NodeServiceList:
     return NodeServiceList() if value is None else NodeServiceList(node=value[0], services=tuple(value[1].values()))
 
 
@@ -199,7 +202,7 @@ NODE_INFO = _row_in_list("Dump", NodeInfo, ImportedDump=None)
 class _UIServices(RecordReply):
     """All instances that another server returned, as rows of the UI."""
 
-    def decode(self, body: bytes, request: Any) -> ReadResponse:
+    def decode(self, body: bytes, request: Record) -> ReadResponse:
         response: ReadResponse = finish(self.reading(body))
         return response
 
@@ -246,7 +249,7 @@ MESH_GATEWAYS = IndexedReply(
 EXPORTED_SERVICES = rows("Services", ResolvedExportedService)
 
 
-def _server_out(server: AutopilotServer) -> dict[str, Any]:
+def _server_out(server: AutopilotServer) -> dict[str, object]:
     return {
         "Health": {"Healthy": server.healthy, "StableSince": server.stable_since},
         "Server": {
@@ -269,7 +272,7 @@ def _server_out(server: AutopilotServer) -> dict[str, Any]:
 _read_server = Later(from_wire, AutopilotServer)
 
 
-def _server_in(value: Any) -> AutopilotServer:
+def _server_in(value: object) -> AutopilotServer:
     """A server whose facts stand in several maps."""
     fields = _map(value)
     parts = {**_map(fields.get(b"Health")), **_map(fields.get(b"Stats")), **_map(fields.get(b"Server"))}
@@ -277,7 +280,7 @@ def _server_in(value: Any) -> AutopilotServer:
     return server
 
 
-def _autopilot_out(state: AutopilotState, request: Any) -> dict[str, Any]:
+def _autopilot_out(state: AutopilotState, request: Record) -> dict[str, object]:
     return {
         "Ext": None,
         "FailureTolerance": state.failure_tolerance,
@@ -291,7 +294,7 @@ def _autopilot_out(state: AutopilotState, request: Any) -> dict[str, Any]:
 _read_autopilot = Later(from_wire, AutopilotState)
 
 
-def _autopilot_in(value: Any, request: Any) -> AutopilotState:
+def _autopilot_in(value: object, request: Record) -> AutopilotState:
     fields = _map(value)
     state: AutopilotState = _read_autopilot({**fields, b"Servers": None})
     servers = {_text(id): _server_in(server) for id, server in _map(fields.get(b"Servers")).items()}
@@ -311,13 +314,16 @@ class TxnRead:
 
     _whole = RecordReply(TxnReadResponse)
 
-    def encode(self, result: Any, request: Any) -> Body:
+    def encode(self, result: ReadResponse[tuple[TxnResponse, bool]], request: Record) -> Body:
         """Of operations that could not be taken, nothing is known."""
         response, carried_out = result.value
         value = TxnReadResponse(errors=response.errors, results=response.results)
-        return self._whole.encode(replace(result, value=value) if carried_out else value, request)
+        if not carried_out:
+            return self._whole.encode(value, request)
+        whole: ReadResponse = replace(result, value=value)
+        return self._whole.encode(whole, request)
 
-    def decode(self, body: bytes, request: Any) -> Any:
+    def decode(self, body: bytes, request: Record) -> object:
         return self._result(self._whole.decode(body, request))
 
     def reading(self, body: bytes) -> Steps:

@@ -7,7 +7,6 @@ Source: docs/internals/wire/rpc.md, section 6.
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
 
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
@@ -49,7 +48,7 @@ def _service_out(request: ServiceSpecificRequest) -> ServiceSpecificBody:
     )
 
 
-def _service_in(body: Any) -> ServiceSpecificRequest:
+def _service_in(body: ServiceSpecificBody) -> ServiceSpecificRequest:
     tags: tuple[str, ...] = ()
     if body.tag_filter:
         tags = (body.service_tag,) if body.service_tag else body.service_tags or ()
@@ -80,13 +79,13 @@ def _destination_out(request: ServiceSpecificRequest) -> IntentionQueryRequest:
     )
 
 
-def _destination_in(body: Any) -> ServiceSpecificRequest:
+def _destination_in(body: IntentionQueryRequest) -> ServiceSpecificRequest:
     entries = body.match.entries if body.match is not None else ()
     name = entries[0].name if entries else ""
     return ServiceSpecificRequest(datacenter=body.datacenter, service_name=name, options=body.options)
 
 
-def _converted(record: type[Record], other: Any) -> Any:
+def _converted(record: type[Record], other: Record) -> Record:
     """Another record, with the fields that both have."""
     return record(**{name: getattr(other, name) for name in record.__struct_fields__ if hasattr(other, name)})
 
@@ -99,7 +98,7 @@ def _state_out(request: FederationStateOf) -> FederationStateQuery:
     return FederationStateQuery(datacenter=request.name, target_datacenter=request.datacenter, options=request.options)
 
 
-def _state_in(body: Any) -> FederationStateOf:
+def _state_in(body: FederationStateQuery) -> FederationStateOf:
     return FederationStateOf(datacenter=body.target_datacenter, name=body.datacenter, options=body.options)
 
 

@@ -15,7 +15,6 @@ from collections.abc import Callable, Mapping
 from html import escape
 from mimetypes import guess_type
 from pathlib import Path
-from typing import Any
 
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.logger import Logger
@@ -62,7 +61,7 @@ def web_routes(
     directory: str,
     datacenter: str,
     options: Mapping[str, object] | None = None,
-    run_blocking: Callable[..., Deferred[Any]] = maybeDeferred,
+    run_blocking: Callable[..., Deferred[tuple[Path, bytes, str]]] = maybeDeferred,
 ) -> list[Route]:
     """
     The routes of the UI, which have priority over others with the same path.

@@ -16,7 +16,8 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.route_definition import IGNORED, Action, Call, Route, done
+from txconsul.api.route_definition import IGNORED, Action, Call, Route, call_door, done
+from txconsul.endpoints import ui
 from txconsul.errors import BadRequest, NotFound
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -57,7 +58,7 @@ def metrics_route(base_url: str, paths: Collection[str], fetch: Fetch) -> Route:
         given = request.target.partition(b"?")[2].decode("latin-1").split("&")
         query = "&".join(part for part in given if unquote(part.partition("=")[0]) != "token")  # it is for the agent
         url = base._replace(path=quote(path), query=query).geturl()
-        allowed = api.door.call("UI.MayReadMetrics", DCSpecificRequest(), call.context)
+        allowed = call_door(api.door, ui.may_read_metrics, DCSpecificRequest(), call.context)
         return done(api, allowed, call, lambda api, call, _: fetch(url).addCallback(answer, api))  # type: ignore[arg-type, return-value]
 
     def answer(fetched: tuple[int, str, bytes], api: API) -> Response:

@@ -10,15 +10,12 @@ from twisted.internet.defer import Deferred
 
 from txconsul.api.acl.tokens import NO_TOKEN, body_of
 from txconsul.api.request_dispatch import API
-from txconsul.api.route_definition import Action, Call, Route, datacenter, done, render_value
+from txconsul.api.route_definition import Action, Call, Route, call_door, datacenter, done, render_value
+from txconsul.endpoints.acl import login
 from txconsul.errors import TxconsulError
 from txconsul.http.request import Request
 from txconsul.http.response import Response
-from txconsul.records.acl.requests import (
-    ACLLoginParams,
-    ACLLoginRequest,
-    ACLLogoutRequest,
-)
+from txconsul.records.acl.requests import ACLLoginParams, ACLLoginRequest, ACLLogoutRequest
 
 
 class NoToken(TxconsulError):
@@ -31,17 +28,14 @@ class NoToken(TxconsulError):
 def _login(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     auth = body_of(ACLLoginParams, "Failed to decode request body", request.body)
     record = ACLLoginRequest(datacenter=datacenter(api, call.target), auth=auth)
-    return done(api, api.door.call("ACL.Login", record, NO_TOKEN), call, render_value)
+    return done(api, call_door(api.door, login.login, record, NO_TOKEN), call, render_value)
 
 
 def _logout(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     if not call.context.token:
         raise NoToken()
     record = ACLLogoutRequest(datacenter=datacenter(api, call.target), token=call.context.token)
-    return done(api, api.door.call("ACL.Logout", record, NO_TOKEN), call, render_value)
+    return done(api, call_door(api.door, login.logout, record, NO_TOKEN), call, render_value)
 
 
-ROUTES = [
-    Route(b"/v1/acl/login", {"POST": Action(_login)}),
-    Route(b"/v1/acl/logout", {"POST": Action(_logout)}),
-]
+ROUTES = [Route(b"/v1/acl/login", {"POST": Action(_login)}), Route(b"/v1/acl/logout", {"POST": Action(_logout)})]

@@ -6,7 +6,6 @@ Source: Consul's documentation of the ACL HTTP API.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 from urllib.parse import unquote_plus
 
@@ -15,7 +14,22 @@ from msgspec.structs import replace
 from txconsul.api.acl.tokens import HASH, body_of, deletes, found_or
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
-from txconsul.api.route_definition import Call, Prepare, Route, asks, datacenter, named, options_of, reads, text
+from txconsul.api.route_definition import (
+    Action,
+    Build,
+    Call,
+    Prepare,
+    R,
+    Route,
+    asks,
+    datacenter,
+    named,
+    options_of,
+    reads,
+    text,
+)
+from txconsul.door.method_registry import METHODS, Method
+from txconsul.endpoints.acl import login, object_writes
 from txconsul.endpoints.acl.objects import AUTH_METHOD, BINDING_RULE, POLICY, ROLE, ACLObject
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
@@ -38,7 +52,7 @@ def _where(kind: ACLObject, api: API, target: Target) -> str:
     return api.settings.datacenter if kind.is_global else datacenter(api, target)
 
 
-def _sets(kind: ACLObject, request_type: type[Record], creates: bool = False) -> Callable[[API, Call, Request], Record]:
+def _sets(kind: ACLObject, request_type: type[R], creates: bool = False) -> Build[R]:
     """
     Makes the request that writes an object.
 
@@ -47,7 +61,7 @@ def _sets(kind: ACLObject, request_type: type[Record], creates: bool = False) ->
     attribute = "id" if kind.key.endswith("_id") else "name"
     what = f"{kind.name} {'ID' if attribute == 'id' else 'Name'}"
 
-    def build(api: API, call: Call, request: Request) -> Record:
+    def build(api: API, call: Call, request: Request) -> R:
         record: Any = body_of(kind.record, f"{kind.name} decoding failed", request.body, HASH if kind.is_global else ())
         given, from_path = getattr(record, attribute), text(call.path_suffix)
         if given not in ("", from_path) and (from_path or attribute == "id"):
@@ -63,15 +77,22 @@ def _sets(kind: ACLObject, request_type: type[Record], creates: bool = False) ->
     return build
 
 
-def _routes(kind: ACLObject, path: bytes, plural: bytes, sets: type[Record], **filters: str) -> list[Route]:
+def _method(kind: ACLObject, operation: str) -> Method[Record, Any]:
+    """One of the methods that are declared alike for each kind, and so have no name in a module."""
+    return METHODS[f"ACL.{kind.name}{operation}"].function  # type: ignore[return-value]
+
+
+def _routes(
+    kind: ACLObject, path: bytes, plural: bytes, write: Method[R, object], sets: type[R], **filters: str
+) -> list[Route]:
     """
     The routes of one kind.
 
-    @param sets: the request that writes an object.
+    @param write: the method that writes an object; C{sets}: its request.
     @param filters: the query parameters that select objects of a list, by the fields of its request.
     """
     get_request, list_request, delete_request = kind.requests
-    method, render = f"ACL.{kind.name}", found_or(kind.words)
+    render = found_or(kind.words)
     missing = f"{kind.words} {'ID' if kind.key.endswith('_id') else 'name'}"
 
     def read_one(api: API, target: Target, rest: bytes) -> Record:
@@ -93,18 +114,18 @@ def _routes(kind: ACLObject, path: bytes, plural: bytes, sets: type[Record], **f
     def delete(api: API, call: Call) -> Record:
         return delete_request(datacenter=_where(kind, api, call.target), **{kind.key: named(call.path_suffix, missing)})
 
-    def reading(prepare: Prepare) -> dict[str, Any]:
-        return {"GET": reads(f"{method}Read", prepare, render, meta_on_error=True)}
+    def reading(prepare: Prepare[Record]) -> dict[str, Action]:
+        return {"GET": reads(_method(kind, "Read"), prepare, render, meta_on_error=True)}
 
     routes = [
-        Route(plural, {"GET": reads(f"{method}List", read_all, meta_on_error=True)}),
-        Route(path, {"PUT": asks(f"{method}Set", _sets(kind, sets, creates=True))}),
+        Route(plural, {"GET": reads(_method(kind, "List"), read_all, meta_on_error=True)}),
+        Route(path, {"PUT": asks(write, _sets(kind, sets, creates=True))}),
         Route(
             path + b"/",
             {
                 **reading(read_one),
-                "PUT": asks(f"{method}Set", _sets(kind, sets)),
-                "DELETE": deletes(f"{method}Delete", kind.words, delete),
+                "PUT": asks(write, _sets(kind, sets)),
+                "DELETE": deletes(_method(kind, "Delete"), kind.words, delete),
             },
         ),
     ]
@@ -114,14 +135,25 @@ def _routes(kind: ACLObject, path: bytes, plural: bytes, sets: type[Record], **f
 
 
 ROUTES = [
-    *_routes(POLICY, b"/v1/acl/policy", b"/v1/acl/policies", acl_requests.ACLPolicySetRequest),
-    *_routes(ROLE, b"/v1/acl/role", b"/v1/acl/roles", acl_requests.ACLRoleSetRequest, policy="policy"),
+    *_routes(
+        POLICY, b"/v1/acl/policy", b"/v1/acl/policies", object_writes.set_policy, acl_requests.ACLPolicySetRequest
+    ),
+    *_routes(
+        ROLE, b"/v1/acl/role", b"/v1/acl/roles", object_writes.set_role, acl_requests.ACLRoleSetRequest, policy="policy"
+    ),
     *_routes(
         BINDING_RULE,
         b"/v1/acl/binding-rule",
         b"/v1/acl/binding-rules",
+        login.set_rule,
         acl_requests.ACLBindingRuleSetRequest,
         auth_method="authmethod",
     ),
-    *_routes(AUTH_METHOD, b"/v1/acl/auth-method", b"/v1/acl/auth-methods", acl_requests.ACLAuthMethodSetRequest),
+    *_routes(
+        AUTH_METHOD,
+        b"/v1/acl/auth-method",
+        b"/v1/acl/auth-methods",
+        login.set_method,
+        acl_requests.ACLAuthMethodSetRequest,
+    ),
 ]

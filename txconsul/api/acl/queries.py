@@ -6,8 +6,6 @@ Source: Consul's documentation of the ACL HTTP API.
 
 from __future__ import annotations
 
-from typing import Any
-
 from twisted.internet.defer import Deferred
 
 from txconsul.api.acl.tokens import NO_TOKEN
@@ -18,13 +16,16 @@ from txconsul.api.route_definition import (
     Call,
     Route,
     asks,
+    call_door,
     datacenter,
     done,
     named,
     of_datacenter,
     render_value,
+    respond,
 )
 from txconsul.codec import json
+from txconsul.endpoints.acl import queries
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -55,17 +56,17 @@ def _authorize(api: API, call: Call, request: Request) -> Response | Deferred[Re
         return json_value(api.settings, [], call.pretty)
     where = datacenter(api, call.target)
     record = RemoteACLAuthorizationRequest(datacenter=where, requests=requests, options=QueryOptions(allow_stale=True))
-    return done(api, api.door.call("ACL.Authorize", record, call.context), call, render_value)
+    return respond(api, call, queries.authorize, record, render_value)
 
 
 def _replication(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    return done(api, api.door.call("ACL.ReplicationStatus", call.prepared, NO_TOKEN), call, render_value)
+    return done(api, call_door(api.door, queries.replication_status, call.prepared, NO_TOKEN), call, render_value)
 
 
 # ---- templates ----
 
 
-def _template_json(name: str, template: Template) -> dict[str, Any]:
+def _template_json(name: str, template: Template) -> dict[str, object]:
     return {
         "TemplateName": name,
         "Schema": schema(template),
@@ -102,9 +103,9 @@ ROUTES = [
     Route(b"/v1/acl/replication", {"GET": Action(_replication, of_datacenter)}),
     Route(
         b"/v1/acl/templated-policies",
-        {"GET": asks("ACL.TemplatedPolicies", lambda *_: ACLTemplatedPolicyRequest(), _render_templates)},
+        {"GET": asks(queries.templates, lambda *_: ACLTemplatedPolicyRequest(), _render_templates)},
     ),
-    Route(b"/v1/acl/templated-policy/name/", {"GET": asks("ACL.TemplatedPolicies", _template, _render_template)}),
-    Route(b"/v1/acl/templated-policy/preview/", {"POST": asks("ACL.TemplatedPolicyPreview", _preview)}),
+    Route(b"/v1/acl/templated-policy/name/", {"GET": asks(queries.templates, _template, _render_template)}),
+    Route(b"/v1/acl/templated-policy/preview/", {"POST": asks(queries.preview, _preview)}),
     Route(b"/v1/internal/acl/authorize", {"POST": Action(_authorize)}),
 ]

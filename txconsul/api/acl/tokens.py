@@ -7,7 +7,6 @@ Source: Consul's documentation of the ACL HTTP API.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
@@ -20,8 +19,10 @@ from txconsul.api.route_definition import (
     Action,
     Call,
     R,
+    Render,
     Route,
     asks,
+    call_door,
     datacenter,
     done,
     named,
@@ -30,10 +31,12 @@ from txconsul.api.route_definition import (
     reads,
     render_true,
     render_value,
+    respond,
     text,
 )
 from txconsul.codec import json
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.method_registry import Method, ReadResponse, call_method
+from txconsul.endpoints.acl import tokens
 from txconsul.endpoints.acl.tokens import BOOTSTRAP_REFUSED
 from txconsul.errors import BadRequest, NotFound, PermissionDenied, TxconsulError
 from txconsul.http.request import Request
@@ -68,7 +71,7 @@ def body_of(record: type[R], what: str, body: bytes, ignored: tuple[str, ...] = 
     @raise BadRequest: the body is not valid.
     """
 
-    def change(given: object) -> Any:
+    def change(given: object) -> object:
         if not isinstance(given, dict):
             return given
         return {name: value for name, value in given.items() if name.lower() not in ignored}
@@ -81,7 +84,7 @@ def _not_found(api: API, call: Call, result: ReadResponse, missing: str) -> Resp
     return plain(api.settings, 404, message, gzip_meta_head(call, result))
 
 
-def found_or(missing: str) -> Callable[[API, Call, ReadResponse], Response]:
+def found_or(missing: str) -> Render[ReadResponse[object]]:
     """
     The value as JSON.
 
@@ -96,21 +99,21 @@ def found_or(missing: str) -> Callable[[API, Call, ReadResponse], Response]:
     return render
 
 
-def deletes(method: str, what: str, build: Callable[[API, Call], Record]) -> Action:
+def deletes(method: Method[R, object], what: str, build: Callable[[API, Call], R]) -> Action:
     """
     A DELETE.
 
     @param what: names the object in the error if there is none.
     """
 
-    def refused(reason: Failure) -> Any:
+    def refused(reason: Failure) -> Failure:
         if "ACL not found" in str(reason.value):
             raise NotFound(f"Cannot find {what} to delete")
         return reason
 
     def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
         try:
-            result = api.door.call(method, build(api, call), call.context)
+            result = call_door(api.door, method, build(api, call), call.context)
         except TxconsulError:
             refused(Failure()).raiseException()
         if type(result) is Deferred:
@@ -129,12 +132,12 @@ def _bootstrap(api: API, call: Call, request: Request) -> Response | Deferred[Re
         secret = body_of(_BootstrapBody, "Request decoding failed", request.body).bootstrap_secret
     record = ACLInitialTokenBootstrapRequest(datacenter=api.settings.datacenter, bootstrap_secret=secret)
 
-    def refused(reason: Failure) -> Any:
+    def refused(reason: Failure) -> Failure:
         if BOOTSTRAP_REFUSED in str(reason.value):
             raise PermissionDenied(f"Permission denied: {reason.value}")
         return reason
 
-    result = api.door.call("ACL.BootstrapTokens", record, NO_TOKEN)
+    result = call_method(api.door.call, tokens.bootstrap, record, NO_TOKEN)
     return done(api, result.addErrback(refused), call, _render_bootstrap)
 
 
@@ -186,7 +189,7 @@ def _self(api: API, call: Call, request: Request) -> Response | Deferred[Respons
         token_id_type=BY_SECRET,
         options=options_of(api, target),
     )
-    return done(api, api.door.call("ACL.TokenRead", record, NO_TOKEN), call, _render_token)
+    return done(api, call_door(api.door, tokens.token, record, NO_TOKEN), call, _render_token)
 
 
 def _tokens(api: API, target: Target, rest: bytes) -> ACLTokenListRequest:
@@ -216,17 +219,18 @@ def _create_token(api: API, call: Call, request: Request) -> ACLTokenSetRequest:
 
 def _set_token(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     accessor, token = text(call.path_suffix), _token_body(request)
+    method: Method[ACLTokenSetRequest, object]
     if accessor.endswith(_CLONE):
         token = replace(token, accessor_id=accessor.removesuffix(_CLONE))
-        method, create = "ACL.TokenClone", True
+        method, create = tokens.clone_token, True
     else:
         if token.accessor_id not in ("", accessor):
             raise BadRequest("Token Accessor ID in URL and payload do not match")
-        token, method, create = replace(token, accessor_id=accessor), "ACL.TokenSet", False
+        token, method, create = replace(token, accessor_id=accessor), tokens.set_token, False
     record = ACLTokenSetRequest(
         datacenter=api.settings.datacenter, acl_token=token, create=create, token=call.context.token
     )
-    return done(api, api.door.call(method, record, call.context), call, render_value)
+    return respond(api, call, method, record, render_value)
 
 
 def _delete_token(api: API, call: Call) -> ACLTokenDeleteRequest:
@@ -236,15 +240,15 @@ def _delete_token(api: API, call: Call) -> ACLTokenDeleteRequest:
 
 ROUTES = [
     Route(b"/v1/acl/bootstrap", {"PUT": Action(_bootstrap)}),
-    Route(b"/v1/acl/tokens", {"GET": reads("ACL.TokenList", _tokens, meta_on_error=True)}),
-    Route(b"/v1/acl/token", {"PUT": asks("ACL.TokenSet", _create_token)}),
+    Route(b"/v1/acl/tokens", {"GET": reads(tokens.list_tokens, _tokens, meta_on_error=True)}),
+    Route(b"/v1/acl/token", {"PUT": asks(tokens.set_token, _create_token)}),
     Route(b"/v1/acl/token/self", {"GET": Action(_self, meta_on_error=True)}),
     Route(
         b"/v1/acl/token/",
         {
-            "GET": reads("ACL.TokenRead", _token, _render_token, meta_on_error=True),
+            "GET": reads(tokens.token, _token, _render_token, meta_on_error=True),
             "PUT": Action(_set_token),
-            "DELETE": deletes("ACL.TokenDelete", "token", _delete_token),
+            "DELETE": deletes(tokens.delete_token, "token", _delete_token),
         },
     ),
 ]

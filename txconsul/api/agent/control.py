@@ -7,7 +7,6 @@ Source: Consul's documentation of the agent HTTP API.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
 
 from twisted.internet.defer import Deferred
 
@@ -21,13 +20,16 @@ from txconsul.api.route_definition import (
     Action,
     Call,
     Prepare,
+    R,
     Route,
     Tenancy,
-    done,
     of_nothing,
     reads,
     render_value,
+    respond,
 )
+from txconsul.door.method_registry import Method
+from txconsul.endpoints.agent import control
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -53,21 +55,19 @@ def _monitor(api: API, target: Target, rest: bytes) -> MonitorRequest:
     return MonitorRequest(level=target.get("loglevel") or "INFO", json=target.has("logjson"))
 
 
-def _stream_response(api: API, call: Call, pieces: Iterator[Any]) -> Response:
+def _stream_response(api: API, call: Call, pieces: Iterator[object]) -> Response:
     """A response that ends when the client closes it. Like Consul's, it has no content type."""
     return Response(200, api.settings.common_head, pieces)
 
 
-def _gets(method: str, prepare: Prepare = of_nothing, tenancy: Tenancy = IGNORED) -> dict[str, Action]:
+def _gets(method: Method[R, object], prepare: Prepare[R], tenancy: Tenancy = IGNORED) -> dict[str, Action]:
     return {"GET": reads(method, prepare, tenancy=tenancy, uses_cache_control=False)}
 
 
 def _metrics(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    context = call.context
     if prometheus.is_wanted(call.target.get("format"), (request.header(b"accept") or b"").decode("latin-1")):
-        result = api.door.call("Agent.ExposedMetrics", DCSpecificRequest(), context)
-        return done(api, result, call, _render_prometheus)
-    return done(api, api.door.call("Agent.Metrics", DCSpecificRequest(), context), call, render_value)
+        return respond(api, call, control.exposed_metrics, DCSpecificRequest(), _render_prometheus)
+    return respond(api, call, control.metrics, DCSpecificRequest(), render_value)
 
 
 def _render_prometheus(api: API, call: Call, exposed: list[Exposed]) -> Response:
@@ -100,23 +100,23 @@ def _render_profile(api: API, call: Call, profile: bytes) -> Response:
     return Response(200, api.settings.common_head + head, profile)
 
 
-_PROFILES = reads("Agent.Profile", _profile, _render_profile, IGNORED, uses_cache_control=False)
+_PROFILES = reads(control.profile, _profile, _render_profile, IGNORED, uses_cache_control=False)
 
 
 ROUTES = [
     Route(b"/", {"*": Action(_index, tenancy=IGNORED)}),
     Route(b"/debug/pprof/", {"*": _PROFILES}),
-    Route(b"/v1/agent/members", _gets("Agent.Members", _members, PARTITION)),
-    Route(b"/v1/agent/self", _gets("Agent.Self")),
-    Route(b"/v1/agent/version", _gets("Agent.Version")),
-    Route(b"/v1/agent/host", _gets("Agent.Host")),
+    Route(b"/v1/agent/members", _gets(control.members, _members, PARTITION)),
+    Route(b"/v1/agent/self", _gets(control.self_, of_nothing)),
+    Route(b"/v1/agent/version", _gets(control.version, of_nothing)),
+    Route(b"/v1/agent/host", _gets(control.host, of_nothing)),
     Route(
         b"/v1/agent/monitor",
-        {"GET": reads("Agent.Monitor", _monitor, _stream_response, IGNORED, uses_cache_control=False)},
+        {"GET": reads(control.monitor, _monitor, _stream_response, IGNORED, uses_cache_control=False)},
     ),
     Route(
         b"/v1/agent/metrics/stream",
-        {"GET": reads("Agent.MetricsStream", of_nothing, _stream_response, IGNORED, False, False)},
+        {"GET": reads(control.metrics_stream, of_nothing, _stream_response, IGNORED, False, False)},
     ),
     Route(b"/v1/agent/metrics", {"GET": Action(_metrics, tenancy=IGNORED)}),
 ]

@@ -16,6 +16,7 @@ from txconsul.api.request_target import Target, read_wait
 from txconsul.api.responses import HIDDEN, json_value
 from txconsul.api.route_definition import IGNORED, Call, Route, asks, datacenter, named, reads
 from txconsul.door.method_registry import ReadResponse
+from txconsul.endpoints.agent import events
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -35,7 +36,7 @@ def _fire(api: API, call: Call, request: Request) -> FireRequest:
     return FireRequest(to=datacenter(api, target), event=event, token=call.context.token)
 
 
-_ASK_FIRE = asks("Event.Fire", _fire, tenancy=IGNORED)
+_ASK_FIRE = asks(events.fire, _fire, tenancy=IGNORED)
 
 
 def _serve_fire(api: API, call: Call, request: Request) -> Deferred[Response]:
@@ -62,5 +63,5 @@ def _render_list(api: API, call: Call, result: ReadResponse) -> Response:
 
 ROUTES = [
     Route(b"/v1/event/fire/", {"PUT": _ASK_FIRE._replace(serve=_serve_fire)}),
-    Route(b"/v1/event/list", {"GET": reads("Event.List", _list, _render_list, IGNORED, uses_cache_control=False)}),
+    Route(b"/v1/event/list", {"GET": reads(events.list_, _list, _render_list, IGNORED, uses_cache_control=False)}),
 ]

@@ -6,12 +6,23 @@ Source: Consul's documentation of the agent HTTP API.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from txconsul.api.request_dispatch import API
-from txconsul.api.route_definition import IGNORED, PARTITION, Action, Call, Route, Tenancy, asks, render_nothing, text
+from txconsul.api.route_definition import (
+    IGNORED,
+    PARTITION,
+    Action,
+    Build,
+    Call,
+    R,
+    Route,
+    Tenancy,
+    asks,
+    render_nothing,
+    text,
+)
+from txconsul.door.method_registry import Method
+from txconsul.endpoints.agent import control
 from txconsul.http.request import Request
-from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.member import ForceLeaveRequest, JoinRequest
 
@@ -24,14 +35,12 @@ def _force_leave(api: API, call: Call, request: Request) -> ForceLeaveRequest:
     return ForceLeaveRequest(node=text(call.path_suffix), wan=call.target.has("wan"), prune=call.target.has("prune"))
 
 
-def _puts(
-    method: str, build: Callable[[API, Call, Request], Record], tenancy: Tenancy = PARTITION
-) -> dict[str, Action]:
+def _puts(method: Method[R, object], build: Build[R], tenancy: Tenancy = PARTITION) -> dict[str, Action]:
     return {"PUT": asks(method, build, render_nothing, tenancy=tenancy)}
 
 
 ROUTES = [
-    Route(b"/v1/agent/join/", _puts("Agent.Join", _join)),
-    Route(b"/v1/agent/leave", _puts("Agent.Leave", lambda api, call, request: DCSpecificRequest(), IGNORED)),
-    Route(b"/v1/agent/force-leave/", _puts("Agent.ForceLeave", _force_leave)),
+    Route(b"/v1/agent/join/", _puts(control.join, _join)),
+    Route(b"/v1/agent/leave", _puts(control.leave, lambda api, call, request: DCSpecificRequest(), IGNORED)),
+    Route(b"/v1/agent/force-leave/", _puts(control.force_leave, _force_leave)),
 ]

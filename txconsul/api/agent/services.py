@@ -7,9 +7,9 @@ Source: Consul's documentation of the agent HTTP API, services and checks.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 import msgspec
+from twisted.internet.defer import Deferred
 
 from txconsul.api.field_aliases import service_definition, standing_check
 from txconsul.api.request_dispatch import API
@@ -18,20 +18,24 @@ from txconsul.api.responses import filtered_head, json_value
 from txconsul.api.route_definition import (
     IGNORED,
     Action,
+    Build,
     Call,
     Prepare,
+    R,
     Render,
     Route,
+    V,
     asks,
-    done,
     named,
     read_body,
     render_nothing,
     render_value,
+    respond,
     text,
 )
 from txconsul.codec.json import BadJSON, parse
-from txconsul.door.method_registry import AgentResponse
+from txconsul.door.method_registry import AgentResponse, Method
+from txconsul.endpoints.agent import control, services
 from txconsul.endpoints.agent.services import Verdict
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
@@ -48,7 +52,6 @@ from txconsul.records.agent import (
     TokenRequest,
     UpdateCheckRequest,
 )
-from txconsul.records.base import Record
 from txconsul.records.catalog.services import ServiceDefinition
 from txconsul.records.health import CRITICAL, PASSING, WARNING, HealthCheck
 from txconsul.records.query import QueryOptions
@@ -61,9 +64,7 @@ def _register_service(api: API, call: Call, request: Request) -> RegisterService
     replace = call.target.query.get("replace-existing-checks", ["false"])
     token = call.context.token
     return RegisterServiceRequest(
-        definition=definition,
-        replace_existing_checks=replace[0] in ("", "true"),
-        token=token,
+        definition=definition, replace_existing_checks=replace[0] in ("", "true"), token=token
     )
 
 
@@ -115,7 +116,8 @@ def _note(body: bytes) -> str:
     return read_body(CheckUpdate, body, change=_only_output).output
 
 
-def _only_output(body: dict[str, Any]) -> dict[str, Any]:
+def _only_output(body: object) -> object:
+    assert isinstance(body, dict)
     return {name: value for name, value in body.items() if name.lower() == "output"}
 
 
@@ -187,7 +189,7 @@ _NO_DEFINITION = {
 }
 
 
-def _shown_check(check: HealthCheck) -> dict[str, Any]:
+def _shown_check(check: HealthCheck) -> dict[str, object]:
     return {
         "Node": check.node,
         "CheckID": check.check_id,
@@ -211,10 +213,10 @@ _NOT_WELL = 503
 _NO_SERVICE = 404
 
 
-def _health(method: str, missing: str, single: bool) -> dict[str, Action]:
+def _health(method: Method[LocalRequest, Verdict], missing: str, single: bool) -> dict[str, Action]:
     """The health as HTTP status, as JSON or as one word."""
 
-    def serve(api: API, call: Call, request: Request) -> Any:
+    def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
         if not call.path_suffix:
             raise InvalidRequest(missing)
         record = LocalRequest(id=text(call.path_suffix))
@@ -239,16 +241,16 @@ def _health(method: str, missing: str, single: bool) -> dict[str, Action]:
             response.status = status
             return response
 
-        return done(api, api.door.call(method, record, call.context), call, render)
+        return respond(api, call, method, record, render)
 
     return {"GET": Action(serve)}
 
 
-def _puts(method: str, build: Callable[[API, Call, Request], Record]) -> dict[str, Action]:
+def _puts(method: Method[R, object], build: Build[R]) -> dict[str, Action]:
     return {"PUT": asks(method, build, render_nothing)}
 
 
-def _gets(method: str, prepare: Prepare, render: Render) -> dict[str, Action]:
+def _gets(method: Method[R, V], prepare: Prepare[R], render: Render[V]) -> dict[str, Action]:
     return {"GET": asks(method, lambda api, call, request: call.prepared, render, prepare)}
 
 
@@ -258,21 +260,21 @@ def _token(api: API, call: Call, request: Request) -> TokenRequest:
 
 
 ROUTES = [
-    Route(b"/v1/agent/token/", {"PUT": asks("Agent.Token", _token, render_nothing, tenancy=IGNORED)}),
-    Route(b"/v1/agent/reload", _puts("Agent.Reload", _request_by_id)),
-    Route(b"/v1/agent/services", _gets("Agent.Services", _list_request, render_value)),
-    Route(b"/v1/agent/checks", _gets("Agent.Checks", _list_request, _render_checks)),
-    Route(b"/v1/agent/service/", _gets("Agent.Service", _one, _render_service)),
-    Route(b"/v1/agent/health/service/id/", _health("Agent.ServiceHealth", "Missing serviceID", True)),
-    Route(b"/v1/agent/health/service/name/", _health("Agent.ServicesHealth", "Missing service Name", False)),
-    Route(b"/v1/agent/service/register", _puts("Agent.RegisterService", _register_service)),
-    Route(b"/v1/agent/service/deregister/", _puts("Agent.DeregisterService", _request_by_id)),
-    Route(b"/v1/agent/service/maintenance/", _puts("Agent.Maintenance", _service_maintenance)),
-    Route(b"/v1/agent/maintenance", _puts("Agent.Maintenance", _maintenance)),
-    Route(b"/v1/agent/check/register", _puts("Agent.RegisterCheck", _register_check)),
-    Route(b"/v1/agent/check/deregister/", _puts("Agent.DeregisterCheck", _request_by_id)),
-    Route(b"/v1/agent/check/pass/", _puts("Agent.UpdateCheck", _sets_status(PASSING))),
-    Route(b"/v1/agent/check/warn/", _puts("Agent.UpdateCheck", _sets_status(WARNING))),
-    Route(b"/v1/agent/check/fail/", _puts("Agent.UpdateCheck", _sets_status(CRITICAL))),
-    Route(b"/v1/agent/check/update/", _puts("Agent.UpdateCheck", _update)),
+    Route(b"/v1/agent/token/", {"PUT": asks(control.token, _token, render_nothing, tenancy=IGNORED)}),
+    Route(b"/v1/agent/reload", _puts(services.reload, _request_by_id)),
+    Route(b"/v1/agent/services", _gets(services.services, _list_request, render_value)),
+    Route(b"/v1/agent/checks", _gets(services.checks, _list_request, _render_checks)),
+    Route(b"/v1/agent/service/", _gets(services.service, _one, _render_service)),
+    Route(b"/v1/agent/health/service/id/", _health(services.service_health, "Missing serviceID", True)),
+    Route(b"/v1/agent/health/service/name/", _health(services.services_health, "Missing service Name", False)),
+    Route(b"/v1/agent/service/register", _puts(services.register_service, _register_service)),
+    Route(b"/v1/agent/service/deregister/", _puts(services.deregister_service, _request_by_id)),
+    Route(b"/v1/agent/service/maintenance/", _puts(services.maintenance, _service_maintenance)),
+    Route(b"/v1/agent/maintenance", _puts(services.maintenance, _maintenance)),
+    Route(b"/v1/agent/check/register", _puts(services.register_check, _register_check)),
+    Route(b"/v1/agent/check/deregister/", _puts(services.deregister_check, _request_by_id)),
+    Route(b"/v1/agent/check/pass/", _puts(services.update_check, _sets_status(PASSING))),
+    Route(b"/v1/agent/check/warn/", _puts(services.update_check, _sets_status(WARNING))),
+    Route(b"/v1/agent/check/fail/", _puts(services.update_check, _sets_status(CRITICAL))),
+    Route(b"/v1/agent/check/update/", _puts(services.update_check, _update)),
 ]

@@ -7,7 +7,6 @@ Source: Consul's documentation of the coordinate HTTP API.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
 
 import msgspec
 
@@ -20,6 +19,7 @@ from txconsul.api.route_definition import (
     PARTITION,
     Call,
     Prepare,
+    R,
     Route,
     asks,
     datacenter,
@@ -32,6 +32,7 @@ from txconsul.api.route_definition import (
     text,
 )
 from txconsul.door.method_registry import ReadResponse
+from txconsul.endpoints.catalog import coordinates as methods
 from txconsul.errors import TxconsulError
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -46,10 +47,10 @@ class CoordinatesDisabled(TxconsulError):
     text = "Coordinate support disabled"
 
 
-def _if_enabled(prepare: Prepare) -> Prepare:
+def _if_enabled(prepare: Prepare[R]) -> Prepare[R]:
     """Wrap a function, so that it refuses requests if coordinates are disabled."""
 
-    def checked(api: API, target: Target, rest: bytes) -> Any:
+    def checked(api: API, target: Target, rest: bytes) -> R:
         if not api.settings.coordinates:
             raise CoordinatesDisabled()
         return prepare(api, target, rest)
@@ -76,11 +77,11 @@ def _of_segment(target: Target, coordinates: Iterable[Coordinate]) -> list[Coord
     return [entry for entry in coordinates if entry.segment == segment]
 
 
-def _render_all(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_all(api: API, call: Call, result: ReadResponse[Iterable[Coordinate]]) -> Response:
     return json_value(api.settings, _of_segment(call.target, result.value), call.pretty, meta_head(result))
 
 
-def _render_node(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_node(api: API, call: Call, result: ReadResponse[Iterable[Coordinate]]) -> Response:
     """The coordinates of a node; status 404 if it has none, as in Consul."""
     coordinates = _of_segment(call.target, result.value)
     if not coordinates:
@@ -91,21 +92,14 @@ def _render_node(api: API, call: Call, result: ReadResponse) -> Response:
 ROUTES = [
     Route(
         b"/v1/coordinate/datacenters",
-        {
-            "GET": reads(
-                "Coordinate.ListDatacenters", _if_enabled(of_nothing), tenancy=IGNORED, uses_cache_control=False
-            )
-        },
+        {"GET": reads(methods.datacenters, _if_enabled(of_nothing), tenancy=IGNORED, uses_cache_control=False)},
     ),
     Route(
-        b"/v1/coordinate/nodes",
-        {"GET": reads("Coordinate.ListNodes", _if_enabled(of_datacenter), _render_all, PARTITION, True)},
+        b"/v1/coordinate/nodes", {"GET": reads(methods.nodes, _if_enabled(of_datacenter), _render_all, PARTITION, True)}
     ),
-    Route(
-        b"/v1/coordinate/node/", {"GET": reads("Coordinate.Node", _if_enabled(_of_node), _render_node, PARTITION, True)}
-    ),
+    Route(b"/v1/coordinate/node/", {"GET": reads(methods.node, _if_enabled(_of_node), _render_node, PARTITION, True)}),
     Route(
         b"/v1/coordinate/update",
-        {"PUT": asks("Coordinate.Update", _update, render_nothing, _if_enabled(of_nothing), tenancy=BOTH)},
+        {"PUT": asks(methods.update, _update, render_nothing, _if_enabled(of_nothing), tenancy=BOTH)},
     ),
 ]

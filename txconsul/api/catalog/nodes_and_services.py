@@ -30,9 +30,11 @@ from txconsul.api.route_definition import (
     Action,
     Call,
     Prepare,
+    R,
     Render,
     Route,
     Tenancy,
+    V,
     asks,
     datacenter,
     named,
@@ -45,12 +47,16 @@ from txconsul.api.route_definition import (
 )
 from txconsul.api.wan_addresses import is_far, reached, showing
 from txconsul.codec.json_pieces import Members, each
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.method_registry import Method, ReadResponse
+from txconsul.endpoints.catalog import reads as catalog
+from txconsul.endpoints.catalog import registration as catalog_writes
+from txconsul.endpoints.mesh import gateways
 from txconsul.errors import BadRequest, InvalidRequest, NoLeader, NoPathToDatacenter, RemoteError, Unavailable
 from txconsul.http.request import Request
 from txconsul.http.response import Response
 from txconsul.language.go.strconv import parse_bool
-from txconsul.records.catalog.nodes import CheckServiceNode, DeregisterRequest, RegisterRequest, ServiceNode
+from txconsul.records.base import Record
+from txconsul.records.catalog.nodes import CheckServiceNode, DeregisterRequest, Node, RegisterRequest, ServiceNode
 from txconsul.records.catalog.requests import (
     ChecksInStateRequest,
     DCSpecificRequest,
@@ -61,7 +67,8 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.records.mesh.virtual_ip import AssignServiceManualVIPsRequest
 
-R = TypeVar("R", RegisterRequest, DeregisterRequest, AssignServiceManualVIPsRequest)
+Part = TypeVar("Part", bound=Record | None)
+Change = TypeVar("Change", RegisterRequest, DeregisterRequest, AssignServiceManualVIPsRequest)
 
 #: The parameters that set the consistency mode.
 _FRESHNESS = frozenset({"stale", "consistent", "leader", "cached", "max_stale"})
@@ -78,16 +85,18 @@ def _render(api: API, call: Call, result: ReadResponse) -> Response:
     return view_response(api, call, result, _as_it_is, _consistency_head(call, result))
 
 
-def _render_nodes(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_nodes(api: API, call: Call, result: ReadResponse[Iterable[Node]]) -> Response:
     return _show_rows(api, call, result, _as_it_is)
 
 
-def _show_rows(api: API, call: Call, result: ReadResponse, show: Callable[[Any], Any]) -> Response:
+def _show_rows(
+    api: API, call: Call, result: ReadResponse[Iterable[V]], show: Callable[[Iterable[V]], object]
+) -> Response:
     show = showing(api.settings, call.prepared.datacenter, show)
     return view_response(api, call, result, show, _consistency_head(call, result))
 
 
-def _as_it_is(value: object) -> Any:
+def _as_it_is(value: V) -> V:
     return value
 
 
@@ -98,7 +107,7 @@ def _render_datacenters(api: API, call: Call, result: object) -> Response:
     return json_value(api.settings, result, call.pretty)
 
 
-def _render_checks(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_checks(api: API, call: Call, result: ReadResponse[Iterable[HealthCheck]]) -> Response:
     return view_response(api, call, result, _show_checks, _consistency_head(call, result))
 
 
@@ -108,10 +117,10 @@ def _show_checks(checks: Iterable[HealthCheck]) -> Iterable[HealthCheck]:
 
 
 def _show_check(check: HealthCheck) -> HealthCheck:
-    return _fill_empty(check, service_tags=())  # type: ignore[no-any-return]
+    return _fill_empty(check, service_tags=())
 
 
-def _render_instances(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_instances(api: API, call: Call, result: ReadResponse[Iterable[ServiceNode]]) -> Response:
     return _show_rows(api, call, result, _show_instances)
 
 
@@ -144,29 +153,29 @@ def _uses_streaming(api: API, call: Call) -> bool:
     )
 
 
-def _show_health(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, Any]]:
+def _show_health(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, object]]:
     """Instances with their checks, whose lists are never null."""
     return each(_show_instance, instances)
 
 
-def _show_instance(instance: CheckServiceNode) -> dict[str, Any]:
+def _show_instance(instance: CheckServiceNode) -> dict[str, object]:
     checks = [_show_check(check) for check in instance.checks or ()]
     return {"Node": instance.node, "Service": _fill_empty(instance.service, tags=()), "Checks": checks}
 
 
-def _show_streamed(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, Any]]:
+def _show_streamed(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, object]]:
     """Format instances like Consul's streaming views, which have no empty maps."""
     return each(_show_streamed_instance, instances)
 
 
-def _show_streamed_instance(instance: CheckServiceNode) -> dict[str, Any]:
+def _show_streamed_instance(instance: CheckServiceNode) -> dict[str, object]:
     node = _without_empty(instance.node, "meta", "tagged_addresses")
     return _show_instance(
         msgspec.structs.replace(instance, node=node, service=_without_empty(instance.service, "meta"))
     )
 
 
-def _show_streamed_mesh(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, Any]]:
+def _show_streamed_mesh(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, object]]:
     """Format mesh instances like Consul's streaming views, which have only gateways that are registered as such."""
     return _show_streamed(
         [instance for instance in instances if instance.service is not None and _is_in_mesh(instance.service)]
@@ -186,21 +195,21 @@ def _has_tags(service: NodeService, wanted: Iterable[str]) -> bool:
     return service.kind == "terminating-gateway" or all(tag.lower() in given for tag in wanted)
 
 
-def _without_empty(record: Any, *names: str) -> Any:
+def _without_empty(record: Part, *names: str) -> Part:
     empty = {name: None for name in names if getattr(record, name) == {}}
-    return msgspec.structs.replace(record, **empty) if empty else record
+    return msgspec.structs.replace(record, **empty) if empty else record  # type: ignore[type-var]
 
 
-def _fill_empty(record: Any, **empties: Any) -> Any:
+def _fill_empty(record: Part, **empties: object) -> Part:
     """The record with empty lists and maps instead of null."""
     missing = {name: empty for name, empty in empties.items() if getattr(record, name) is None}
-    return msgspec.structs.replace(record, **missing) if missing else record
+    return msgspec.structs.replace(record, **missing) if missing else record  # type: ignore[type-var]
 
 
 def _render_node(api: API, call: Call, result: ReadResponse) -> Response:
     """A node with its services by ID; null if there is none."""
 
-    def make() -> Any:
+    def make() -> object:
         if result.value is None:
             return None
         node, services = result.value
@@ -226,8 +235,8 @@ def _render_node_list(api: API, call: Call, result: ReadResponse) -> Response:
 
 def _service_json(api: API, call: Call, service: NodeService) -> NodeService:
     """A service whose lists are never null."""
-    filled: NodeService = _fill_empty(service, tags=())
-    return reached(filled) if is_far(api.settings, call.prepared.datacenter) else filled  # type: ignore[no-any-return]
+    filled = _fill_empty(service, tags=())
+    return reached(filled) if is_far(api.settings, call.prepared.datacenter) else filled
 
 
 def _meta_filters(target: Target) -> dict[str, str] | None:
@@ -326,9 +335,9 @@ def _of_state(api: API, target: Target, rest: bytes) -> ChecksInStateRequest:
 
 
 def _reads(
-    method: str,
-    prepare: Prepare,
-    render: Render = _render,
+    method: Method[R, ReadResponse[V]],
+    prepare: Prepare[R],
+    render: Render[ReadResponse[V]] = _render,
     tenancy: Tenancy = BOTH,
     meta_on_error: bool = True,
     cached: bool = False,
@@ -343,8 +352,8 @@ class NothingStreamed(Unavailable):
     text = "resolver error: resolver produced no addresses"
 
 
-def _reads_health(prepare: Prepare) -> dict[str, Action]:
-    action = _reads("Health.ServiceNodes", prepare, _render_health, meta_on_error=False, cached=True)["GET"]
+def _reads_health(prepare: Prepare[ServiceSpecificRequest]) -> dict[str, Action]:
+    action = _reads(catalog.health_service_nodes, prepare, _render_health, meta_on_error=False, cached=True)["GET"]
 
     def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
         if not (call.prepared.options.use_cache and _uses_streaming(api, call)):
@@ -373,7 +382,7 @@ def _deregister(api: API, call: Call, request: Request) -> DeregisterRequest:
     return _read_change(api, DeregisterRequest, request.body, deregistration)
 
 
-def _read_change(api: API, record: type[R], body: bytes, change: Callable[[Any], Any] = _as_it_is) -> R:
+def _read_change(api: API, record: type[Change], body: bytes, change: Callable[[object], object] = _as_it_is) -> Change:
     """The record of a write with its datacenter: the one in the body. As in Consul, C{?dc} has no effect here."""
     read = read_body(record, body, change=change, explains_namespaces=True)
     return read if read.datacenter else msgspec.structs.replace(read, datacenter=api.settings.datacenter)
@@ -384,23 +393,23 @@ def _assign_vips(api: API, call: Call, request: Request) -> AssignServiceManualV
 
 
 ROUTES = [
-    Route(b"/v1/internal/service-virtual-ip", {"PUT": asks("Internal.AssignManualServiceVIPs", _assign_vips)}),
-    Route(b"/v1/catalog/register", {"PUT": asks("Catalog.Register", _register, render_true)}),
-    Route(b"/v1/catalog/deregister", {"PUT": asks("Catalog.Deregister", _deregister, render_true)}),
+    Route(b"/v1/internal/service-virtual-ip", {"PUT": asks(gateways.assign_manual_service_vips, _assign_vips)}),
+    Route(b"/v1/catalog/register", {"PUT": asks(catalog_writes.register, _register, render_true)}),
+    Route(b"/v1/catalog/deregister", {"PUT": asks(catalog_writes.deregister, _deregister, render_true)}),
     Route(
         b"/v1/catalog/datacenters",
-        {"GET": reads("Catalog.ListDatacenters", _of_datacenters, _render_datacenters, Tenancy(), cached=True)},
+        {"GET": reads(catalog.datacenters, _of_datacenters, _render_datacenters, Tenancy(), cached=True)},
     ),
-    Route(b"/v1/catalog/nodes", _reads("Catalog.ListNodes", _of_dc, _render_nodes, PARTITION)),
-    Route(b"/v1/catalog/services", _reads("Catalog.ListServices", _of_dc, cached=True)),
-    Route(b"/v1/catalog/node/", _reads("Catalog.NodeServices", of_node, _render_node)),
-    Route(b"/v1/catalog/node-services/", _reads("Catalog.NodeServices", _of_node_merged, _render_node_list)),
-    Route(b"/v1/catalog/service/", _reads("Catalog.ServiceNodes", _of_service, _render_instances, cached=True)),
-    Route(b"/v1/catalog/connect/", _reads("Catalog.ServiceNodes", _of_mesh, _render_instances, cached=True)),
-    Route(b"/v1/catalog/gateway-services/", _reads("Catalog.GatewayServices", of_gateway)),
-    Route(b"/v1/health/node/", _reads("Health.NodeChecks", of_node, _render_checks)),
-    Route(b"/v1/health/checks/", _reads("Health.ServiceChecks", _of_checks, _render_checks)),
-    Route(b"/v1/health/state/", _reads("Health.ChecksInState", _of_state, _render_checks)),
+    Route(b"/v1/catalog/nodes", _reads(catalog.nodes, _of_dc, _render_nodes, PARTITION)),
+    Route(b"/v1/catalog/services", _reads(catalog.services, _of_dc, cached=True)),
+    Route(b"/v1/catalog/node/", _reads(catalog.node_services, of_node, _render_node)),
+    Route(b"/v1/catalog/node-services/", _reads(catalog.node_services, _of_node_merged, _render_node_list)),
+    Route(b"/v1/catalog/service/", _reads(catalog.service_nodes, _of_service, _render_instances, cached=True)),
+    Route(b"/v1/catalog/connect/", _reads(catalog.service_nodes, _of_mesh, _render_instances, cached=True)),
+    Route(b"/v1/catalog/gateway-services/", _reads(gateways.gateway_services, of_gateway)),
+    Route(b"/v1/health/node/", _reads(catalog.node_checks, of_node, _render_checks)),
+    Route(b"/v1/health/checks/", _reads(catalog.service_checks, _of_checks, _render_checks)),
+    Route(b"/v1/health/state/", _reads(catalog.checks_in_state, _of_state, _render_checks)),
     Route(b"/v1/health/service/", _reads_health(_of_health)),
     Route(b"/v1/health/connect/", _reads_health(_of_mesh_health)),
     Route(b"/v1/health/ingress/", _reads_health(_of_ingress_health)),

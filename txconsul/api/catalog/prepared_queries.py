@@ -22,8 +22,10 @@ from txconsul.api.route_definition import (
     IGNORED,
     Action,
     Call,
+    R,
     Route,
     asks,
+    call_door,
     datacenter,
     done,
     of_datacenter,
@@ -32,11 +34,13 @@ from txconsul.api.route_definition import (
     reads,
     render_id,
     render_nothing,
+    respond,
     text,
 )
 from txconsul.api.wan_addresses import is_far, reached
 from txconsul.codec import json
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.method_registry import Method, ReadResponse
+from txconsul.endpoints.catalog import prepared_queries, query_execution
 from txconsul.errors import InvalidRequest, MethodNotAllowed, NotFound
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -56,7 +60,7 @@ _EXECUTE, _EXPLAIN = b"/execute", b"/explain"
 # ---- all queries ----
 
 
-def _render_queries(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_queries(api: API, call: Call, result: ReadResponse[object]) -> Response:
     head = meta_head(result) + consistency_head(call.prepared.options, result)
     return json_value(api.settings, result.value, call.pretty, head)
 
@@ -72,19 +76,19 @@ def _create(api: API, call: Call, request: Request) -> PreparedQueryRequest:
 class _Asked(NamedTuple):
     """What is asked about one query; C{record} has C{options}."""
 
-    method: str
-    record: Any
+    method: Method[Any, ReadResponse]
+    record: PreparedQueryExecuteRequest | PreparedQuerySpecificRequest
 
 
 def _one(api: API, target: Target, rest: bytes) -> _Asked:
     """The end of the path says what is asked; the rest is an ID or a name."""
     if target.path.endswith(_EXECUTE):
-        return _Asked("PreparedQuery.Execute", _execute(api, target, rest.removesuffix(_EXECUTE)))
+        return _Asked(query_execution.execute, _execute(api, target, rest.removesuffix(_EXECUTE)))
     if target.path.endswith(_EXPLAIN):
-        return _Asked("PreparedQuery.Explain", _explain(api, target, rest.removesuffix(_EXPLAIN)))
+        return _Asked(query_execution.explain, _explain(api, target, rest.removesuffix(_EXPLAIN)))
     options = options_of(api, target)
     return _Asked(
-        "PreparedQuery.Get",
+        prepared_queries.get,
         PreparedQuerySpecificRequest(datacenter=datacenter(api, target), query_id=text(rest), options=options),
     )
 
@@ -122,15 +126,17 @@ def _serve_one(api: API, call: Call, request: Request) -> Response | Deferred[Re
     method, record = call.prepared
     if call.control:
         record = replace(record, options=with_cache_control(record.options, call.control))
-    if method != "PreparedQuery.Execute":
-        return done(api, api.door.call(method, record, call.context), call, _RENDER[method])
+    if method is not query_execution.execute:
+        return respond(
+            api, call, method, record, _render_explained if method is query_execution.explain else _render_one
+        )
     if record.options.use_cache:  # one response for all who ask: it is near none of them
-        result = api.cache.call(method, record, call.context)
+        result = call_door(api.cache, method, record, call.context)
         if isinstance(result, Deferred):
             result.addErrback(_not_found_in_cache)
         return done(api, result, call, _render_executed)
     record = replace(record, source=replace(record.source, ip=_asker(request)))
-    return done(api, api.door.call(method, record, call.context), call, _render_executed)
+    return respond(api, call, method, record, _render_executed)
 
 
 def _not_found_in_cache(failure: Failure) -> Failure:
@@ -156,7 +162,7 @@ def _render_one(api: API, call: Call, result: ReadResponse) -> Response:
     return json_value(api.settings, result.value, call.pretty, head)
 
 
-def _with_query_meta(call: Call, result: ReadResponse, **changed: Any) -> tuple[bytes, Any]:
+def _with_query_meta(call: Call, result: ReadResponse[R], **changed: object) -> tuple[bytes, R]:
     """Return the headers and the value of a result, both with its query metadata."""
     options = call.prepared.record.options
     value = replace(
@@ -200,13 +206,6 @@ def _render_executed(api: API, call: Call, result: ReadResponse) -> Response:
     return Response(200, api.settings.common_head + head + JSON, body(api.settings, data, call.pretty))
 
 
-_RENDER: dict[str, Any] = {
-    "PreparedQuery.Get": _render_one,
-    "PreparedQuery.Execute": _render_executed,
-    "PreparedQuery.Explain": _render_explained,
-}
-
-
 def _update(api: API, call: Call, request: Request) -> PreparedQueryRequest:
     query = read_body(PreparedQuery, request.body) if request.body else PreparedQuery()
     return _write(api, call, request, "update", query)
@@ -238,16 +237,16 @@ ROUTES = [
     Route(
         b"/v1/query",
         {
-            "GET": reads("PreparedQuery.List", of_datacenter, _render_queries, IGNORED, meta_on_error=True),
-            "POST": asks("PreparedQuery.Apply", _create, render_id, tenancy=IGNORED),
+            "GET": reads(prepared_queries.list_, of_datacenter, _render_queries, IGNORED, meta_on_error=True),
+            "POST": asks(prepared_queries.apply, _create, render_id, tenancy=IGNORED),
         },
     ),
     Route(
         b"/v1/query/",
         {
             "GET": Action(_serve_one, _one, IGNORED, meta_on_error=True),
-            "PUT": asks("PreparedQuery.Apply", _update, render_nothing, tenancy=IGNORED),
-            "DELETE": asks("PreparedQuery.Apply", _delete, render_nothing, tenancy=IGNORED),
+            "PUT": asks(prepared_queries.apply, _update, render_nothing, tenancy=IGNORED),
+            "DELETE": asks(prepared_queries.apply, _delete, render_nothing, tenancy=IGNORED),
             "*": Action(_other, tenancy=IGNORED),
         },
     ),

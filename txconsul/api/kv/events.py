@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from functools import lru_cache
-from typing import Any
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
@@ -18,7 +17,8 @@ from twisted.python.failure import Failure
 from txconsul.api.kv.extensions import WRITE, call_extension
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target, read_wait
-from txconsul.api.route_definition import Action, Call, Route, datacenter, done
+from txconsul.api.route_definition import Action, Call, Route, call_door, datacenter, done
+from txconsul.endpoints.kv import events
 from txconsul.endpoints.kv.events import EventsDisabled
 from txconsul.errors import BadRequest, NotYetUpgraded, TooManyRequests, TxconsulError
 from txconsul.http.request import Request
@@ -29,7 +29,6 @@ from txconsul.records.kv.events import KVEvents
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.records.query import Context, QueryOptions
 
-_METHOD = "KVS.Events"
 _LINES = b"Content-Type: application/x-ndjson\r\n"
 #: Without the last header, nginx holds events back until its buffer is full.
 _STREAM = b"Content-Type: text/event-stream\r\nCache-Control: no-cache\r\nX-Accel-Buffering: no\r\n"
@@ -99,8 +98,10 @@ def _is_permanent(error: TxconsulError) -> bool:
     return isinstance(error, NotYetUpgraded) or EventsDisabled.text in str(error)
 
 
-def _ask(api: API, key_request: KeyRequest, context: Context) -> Any:
-    return call_extension(api, _METHOD, key_request, context, "The servers run Consul, which has no events of keys")
+def _ask(api: API, key_request: KeyRequest, context: Context) -> KVEvents | Deferred[KVEvents]:
+    return call_extension(
+        api, events.events, key_request, context, "The servers run Consul, which has no events of keys"
+    )
 
 
 def _after(key_request: KeyRequest, index: int) -> KeyRequest:
@@ -136,10 +137,10 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
         if first is not None:
             return self._take(first)
         try:
-            result: Any = self._api.door.call(_METHOD, self._request, self._context)
+            result = call_door(self._api.door, events.events, self._request, self._context)
         except TxconsulError:
             raise StopIteration from None
-        if type(result) is Deferred:
+        if isinstance(result, Deferred):
             return result.addCallbacks(self._take, self._end)
         return self._take(result)
 

@@ -15,7 +15,9 @@ from txconsul.api.responses import json_value, meta_head
 from txconsul.api.route_definition import (
     Action,
     Call,
+    R,
     Route,
+    V,
     check_cache_control,
     datacenter,
     done,
@@ -23,7 +25,9 @@ from txconsul.api.route_definition import (
     options_of,
 )
 from txconsul.codec.json_pieces import each
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.method_registry import Method, ReadResponse
+from txconsul.endpoints.kv import keys as kv
+from txconsul.endpoints.kv import pages, replication_status
 from txconsul.endpoints.kv.keys import EXPIRY_CONDITION
 from txconsul.endpoints.kv.pages import PAGE_KEYS_MAX
 from txconsul.errors import BadRequest, NotYetUpgraded, TxconsulError
@@ -57,10 +61,10 @@ def _put(api: API, call: Call, request: Request) -> Response | Deferred[Response
     write = with_value(write_request.write, request.body)
     record = ExpiringWriteRequest(datacenter=write_request.datacenter, ttl=write_request.ttl, write=write)
     condition = f"{EXPIRY_CONDITION}. Its leader runs Consul"
-    return done(api, call_extension(api, "KVS.ApplyExpiring", record, call.context, condition), call, render_applied)
+    return done(api, call_extension(api, kv.apply_expiring, record, call.context, condition), call, render_applied)
 
 
-def call_extension(api: API, method: str, record: object, context: Context, otherwise: str) -> Any:
+def call_extension(api: API, method: Method[R, V], record: R, context: Context, otherwise: str) -> V | Deferred[V]:
     """
     Call a method that Consul's servers do not have.
 
@@ -68,11 +72,11 @@ def call_extension(api: API, method: str, record: object, context: Context, othe
     """
 
     def explain(failure: Failure) -> Failure:
-        if failure.check(TxconsulError) and str(failure.value).endswith(f"can't find method {method}"):
+        if failure.check(TxconsulError) and str(failure.value).endswith(f"can't find method {method.name}"):
             raise NotYetUpgraded(otherwise)
         return failure
 
-    result = api.door.call(method, record, context)
+    result: V | Deferred[V] = api.door.call(method.name, record, context)
     return result.addErrback(explain) if type(result) is Deferred else result
 
 
@@ -94,12 +98,12 @@ def _prepare_page(api: API, target: Target, rest: bytes) -> KeyPageRequest:
 def _get(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     check_cache_control(call)
     otherwise = "The servers run Consul, which has no pages of keys"
-    result = call_extension(api, "KVS.Page", call.prepared, call.context, otherwise)
+    result = call_extension(api, pages.page, call.prepared, call.context, otherwise)
     return done(api, result, call, _render_page)
 
 
-def _render_page(api: API, call: Call, result: ReadResponse) -> Response:
-    page: KeyPage = result.value
+def _render_page(api: API, call: Call, result: ReadResponse[KeyPage]) -> Response:
+    page = result.value
     page_request: KeyPageRequest = call.prepared
     head, last = meta_head(result), page.entries[-1].key if page.entries and page.more else b""
     if last:
@@ -131,7 +135,7 @@ def _fields(entry: DirEntry) -> dict[str, Any]:
 def _replications(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     check_cache_control(call)
     otherwise = "The servers run Consul, which does not replicate keys"
-    result = call_extension(api, "KVS.Replications", call.prepared, call.context, otherwise)
+    result = call_extension(api, replication_status.replications, call.prepared, call.context, otherwise)
     return done(
         api, result, call, lambda api, call, statuses: json_value(api.settings, statuses.replications, call.pretty)
     )

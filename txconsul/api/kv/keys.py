@@ -6,8 +6,9 @@ Source: Consul's documentation of the KV HTTP API.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from operator import methodcaller
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
 from twisted.internet.defer import Deferred
@@ -28,17 +29,19 @@ from txconsul.api.route_definition import (
     BOTH,
     Action,
     Call,
+    Render,
     Route,
     asks,
     check_cache_control,
     datacenter,
-    done,
     options_of,
     prepared,
+    respond,
 )
 from txconsul.codec import json
 from txconsul.codec.json_pieces import each
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.method_registry import Method, ReadResponse
+from txconsul.endpoints.kv import keys as kv
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -52,8 +55,9 @@ _RAW = b"Content-Security-Policy: sandbox\r\nContent-Type: text/plain\r\nX-Conte
 class _Read(NamedTuple):
     """What a GET reads, and how the response is rendered."""
 
-    method: str
+    method: Method[Any, ReadResponse]
     record: KeyRequest | KeyListRequest
+    render: Render[ReadResponse]
     raw: bool
 
 
@@ -65,24 +69,23 @@ def _prepare_read(api: API, target: Target, key: bytes) -> _Read:
         listed = KeyListRequest(
             datacenter=where, prefix=key, seperator=separator.encode("utf-8", "surrogateescape"), options=options
         )
-        return _Read("KVS.ListKeys", listed, False)
+        return _Read(kv.list_keys, listed, _render_keys, False)
     record = KeyRequest(datacenter=where, key=key, options=options)
     if target.has("recurse"):
-        return _Read("KVS.List", record, False)
+        return _Read(kv.list_, record, _render_entries, False)
     if not key:
         raise BadRequest("Missing key name")
-    return _Read("KVS.Get", record, target.has("raw"))
+    return _Read(kv.get, record, _render_entry, target.has("raw"))
 
 
 def _get(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     check_cache_control(call)
     read: _Read = call.prepared
-    result = api.door.call(read.method, read.record, call.context)
-    return done(api, result, call, _RENDER[read.method])
+    return respond(api, call, read.method, read.record, read.render)
 
 
-def _render_entry(api: API, call: Call, result: ReadResponse) -> Response:
-    entry: DirEntry | None = result.value
+def _render_entry(api: API, call: Call, result: ReadResponse[DirEntry | None]) -> Response:
+    entry = result.value
     head = meta_head(result)
     if entry is None:
         return empty(api.settings, 404, head)
@@ -98,7 +101,7 @@ def _render_entry(api: API, call: Call, result: ReadResponse) -> Response:
     return value(api.settings, data, head + JSON)
 
 
-def _render_entries(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_entries(api: API, call: Call, result: ReadResponse[Sequence[DirEntry]]) -> Response:
     rows = result.value
     if not rows:
         return empty(api.settings, 404, meta_head(result))
@@ -110,9 +113,6 @@ def _render_keys(api: API, call: Call, result: ReadResponse) -> Response:
     if not keys and call.prepared.record.prefix:
         return empty(api.settings, 404, meta_head(result))
     return cached_json_response(api, call, keys, lambda: each(_name, keys), meta_head(result))
-
-
-_RENDER = {"KVS.Get": _render_entry, "KVS.List": _render_entries, "KVS.ListKeys": _render_keys}
 
 
 def _conflict(target: Target, *names: str) -> None:
@@ -152,18 +152,14 @@ def prepare_put(api: API, target: Target, key: bytes) -> KVSRequest:
 def _put(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     check_cache_control(call)
     record = with_value(call.prepared, request.body)
-    return done(api, api.door.call("KVS.Apply", record, call.context), call, render_applied)
+    return respond(api, call, kv.apply, record, render_applied)
 
 
 def with_value(change: KVSRequest, value: bytes) -> KVSRequest:
     """The change with a request's body as the value."""
     blank = change.dir_ent
     entry = DirEntry(
-        key=blank.key,
-        flags=blank.flags,
-        session=blank.session,
-        modify_index=blank.modify_index,
-        value=value or None,
+        key=blank.key, flags=blank.flags, session=blank.session, modify_index=blank.modify_index, value=value or None
     )
     return KVSRequest(datacenter=change.datacenter, op=change.op, dir_ent=entry)
 
@@ -195,7 +191,7 @@ ROUTES = [
         {
             "GET": Action(_get, _prepare_read),
             "PUT": Action(_put, prepare_put),
-            "DELETE": asks("KVS.Apply", prepared, render_applied, _prepare_delete),
+            "DELETE": asks(kv.apply, prepared, render_applied, _prepare_delete),
         },
-    ),
+    )
 ]

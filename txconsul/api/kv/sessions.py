@@ -6,8 +6,6 @@ Source: Consul's documentation of the session HTTP API.
 
 from __future__ import annotations
 
-from typing import Any
-
 import msgspec
 
 from txconsul.api.request_dispatch import API
@@ -29,6 +27,7 @@ from txconsul.api.route_definition import (
 )
 from txconsul.codec import json
 from txconsul.door.method_registry import ReadResponse
+from txconsul.endpoints.kv import sessions
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -69,7 +68,7 @@ def _read_session(defaults: Session, body: object) -> Session:
     given = {name.lower(): value for name, value in body.items()}
     delay = given.pop("lockdelay", None)
     read = json.from_json(Session, given)
-    changed: dict[str, Any] = {}
+    changed: dict[str, object] = {}
     for attribute, name in _FIELDS.items():
         if given.get(name) is not None:
             changed[attribute] = getattr(read, attribute)
@@ -150,13 +149,10 @@ def _render_renewed(api: API, call: Call, result: ReadResponse) -> Response:
 
 
 ROUTES = [
-    Route(b"/v1/session/create", {"PUT": asks("Session.Apply", _create, render_id)}),
-    Route(b"/v1/session/destroy/", {"PUT": asks("Session.Apply", _destroy, render_true)}),
-    Route(
-        b"/v1/session/renew/",
-        {"PUT": asks("Session.Renew", prepared, _render_renewed, _specific)},
-    ),
-    Route(b"/v1/session/info/", {"GET": reads("Session.Get", _specific, meta_on_error=True)}),
-    Route(b"/v1/session/node/", {"GET": reads("Session.NodeSessions", of_node, meta_on_error=True)}),
-    Route(b"/v1/session/list", {"GET": reads("Session.List", _list, meta_on_error=True)}),
+    Route(b"/v1/session/create", {"PUT": asks(sessions.apply, _create, render_id)}),
+    Route(b"/v1/session/destroy/", {"PUT": asks(sessions.apply, _destroy, render_true)}),
+    Route(b"/v1/session/renew/", {"PUT": asks(sessions.renew, prepared, _render_renewed, _specific)}),
+    Route(b"/v1/session/info/", {"GET": reads(sessions.get, _specific, meta_on_error=True)}),
+    Route(b"/v1/session/node/", {"GET": reads(sessions.node_sessions, of_node, meta_on_error=True)}),
+    Route(b"/v1/session/list", {"GET": reads(sessions.list_, _list, meta_on_error=True)}),
 ]

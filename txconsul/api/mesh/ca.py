@@ -22,6 +22,7 @@ from txconsul.api.route_definition import (
     Call,
     Route,
     asks,
+    call_door,
     datacenter,
     done,
     of_datacenter,
@@ -33,6 +34,7 @@ from txconsul.api.route_definition import (
     text,
 )
 from txconsul.door.method_registry import ReadResponse
+from txconsul.endpoints.mesh import ca
 from txconsul.endpoints.mesh.ca import StateReadOnly
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
@@ -62,10 +64,10 @@ def _wants_pem(target: Target) -> bool:
         raise BadRequest("The 'pem' query parameter must be a boolean value") from None
 
 
-def _render_roots(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_roots(api: API, call: Call, result: ReadResponse[IndexedCARoots]) -> Response:
     if not _wants_pem(call.target):
         return render_value(api, call, result)
-    roots: IndexedCARoots = result.value
+    roots = result.value
     chain = "".join("".join((root.root_cert, *(root.intermediate_certs or ()))) for root in roots.roots)
     return value(api.settings, chain.encode(), gzip_meta_head(call, result) + _PEM)
 
@@ -118,7 +120,7 @@ def _configure(api: API, call: Call, request: Request) -> Response | Deferred[Re
         force_without_cross_signing=given.force_without_cross_signing or given.forced,
     )
     ca_request = CARequest(datacenter=datacenter(api, call.target), config=config)
-    result = api.door.call("ConnectCA.ConfigurationSet", ca_request, call.context)
+    result = call_door(api.door, ca.set_configuration, ca_request, call.context)
     if type(result) is Deferred:
         result.addErrback(_not_configured)
     return done(api, result, call, render_nothing)
@@ -132,17 +134,11 @@ def _not_configured(reason: Failure) -> NoReturn:
 
 
 ROUTES = [
-    Route(
-        b"/v1/connect/ca/roots",
-        {"GET": reads("ConnectCA.Roots", _roots, _render_roots, IGNORED, meta_on_error=True)},
-    ),
+    Route(b"/v1/connect/ca/roots", {"GET": reads(ca.roots, _roots, _render_roots, IGNORED, meta_on_error=True)}),
     Route(
         b"/v1/connect/ca/configuration",
-        {
-            "GET": reads("ConnectCA.ConfigurationGet", of_datacenter, tenancy=IGNORED),
-            "PUT": Action(_configure, None, IGNORED),
-        },
+        {"GET": reads(ca.configuration, of_datacenter, tenancy=IGNORED), "PUT": Action(_configure, None, IGNORED)},
     ),
-    Route(b"/v1/agent/connect/ca/leaf/", {"GET": asks("ConnectCA.Leaf", _with_token, _render_leaf, _leaf, BOTH)}),
-    Route(b"/v1/agent/connect/ca/roots", {"GET": reads("ConnectCA.Roots", _kept_roots, tenancy=IGNORED, cached=True)}),
+    Route(b"/v1/agent/connect/ca/leaf/", {"GET": asks(ca.leaf, _with_token, _render_leaf, _leaf, BOTH)}),
+    Route(b"/v1/agent/connect/ca/roots", {"GET": reads(ca.roots, _kept_roots, tenancy=IGNORED, cached=True)}),
 ]

@@ -21,17 +21,18 @@ from txconsul.api.route_definition import (
     Route,
     asks,
     datacenter,
-    done,
     of_datacenter,
     options_of,
     reads,
     render_value,
+    respond,
     text,
 )
 from txconsul.codec import json
 from txconsul.codec.config_entry import entry_steps
 from txconsul.door.long_reads import Steps, make
 from txconsul.door.method_registry import ReadResponse
+from txconsul.endpoints.mesh import config_entries
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -63,7 +64,7 @@ def _with_cas_index(entry: ConfigEntry, target: Target) -> tuple[ConfigEntry, st
 
 def _apply(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     entry = api.do_long(_entry(request.body))
-    if type(entry) is Deferred:
+    if isinstance(entry, Deferred):
         return entry.addCallback(lambda read: _write(api, call, read))
     return _write(api, call, entry)
 
@@ -81,19 +82,19 @@ def _entry(body: bytes) -> Steps[ConfigEntry]:
 def _write(api: API, call: Call, entry: ConfigEntry) -> Response | Deferred[Response]:
     entry, compared = _with_cas_index(entry, call.target)
     change = ConfigEntryRequest(datacenter=datacenter(api, call.target), op=f"upsert{compared}", entry=entry)
-    return done(api, api.door.call("ConfigEntry.Apply", change, call.context), call, render_value)
+    return respond(api, call, config_entries.apply, change, render_value)
 
 
-def _all_as_floats(given: object) -> Steps[Any]:
+def _all_as_floats(given: object) -> Steps[object]:
     if type(given) is not dict:
         return _as_floats(given)
-    converted = {}
+    converted: dict[object, object] = {}
     for name, value in given.items():
         converted[name] = (yield from make(_as_floats, value)) if type(value) is list else _as_floats(value)
     return converted
 
 
-def _as_floats(value: object) -> Any:
+def _as_floats(value: object) -> object:
     """Consul reads numbers in JSON as floats, and stores them so where no type is declared."""
     if type(value) is int:
         return float(value)
@@ -115,8 +116,9 @@ def _delete(api: API, call: Call, request: Request) -> ConfigEntryRequest:
     return ConfigEntryRequest(datacenter=datacenter(api, call.target), op=f"delete{compared}", entry=entry)
 
 
-def _render_deleted(api: API, call: Call, result: ConfigEntryDeleteResponse) -> Response:
+def _render_deleted(api: API, call: Call, outcome: Any) -> Response:
     """Only with C{?cas} does the response say whether it was deleted."""
+    result: ConfigEntryDeleteResponse = outcome
     return json_value(api.settings, result.deleted if call.target.get("cas") else {}, call.pretty)
 
 
@@ -133,10 +135,10 @@ def _read(api: API, call: Call, request: Request) -> Response | Deferred[Respons
     if not call.path_suffix and not query.options.filter:
         # Between servers, only this method can return entries of several kinds.
         every = ConfigEntryListAllRequest(datacenter=query.datacenter, kinds=tuple(KINDS), options=query.options)
-        return done(api, api.door.call("ConfigEntry.ListAll", every, call.context), call, render_value)
+        return respond(api, call, config_entries.list_all, every, render_value)
     if b"/" not in call.path_suffix:
-        return done(api, api.door.call("ConfigEntry.List", call.prepared, call.context), call, render_value)
-    return done(api, api.door.call("ConfigEntry.Get", call.prepared, call.context), call, _render_entry)
+        return respond(api, call, config_entries.list_, call.prepared, render_value)
+    return respond(api, call, config_entries.get, call.prepared, _render_entry)
 
 
 def _render_entry(api: API, call: Call, result: ReadResponse) -> Response:
@@ -150,11 +152,11 @@ def _render_entry(api: API, call: Call, result: ReadResponse) -> Response:
 ROUTES = [
     Route(
         b"/v1/exported-services",
-        {"GET": reads("ConfigEntry.ResolvedExportedServices", of_datacenter, tenancy=PARTITION, meta_on_error=True)},
+        {"GET": reads(config_entries.exported_services, of_datacenter, tenancy=PARTITION, meta_on_error=True)},
     ),
     Route(b"/v1/config", {"PUT": Action(_apply)}),
     Route(
         b"/v1/config/",
-        {"GET": Action(_read, _prepare), "DELETE": asks("ConfigEntry.Delete", _delete, _render_deleted)},
+        {"GET": Action(_read, _prepare), "DELETE": asks(config_entries.delete, _delete, _render_deleted)},
     ),
 ]

@@ -14,9 +14,10 @@ from twisted.internet.defer import Deferred
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
 from txconsul.api.responses import consistency_head, failure, meta_head, view_response
-from txconsul.api.route_definition import Action, Call, Route, datacenter, done, named, options_of, reads
+from txconsul.api.route_definition import Action, Call, Route, datacenter, named, options_of, reads, respond
 from txconsul.codec import json
 from txconsul.door.method_registry import ReadResponse
+from txconsul.endpoints.mesh import discovery_chain
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -52,7 +53,7 @@ def _overridden(api: API, call: Call, request: Request) -> Response | Deferred[R
     except BadRequest as error:
         return failure(api.settings, error)  # without the headers of an index: no server was called
     door = api.cache if chain_request.options.use_cache else api.door
-    return done(api, door.call(_METHOD, chain_request, call.context), call, _render)
+    return respond(api, call, discovery_chain.get, chain_request, _render, door)
 
 
 def _with_overrides(request: DiscoveryChainRequest, body: bytes) -> DiscoveryChainRequest:
@@ -75,14 +76,12 @@ def _show(value: list[CompiledDiscoveryChain]) -> dict[str, CompiledDiscoveryCha
     return {"Chain": value[0]}
 
 
-_METHOD = "DiscoveryChain.Get"
-
 ROUTES = [
     Route(
         b"/v1/discovery-chain/",
         {
-            "GET": reads(_METHOD, _prepare, _render, meta_on_error=True, cached=True),
+            "GET": reads(discovery_chain.get, _prepare, _render, meta_on_error=True, cached=True),
             "POST": Action(_overridden, _prepare, meta_on_error=True),
         },
-    ),
+    )
 ]

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
-from txconsul.api.responses import empty, gzip_meta_head, json_value, meta_head
+from txconsul.api.responses import empty, gzip_meta_head, json_value, meta_fields, meta_head
 from txconsul.api.route_definition import IGNORED, Call, Route, datacenter, named, of_datacenter, options_of, reads
 from txconsul.codec.json import to_json
 from txconsul.door.method_registry import ReadResponse
+from txconsul.endpoints.mesh import federation
 from txconsul.http.response import Response
-from txconsul.language.duration import SECOND
 from txconsul.records.mesh.federation import FederationState, FederationStateOf
 
 
@@ -22,34 +22,25 @@ def _of_one(api: API, target: Target, rest: bytes) -> FederationStateOf:
     return FederationStateOf(options=options_of(api, target), datacenter=datacenter(api, target), name=name)
 
 
-def _render_one(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_one(api: API, call: Call, result: ReadResponse[FederationState | None]) -> Response:
     """Render a federation state, with the query metadata in the body as well as in the headers."""
     if result.value is None:
         return empty(api.settings, 404, gzip_meta_head(call, result))
-    body = {
-        "State": to_json(FederationState)(result.value),
-        "Index": result.index,
-        "LastContact": int(result.last_contact * SECOND),
-        "KnownLeader": result.known_leader,
-        "ConsistencyLevel": "",
-        "NotModified": False,
-        "Backend": 0,
-        "ResultsFilteredByACLs": False,
-    }
+    body = {"State": to_json(FederationState)(result.value), **meta_fields(result), "ResultsFilteredByACLs": False}
     return json_value(api.settings, body, call.pretty, meta_head(result))
 
 
 ROUTES = [
     Route(
         b"/v1/internal/federation-states",
-        {"GET": reads("FederationState.List", of_datacenter, tenancy=IGNORED, meta_on_error=True)},
+        {"GET": reads(federation.list_, of_datacenter, tenancy=IGNORED, meta_on_error=True)},
     ),
     Route(
         b"/v1/internal/federation-states/mesh-gateways",
-        {"GET": reads("FederationState.ListMeshGateways", of_datacenter, tenancy=IGNORED, meta_on_error=True)},
+        {"GET": reads(federation.mesh_gateways, of_datacenter, tenancy=IGNORED, meta_on_error=True)},
     ),
     Route(
         b"/v1/internal/federation-state/",
-        {"GET": reads("FederationState.Get", _of_one, _render_one, IGNORED, meta_on_error=False)},
+        {"GET": reads(federation.get, _of_one, _render_one, IGNORED, meta_on_error=False)},
     ),
 ]

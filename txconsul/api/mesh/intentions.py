@@ -6,10 +6,10 @@ Source: Consul's documentation of the intentions HTTP API.
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.api.request_dispatch import API
@@ -23,17 +23,18 @@ from txconsul.api.route_definition import (
     Route,
     asks,
     datacenter,
-    done,
     options_of,
     read_body,
     reads,
     render_id,
     render_true,
     render_value,
+    respond,
     text,
 )
 from txconsul.codec.json_pieces import each
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.method_registry import ReadResponse, call_method
+from txconsul.endpoints.mesh import intentions
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -103,12 +104,12 @@ def _list(api: API, target: Target, rest: bytes) -> IntentionListRequest:
     return IntentionListRequest(options=options_of(api, target), datacenter=datacenter(api, target))
 
 
-def _query(api: API, target: Target, **what: Any) -> IntentionQueryRequest:
-    return IntentionQueryRequest(options=options_of(api, target), datacenter=datacenter(api, target), **what)
+def _query(api: API, target: Target) -> IntentionQueryRequest:
+    return IntentionQueryRequest(options=options_of(api, target), datacenter=datacenter(api, target))
 
 
 def _with_id(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
-    return _query(api, target, intention_id=text(rest))
+    return replace(_query(api, target), intention_id=text(rest))
 
 
 def _exact(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
@@ -120,7 +121,7 @@ def _exact(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
         destination_ns=destination.namespace,
         destination_name=destination.name,
     )
-    return _query(api, target, exact=exact)
+    return replace(_query(api, target), exact=exact)
 
 
 def _match(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
@@ -138,7 +139,7 @@ def _match(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
         except ValueError as error:
             raise InvalidRequest(f"name {quote(name)} is invalid: {error}") from None
         entries.append(IntentionMatchEntry(name=parsed.name, namespace=parsed.namespace))
-    return _query(api, target, match=IntentionQueryMatch(entries=tuple(entries), type=by[0]))
+    return replace(_query(api, target), match=IntentionQueryMatch(entries=tuple(entries), type=by[0]))
 
 
 def _check(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
@@ -154,7 +155,7 @@ def _check(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
         destination_ns=destination.namespace,
         destination_name=destination.name,
     )
-    return _query(api, target, check=pair)
+    return replace(_query(api, target), check=pair)
 
 
 def _for_json(intention: Intention) -> Intention:
@@ -183,8 +184,8 @@ def _render_matches(api: API, call: Call, result: ReadResponse) -> Response:
 
 
 def _get_with_id(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    deferred = maybeDeferred(api.door.call, "Intention.Get", call.prepared, call.context)
-    return deferred.addCallbacks(lambda result: _render_one(api, call, result), _no_id)  # type: ignore[no-any-return]
+    deferred = call_method(api.door.call, intentions.get, call.prepared, call.context)
+    return deferred.addCallbacks(lambda result: _render_one(api, call, result), _no_id)
 
 
 def _no_id(failure: Failure) -> Failure:
@@ -199,10 +200,7 @@ def _no_id(failure: Failure) -> Failure:
 
 def _in_default(intention: Intention) -> Intention:
     """@raise BadRequest: it names a namespace or partition, which only the Enterprise edition has."""
-    for which, partition in (
-        ("destination", intention.destination_partition),
-        ("source", intention.source_partition),
-    ):
+    for which, partition in (("destination", intention.destination_partition), ("source", intention.source_partition)):
         if partition not in ("", DEFAULT_NAMESPACE):
             raise BadRequest(f"Cannot specify a {which} partition with this endpoint")
     for field, namespace in (("SourceNS", intention.source_ns), ("DestinationNS", intention.destination_ns)):
@@ -231,19 +229,20 @@ def _delete(api: API, call: Call, request: Request) -> IntentionRequest:
 
 
 def _put_exact(api: API, call: Call, request: Request) -> IntentionRequest:
-    names = _names(call.target)
-    intention = replace(read_body(Intention, request.body), id="", **names)
+    source, destination = _names(call.target)
+    intention = replace(read_body(Intention, request.body), id="", source_name=source, destination_name=destination)
     return IntentionRequest(datacenter=datacenter(api, call.target), op="upsert", intention=intention)
 
 
 def _delete_exact(api: API, call: Call, request: Request) -> IntentionRequest:
-    intention = Intention(**_names(call.target))
+    source, destination = _names(call.target)
+    intention = Intention(source_name=source, destination_name=destination)
     return IntentionRequest(datacenter=datacenter(api, call.target), op="delete", intention=intention)
 
 
-def _names(target: Target) -> dict[str, Any]:
+def _names(target: Target) -> tuple[str, str]:
     source, destination = _parse_name(target, "source", filled=True), _parse_name(target, "destination", filled=True)
-    return {"source_name": source.name, "destination_name": destination.name}
+    return source.name, destination.name
 
 
 # ---- connections ----
@@ -251,7 +250,7 @@ def _names(target: Target) -> dict[str, Any]:
 
 def _authorize(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     authorize_request = replace(read_body(ConnectAuthorizeRequest, request.body), token=call.context.token)
-    return done(api, api.door.call("Agent.ConnectAuthorize", authorize_request, call.context), call, _render_verdict)
+    return respond(api, call, intentions.authorize, authorize_request, _render_verdict)
 
 
 def _render_verdict(api: API, call: Call, result: ReadResponse) -> Response:
@@ -263,32 +262,29 @@ ROUTES = [
     Route(
         b"/v1/connect/intentions",
         {
-            "GET": reads("Intention.List", _list, render_intentions, BOTH, meta_on_error=True),
-            "POST": asks("Intention.Apply", _create, render_id),
+            "GET": reads(intentions.list_, _list, render_intentions, BOTH, meta_on_error=True),
+            "POST": asks(intentions.apply, _create, render_id),
         },
     ),
     Route(
         b"/v1/connect/intentions/match",
-        {"GET": reads("Intention.Match", _match, _render_matches, BOTH, meta_on_error=True, cached=True)},
+        {"GET": reads(intentions.match, _match, _render_matches, BOTH, meta_on_error=True, cached=True)},
     ),
-    Route(
-        b"/v1/connect/intentions/check",
-        {"GET": reads("Intention.Check", _check, render_value)},
-    ),
+    Route(b"/v1/connect/intentions/check", {"GET": reads(intentions.check, _check, render_value)}),
     Route(
         b"/v1/connect/intentions/exact",
         {
-            "GET": reads("Intention.Get", _exact, _render_one),
-            "PUT": asks("Intention.Apply", _put_exact, render_true),
-            "DELETE": asks("Intention.Apply", _delete_exact, render_true),
+            "GET": reads(intentions.get, _exact, _render_one),
+            "PUT": asks(intentions.apply, _put_exact, render_true),
+            "DELETE": asks(intentions.apply, _delete_exact, render_true),
         },
     ),
     Route(
         b"/v1/connect/intentions/",
         {
             "GET": Action(_get_with_id, _with_id),
-            "PUT": asks("Intention.Apply", _update, render_id),
-            "DELETE": asks("Intention.Apply", _delete, render_true, tenancy=IGNORED),
+            "PUT": asks(intentions.apply, _update, render_id),
+            "DELETE": asks(intentions.apply, _delete, render_true, tenancy=IGNORED),
         },
     ),
     Route(b"/v1/agent/connect/authorize", {"POST": Action(_authorize)}),

@@ -11,7 +11,7 @@ from twisted.internet.defer import Deferred
 
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
-from txconsul.api.responses import consistency, consistency_head, json_value, meta_head, plain
+from txconsul.api.responses import consistency, consistency_head, json_value, meta_fields, meta_head, plain
 from txconsul.api.route_definition import (
     IGNORED,
     PARTITION,
@@ -21,14 +21,15 @@ from txconsul.api.route_definition import (
     asks,
     check_cache_control,
     datacenter,
-    done,
     of_datacenter,
     options_of,
     read_body,
     reads,
     render_nothing,
+    respond,
 )
 from txconsul.door.method_registry import ReadResponse
+from txconsul.endpoints.operator import cluster, status
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -79,11 +80,11 @@ def _remove_peer(api: API, call: Call, request: Request) -> Response | Deferred[
             if by_id
             else "Must specify either ?id with the server's ID or ?address with IP:port of peer to remove"
         )
-    method = "Operator.RaftRemovePeerByID" if by_id else "Operator.RaftRemovePeerByAddress"
+    method = cluster.remove_by_id if by_id else cluster.remove_by_address
     record = RaftRemovePeerRequest(
         address=target.get("address"), datacenter=datacenter(api, target), id=target.get("id")
     )
-    return done(api, api.door.call(method, record, call.context), call, render_nothing)
+    return respond(api, call, method, record, render_nothing)
 
 
 def _transfer(api: API, call: Call, request: Request) -> TransferLeaderRequest:
@@ -132,44 +133,28 @@ def _usage(api: API, call: Call, request: Request) -> OperatorUsageRequest:
 
 def _render_usage(api: API, call: Call, result: ReadResponse) -> Response:
     options = call.prepared.options
-    body = {
-        "Usage": result.value,
-        "Index": result.index,
-        "LastContact": int(result.last_contact * SECOND),
-        "KnownLeader": result.known_leader,
-        "ConsistencyLevel": consistency(options, result),
-        "NotModified": False,
-        "Backend": 0,
-        "ResultsFilteredByACLs": result.hidden,
-    }
+    body = {"Usage": result.value, **meta_fields(result, consistency(options, result))}
     return json_value(api.settings, body, call.pretty, meta_head(result) + consistency_head(options, result))
 
 
 ROUTES = [
-    Route(b"/v1/status/leader", {"GET": reads("Status.Leader", of_datacenter, tenancy=IGNORED)}),
-    Route(b"/v1/status/peers", {"GET": reads("Status.Peers", of_datacenter, tenancy=IGNORED)}),
+    Route(b"/v1/status/leader", {"GET": reads(status.leader, of_datacenter, tenancy=IGNORED)}),
+    Route(b"/v1/status/peers", {"GET": reads(status.peers, of_datacenter, tenancy=IGNORED)}),
     Route(
         b"/v1/operator/autopilot/configuration",
         {
-            "GET": reads("Operator.AutopilotGetConfiguration", of_datacenter, _render_autopilot, IGNORED),
-            "PUT": asks("Operator.AutopilotSetConfiguration", _set_autopilot, tenancy=IGNORED),
+            "GET": reads(cluster.autopilot_settings, of_datacenter, _render_autopilot, IGNORED),
+            "PUT": asks(cluster.set_autopilot_settings, _set_autopilot, tenancy=IGNORED),
         },
     ),
     Route(
-        b"/v1/operator/raft/configuration",
-        {"GET": reads("Operator.RaftGetConfiguration", of_datacenter, tenancy=IGNORED)},
+        b"/v1/operator/raft/configuration", {"GET": reads(cluster.raft_configuration, of_datacenter, tenancy=IGNORED)}
     ),
     Route(b"/v1/operator/raft/peer", {"DELETE": Action(_remove_peer, tenancy=IGNORED)}),
+    Route(b"/v1/operator/raft/transfer-leader", {"POST": asks(cluster.transfer_leader, _transfer, tenancy=PARTITION)}),
     Route(
-        b"/v1/operator/raft/transfer-leader", {"POST": asks("Operator.TransferLeader", _transfer, tenancy=PARTITION)}
+        b"/v1/operator/autopilot/health", {"GET": reads(cluster.server_health, of_datacenter, _render_health, IGNORED)}
     ),
-    Route(
-        b"/v1/operator/autopilot/health",
-        {"GET": reads("Operator.ServerHealth", of_datacenter, _render_health, IGNORED)},
-    ),
-    Route(b"/v1/operator/autopilot/state", {"GET": reads("Operator.AutopilotState", of_datacenter, tenancy=IGNORED)}),
-    Route(
-        b"/v1/operator/usage",
-        {"GET": asks("Operator.Usage", _usage, _render_usage, _usage_of, meta_on_error=True)},
-    ),
+    Route(b"/v1/operator/autopilot/state", {"GET": reads(cluster.autopilot_state, of_datacenter, tenancy=IGNORED)}),
+    Route(b"/v1/operator/usage", {"GET": asks(cluster.usage, _usage, _render_usage, _usage_of, meta_on_error=True)}),
 ]

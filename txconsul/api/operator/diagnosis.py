@@ -5,6 +5,7 @@ from __future__ import annotations
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
 from txconsul.api.route_definition import IGNORED, Route, of_nothing, reads
+from txconsul.endpoints.operator import cluster
 from txconsul.errors import BadRequest
 from txconsul.records.operator.doctor import COUNTED_SECONDS_MAX, RequestCountsRequest
 
@@ -19,10 +20,10 @@ def _seconds(api: API, target: Target, rest: bytes) -> RequestCountsRequest:
 ROUTES = [
     Route(
         b"/v1/txconsul/diagnosis",
-        {"GET": reads("Operator.Diagnose", of_nothing, tenancy=IGNORED, uses_cache_control=False)},
+        {"GET": reads(cluster.diagnose_datacenter, of_nothing, tenancy=IGNORED, uses_cache_control=False)},
     ),
     Route(
         b"/v1/txconsul/requests",
-        {"GET": reads("Operator.RequestCounts", _seconds, tenancy=IGNORED, uses_cache_control=False)},
+        {"GET": reads(cluster.request_counts, _seconds, tenancy=IGNORED, uses_cache_control=False)},
     ),
 ]

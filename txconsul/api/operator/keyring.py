@@ -13,6 +13,7 @@ from txconsul.api.request_target import Target
 from txconsul.api.responses import json_value
 from txconsul.api.route_definition import IGNORED, Action, Call, Route, asks, read_body, render_nothing
 from txconsul.door.method_registry import ReadResponse
+from txconsul.endpoints.operator import keyring
 from txconsul.errors import BadRequest, InvalidRequest, several
 from txconsul.http.request import Request
 from txconsul.http.response import Response
@@ -41,9 +42,7 @@ def _action(operation: str) -> Action:
             token=call.context.token,
         )
 
-    return asks(
-        "Internal.KeyringOperation", build, _render_keys if operation == "list" else _render_done, None, IGNORED
-    )
+    return asks(keyring.keyring_operation, build, _render_keys if operation == "list" else _render_done, None, IGNORED)
 
 
 def _relay_factor(target: Target) -> int | None:
@@ -102,11 +101,6 @@ def _render_done(api: API, call: Call, result: ReadResponse) -> Response:
 ROUTES = [
     Route(
         b"/v1/operator/keyring",
-        {
-            "GET": _action("list"),
-            "POST": _action("install"),
-            "PUT": _action("use"),
-            "DELETE": _action("remove"),
-        },
+        {"GET": _action("list"), "POST": _action("install"), "PUT": _action("use"), "DELETE": _action("remove")},
     )
 ]

@@ -7,15 +7,16 @@ Source: Consul's documentation of the snapshot HTTP API.
 from __future__ import annotations
 
 from io import BytesIO
-from typing import Any
+from typing import IO
 
 from twisted.internet.defer import Deferred
 
 from txconsul.api.request_dispatch import API
 from txconsul.api.responses import meta_head
-from txconsul.api.route_definition import IGNORED, Action, Call, Route, datacenter, done
+from txconsul.api.route_definition import IGNORED, Action, Call, Route, V, call_door, datacenter, done, respond
 from txconsul.door.method_registry import ReadResponse
 from txconsul.door.server_context import Saved
+from txconsul.endpoints.operator import snapshot
 from txconsul.http.request import Request
 from txconsul.http.response import Response
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
@@ -23,7 +24,7 @@ from txconsul.records.operator.snapshot_requests import SnapshotRequest
 
 def _save(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     snapshot_request = SnapshotRequest(datacenter=datacenter(api, call.target), allow_stale=call.target.has("stale"))
-    return done(api, api.door.call("Snapshot.Save", snapshot_request, call.context), call, _render_saved)
+    return respond(api, call, snapshot.save, snapshot_request, _render_saved)
 
 
 def _render_saved(api: API, call: Call, saved: Saved) -> Response:
@@ -41,7 +42,7 @@ def _restore(api: API, call: Call, request: Request) -> Response | Deferred[Resp
         datacenter=datacenter(api, target), allow_stale=target.has("stale"), archive=archive
     )
     try:
-        result = api.door.call("Snapshot.Restore", snapshot_request, call.context)
+        result = call_door(api.door, snapshot.restore, snapshot_request, call.context)
     except Exception:
         archive.close()
         raise
@@ -50,7 +51,7 @@ def _restore(api: API, call: Call, request: Request) -> Response | Deferred[Resp
     return done(api, result, call, _render_restored)
 
 
-def _closing(result: Any, archive: Any) -> Any:
+def _closing(result: V, archive: IO[bytes]) -> V:
     archive.close()
     return result
 
