@@ -139,7 +139,7 @@ def _labelled_rules(items: Iterable[Item], kind: str, where: str) -> Iterator[Ru
 
 
 def _first_item(body: Body) -> Item:
-    return body.items[0] if body.items else Item((), None)
+    return body.items[0] if body.items else Item((), body)
 
 
 def _error_at(place: Any, message: str) -> HCLError:
