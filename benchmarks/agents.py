@@ -1,7 +1,7 @@
 """
-Agents as processes of their own, for benchmarks, and the load that wrk makes.
+Agent processes for benchmarks, and their use of CPU and memory.
 
-Each listens at a loopback address that nobody else uses, at the usual ports.
+Each agent listens at its own loopback address, at the default ports.
 """
 
 from __future__ import annotations
@@ -9,34 +9,31 @@ from __future__ import annotations
 import json
 import os
 import re
+import resource
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
 import time
 import urllib.request
-from collections.abc import Sequence
 from pathlib import Path
-from typing import NamedTuple
-
-__all__ = ["DEADLINE_SECONDS", "PUT", "ROOT", "Agent", "Load", "address", "cpu_seconds", "load"]
 
 ROOT = Path(__file__).resolve().parent.parent
-TICKS = os.sysconf("SC_CLK_TCK")
-#: Nothing that is waited for takes longer.
+#: The timeout of every wait.
 DEADLINE_SECONDS = 60.0
-#: That a client may have: more than any work needs, and fewer than the files that a process may open.
+#: Connections that an agent accepts from one client: more than any benchmark opens.
 CONNECTIONS = 16_000
-#: For wrk: a thousand keys in turn, 64 bytes each.
-PUT = """local c = 0
-local body = string.rep("x", 64)
-request = function() c = c + 1; return wrk.format("PUT", "/v1/kv/bench/" .. (c % 1000), nil, body) end
-"""
-#: cProfile slows what it looks at; what it shows are shares.
+HTTP_PORT, DNS_PORT = 8500, 8600
+#: The environment of agents and commands: the code of this checkout, no CLI settings, and no update check of Consul.
+ENVIRONMENT = {
+    **{name: value for name, value in os.environ.items() if not name.startswith("CONSUL_")},
+    "PYTHONPATH": str(ROOT),
+    "CHECKPOINT_DISABLE": "1",
+}
+#: Runs an agent under cProfile. That slows it down, so compare only shares of the time.
 PROFILED = """
 import cProfile, sys
-import txconsul.agent.agent  # what is loaded by now is not in the profile
+import txconsul.agent.agent  # keeps the imports out of the profile
 from txconsul.cli.main import run
 profile = cProfile.Profile()
 sys.argv = ["txconsul", *sys.argv[2:]]
@@ -50,33 +47,92 @@ finally:
 
 
 def address(number: int) -> str:
-    """The loopback address of this process's agent of this number, from 1 on."""
+    """The loopback address of an agent, numbered from 1. It depends on the ID of this process."""
     return f"127.{64 + os.getpid() % 128}.{number >> 8}.{number & 255}"
+
+
+def program_command(program: str) -> list[str]:
+    """The command that runs C{program}, a name or a path; for an empty string, the txconsul of this checkout."""
+    return [os.path.abspath(shutil.which(program) or program)] if program else [sys.executable, "-m", "txconsul"]
 
 
 def cpu_seconds(pid: int) -> float:
     """User and system time of a process since it started."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / TICKS
+    return time.clock_gettime((~pid << 3) | 2)  # Linux's ID of the CPU clock of a process; /proc counts only 10 ms
 
 
-class Agent:
-    """
-    An agent in a temporary directory, which was just started.
+def memory_mb(pid: int, field: str = "VmRSS") -> float:
+    """A field of C{/proc/PID/status} in MiB: C{VmRSS} is the resident memory, C{VmHWM} its peak."""
+    return int(re.findall(rf"{field}:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())[0]) / 1024
 
-    @ivar host: where it listens.
-    @ivar profile: the path to which what it did is written when it ends; empty is none.
-    """
+
+def raise_file_limit() -> None:
+    """Let this process and its children open as many files as the hard limit allows."""
+    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+
+
+class Process:
+    """Base class for anything that runs in a child process whose CPU time and memory are measured."""
+
+    process: subprocess.Popen[bytes] | subprocess.Popen[str]
+
+    def cpu_seconds(self) -> float:
+        """User and system time since the process started."""
+        return cpu_seconds(self.process.pid)
+
+    def resident_mb(self) -> float:
+        """The resident memory of the process."""
+        return memory_mb(self.process.pid)
+
+    def peak_mb(self) -> float:
+        """The peak of the resident memory of the process."""
+        return memory_mb(self.process.pid, "VmHWM")
+
+    def kill(self) -> None:
+        """End the process with SIGKILL."""
+        self.process.kill()
+        self.process.wait()
+
+
+class Worker(Process):
+    """A process that runs a module of this package, reads commands from standard input, and reports in lines."""
+
+    process: subprocess.Popen[str]
+
+    def __init__(self, module: str, *arguments: str) -> None:
+        command = [sys.executable, "-m", f"benchmarks.{module}", *arguments]
+        self.process = subprocess.Popen(
+            command, cwd=ROOT, env=ENVIRONMENT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        )
+
+    def send(self, *words: object) -> None:
+        """Send a command."""
+        print(*words, file=self.process.stdin, flush=True)
+
+    def receive(self) -> list[str]:
+        """Wait for the next line of output, and return its words."""
+        assert self.process.stdout is not None
+        if not (line := self.process.stdout.readline()):
+            raise SystemExit("a worker process has stopped")
+        return line.split()
+
+
+class Agent(Process):
+    """An agent without TLS and ACLs, with its data in a temporary directory. The constructor starts it."""
 
     def __init__(self, host: str, *arguments: str, profile: str = "", program: str = "") -> None:
-        """@param program: another one that takes the same flags, as Consul does."""
+        """
+        @param profile: the path of a profile that the agent writes when it stops.
+        @param program: see L{program_command}.
+        """
         self.host = host
+        self.url = f"http://{host}:{HTTP_PORT}"
         self.profile = profile
-        self.port, self.dns_port = 8500, 8600
         self.directory = tempfile.mkdtemp(prefix="txconsul-bench-")
-        ours = ["-m", "txconsul"] if not profile else ["-c", PROFILED.format(path=profile), "-"]
+        command = [sys.executable, "-c", PROFILED.format(path=profile), "-"] if profile else program_command(program)
         self._command = [
-            *([program] if program else [sys.executable, *ours]), "agent", f"-bind={host}", f"-client={host}",
+            *command, "agent", f"-bind={host}", f"-client={host}",
             f"-node=node-{host.replace('.', '-')}", "-log-level=warn",
             f"-data-dir={self.directory}/data", f"-hcl=limits {{ http_max_conns_per_client = {CONNECTIONS} }}",
             *arguments,
@@ -84,22 +140,11 @@ class Agent:
         self.start()
 
     def start(self) -> None:
-        """Run it, with what it has kept."""
-        self.process = subprocess.Popen(
-            self._command,
-            cwd=self.directory,
-            env={**os.environ, "PYTHONPATH": str(ROOT)},
-            stdout=subprocess.DEVNULL,
-        )
+        """Start the process, with the data of earlier runs."""
+        self.process = subprocess.Popen(self._command, cwd=self.directory, env=ENVIRONMENT, stdout=subprocess.DEVNULL)
 
-    def restart(self) -> None:
-        """Kill it, and run it again."""
-        self.process.kill()
-        self.process.wait()
-        self.start()
-
-    def wait_until_it_writes(self) -> None:
-        """Return when it takes a write."""
+    def wait_until_writable(self) -> None:
+        """Return when the agent has accepted a write of the key C{bench/1}."""
         deadline = time.monotonic() + DEADLINE_SECONDS
         while True:
             try:
@@ -110,72 +155,41 @@ class Agent:
                     raise
                 time.sleep(0.05)
 
-    @property
-    def base(self) -> str:
-        """The beginning of its URLs."""
-        return f"http://{self.host}:{self.port}"
-
-    def cpu_seconds(self) -> float:
-        """What it used since it started."""
-        return cpu_seconds(self.process.pid)
-
-    def peak_mb(self) -> float:
-        """The most memory that it ever had."""
-        return self._memory_mb("VmHWM")
-
-    def resident_mb(self) -> float:
-        """The memory that it has."""
-        return self._memory_mb("VmRSS")
-
-    def _memory_mb(self, name: str) -> float:
-        status = Path(f"/proc/{self.process.pid}/status").read_text()
-        return int(re.search(rf"{name}:\s+(\d+)", status)[1]) / 1024  # type: ignore[index]
-
     def get(self, path: str) -> bytes:
-        """Ask for something."""
-        with urllib.request.urlopen(self.base + path, timeout=60) as answer:
-            return answer.read()  # type: ignore[no-any-return]
+        """Send a GET request, and return the body of the response."""
+        with urllib.request.urlopen(self.url + path, timeout=DEADLINE_SECONDS) as response:
+            return bytes(response.read())
 
-    def put(self, path: str, document: object) -> bytes:
-        """Send a document."""
-        request = urllib.request.Request(self.base + path, json.dumps(document).encode(), method="PUT")
-        with urllib.request.urlopen(request, timeout=60) as answer:
-            return answer.read()  # type: ignore[no-any-return]
+    def put(self, path: str, document: object, method: str = "PUT") -> bytes:
+        """Send a document as JSON, and return the body of the response."""
+        request = urllib.request.Request(self.url + path, json.dumps(document).encode(), method=method)
+        with urllib.request.urlopen(request, timeout=DEADLINE_SECONDS) as response:
+            return bytes(response.read())
 
     def stop(self) -> None:
-        """End it, and what it kept."""
-        self.process.send_signal(signal.SIGTERM)
-        self.process.wait(DEADLINE_SECONDS)
+        """End the agent, and delete its data. Only an agent that writes a profile gets time to shut down."""
+        if self.profile:
+            self.process.terminate()
+            self.process.wait(DEADLINE_SECONDS)
+        self.kill()
         shutil.rmtree(self.directory)
 
 
-class Load(NamedTuple):
-    """What wrk measured. @ivar cpu: microseconds of each agent for a request. @ivar p50: with its unit."""
+class Server(Agent):
+    """The only server of a datacenter. The constructor returns when it accepts writes."""
 
-    rate: float
-    cpu: tuple[float, ...]
-    p50: str
-    p99: str
-    failed: int
+    def __init__(self, *arguments: str, number: int = 1, profile: str = "", program: str = "") -> None:
+        flags = ("-server", "-bootstrap-expect=1", *arguments)
+        super().__init__(address(number), *flags, profile=profile, program=program)
+        self.wait_until_writable()
 
 
-def load(agents: Sequence[Agent], asked: Agent, path: str, connections: int, seconds: int) -> Load:
-    """
-    Have wrk ask one agent.
-
-    @param agents: those whose CPU time counts.
-    @param path: what to get; empty is writing keys.
-    """
-    command = ["wrk", "-t1", f"-c{connections}", f"-d{seconds}s", "--latency", "--timeout", "20s"]
-    if not path:
-        script = Path(asked.directory) / "put.lua"
-        script.write_text(PUT)
-        command += ["-s", str(script)]
-    before = [agent.cpu_seconds() for agent in agents]
-    out = subprocess.run([*command, asked.base + path], capture_output=True, text=True, check=True).stdout
-    used = [agent.cpu_seconds() - was for agent, was in zip(agents, before, strict=True)]
-    count = int(re.search(r"(\d+) requests in", out)[1])  # type: ignore[index]
-    rate = float(re.search(r"Requests/sec:\s+([\d.]+)", out)[1])  # type: ignore[index]
-    p50, p99 = (re.search(rf"^\s+{share}%\s+(\S+)", out, re.M)[1] for share in (50, 99))  # type: ignore[index]
-    failed = re.search(r"Non-2xx or 3xx responses: (\d+)", out)
-    return Load(rate, tuple(one / count * 1e6 for one in used), p50, p99, int(failed[1]) if failed else 0)
+def registration(number: int, status: str = "passing", service: str = "web") -> dict[str, object]:
+    """A body for C{/v1/catalog/register}: a node with one service instance and its check."""
+    id = f"{service}{number}"
+    return {
+        "Node": f"node{number}",
+        "Address": f"10.9.{number >> 8}.{number & 255}",
+        "Service": {"ID": id, "Service": service, "Port": 80, "Tags": ["v1", "prod"], "Meta": {"version": "1"}},
+        "Check": {"Node": f"node{number}", "CheckID": id, "Name": "c", "Status": status, "ServiceID": id},
+    }

@@ -1,13 +1,11 @@
 """
-Client agents beside three servers: how long they take to join, what each costs at rest, and how they spread.
+Many client agents and three servers: the time to join, the CPU use when idle, and the connections of each server.
 
-    python -m benchmarks.clients [--clients 200] [--processes 4] [--seconds 60] [--restart] [--profile FILE]
+    python -m benchmarks.clients [--clients 200] [--processes 4] [--settle 30] [--seconds 60] [--restart]
+                                 [--profile FILE]
 
-The agents are whole ones, some in each process, each at a loopback address of its own and with one service. All start
-at the same moment. Printed are the seconds until the catalog has all of them alive with their services, the CPU time
-that took, then at rest what share of a core each agent and each server needs, and how many clients each server has a
-connection from. C{--restart} starts one of the servers again, and looks at the connections until they are spread anew.
-C{--profile} keeps a profile of the first process's rest.
+Each process runs several complete agents. Each agent has its own loopback address and one service, and all start at
+the same moment.
 """
 
 from __future__ import annotations
@@ -15,95 +13,58 @@ from __future__ import annotations
 import argparse
 import json
 import os
-import subprocess
 import sys
 import tempfile
 import time
 from collections import Counter
+from contextlib import ExitStack
 from cProfile import Profile
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from benchmarks.agents import DEADLINE_SECONDS, ROOT, Agent, address, cpu_seconds
+from benchmarks.agents import DEADLINE_SECONDS, Agent, Worker, address
 from benchmarks.cluster import Cluster
+from benchmarks.load import cpu_seconds_since
+from benchmarks.report import print_header, print_row
+from benchmarks.secured import wait_for
 
-#: After joining, before agents count as at rest: positions are sent, and what was registered is compared once more.
-SETTLING_SECONDS = 30.0
-#: Servers are drawn anew every two to three minutes.
+#: A client agent chooses a new server every two to three minutes.
 SPREADING_SECONDS = 240.0
 SERVER_PORT = 8300
 
 
-class Clients:
-    """A process with some agents."""
-
-    def __init__(self, addresses: list[str], servers: list[str], profile: str = "") -> None:
-        self.count = len(addresses)
-        command = [sys.executable, "-m", "benchmarks.clients", "--serve", ",".join(addresses), ",".join(servers)]
-        self.process = subprocess.Popen(
-            [*command, *(["--profile", profile] if profile else [])],
-            cwd=ROOT,
-            env={**os.environ, "PYTHONPATH": str(ROOT)},
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-        )
-
-    def tell(self, word: str) -> None:
-        """Have it do something, and wait until it has begun."""
-        assert self.process.stdin is not None
-        print(word, file=self.process.stdin, flush=True)
-        self.hear()
-
-    def hear(self) -> None:
-        """Wait until it says that it has done what it was told; first, that it is there."""
-        assert self.process.stdout is not None
-        if not self.process.stdout.readline():
-            raise SystemExit("a process has stopped")
-
-    def cpu_seconds(self) -> float:
-        """What it has used."""
-        return cpu_seconds(self.process.pid)
-
-    def stop(self) -> None:
-        """End it."""
-        self.process.kill()
-        self.process.wait()
-
-
-def serve(addresses: list[str], servers: list[str], profile: str) -> None:
-    """What a process with agents does."""
+def serve(addresses: list[str], servers: list[str], directory: Path, profile: str) -> None:
+    """The main function of a worker process. Its commands are C{start}, C{idle} and C{end}; the last two profile."""
     from twisted.internet import reactor as installed
     from twisted.internet.stdio import StandardIO
     from twisted.protocols.basic import LineReceiver
 
-    from txconsul.agent.agent import Agent as WholeAgent
+    from txconsul.agent.agent import Agent as ClientAgent
     from txconsul.agent.configuration.flags import agent_flags
     from txconsul.agent.environment import this_process
     from txconsul.agent.server.stores import on_disk
-    from txconsul.agent.startup import configured
+    from txconsul.agent.startup_validation import configured
     from txconsul.net.direct import DirectNetwork
     from txconsul.process import monotonic
 
     reactor: Any = installed
     monotonic(reactor)
-    outside = this_process()
-    files = outside.begin()
-    outside = replace(outside, begin=lambda: files)  # the process is one, however many agents it has
+    environment = this_process()
+    files = environment.begin()
+    environment = replace(environment, begin=lambda: files)  # the process is set up only once
     network = DirectNetwork(reactor)
-    directory = Path(tempfile.mkdtemp(prefix="txconsul-bench-"))
-    profiling = Profile()
+    profiler = Profile()
 
     def start(host: str) -> None:
         data = directory / host
         data.mkdir()
         service = 'service { name = "web" port = 80 }'
         flags = [f"-bind={host}", f"-client={host}", f"-node=client-{host.replace('.', '-')}", f"-data-dir={data}"]
-        joined = [f"-retry-join={server}" for server in servers]
-        configuration = configured(agent_flags([*flags, *joined, f"-hcl={service}"]))
+        join_flags = [f"-retry-join={server}" for server in servers]
+        configuration = configured(agent_flags([*flags, *join_flags, f"-hcl={service}"]), reactor)
         stores = on_disk(configuration.data_dir, reactor, configuration.node_id)
-        WholeAgent(configuration, stores, network, outside, _failed).startService()
+        ClientAgent(configuration, stores, network, environment, _exit_on_failure).startService()
 
     class Commands(LineReceiver):  # type: ignore[misc]
         delimiter = b"\n"
@@ -112,120 +73,114 @@ def serve(addresses: list[str], servers: list[str], profile: str) -> None:
             if line == b"start":
                 for host in addresses:
                     reactor.callLater(0, start, host)
-            elif line == b"rest" and profile:
-                profiling.enable()
+            elif line == b"idle" and profile:
+                profiler.enable()
             elif line == b"end" and profile:
-                profiling.disable()
-                profiling.dump_stats(profile)
+                profiler.disable()
+                profiler.dump_stats(profile)
             print("done", flush=True)
 
         def connectionLost(self, reason: Any = None) -> None:
             os._exit(0)
 
     StandardIO(Commands())
-    print("there", flush=True)
+    print("ready", flush=True)
     reactor.run()
 
 
-def _failed(reason: object) -> None:
+def _exit_on_failure(reason: object) -> None:
     print(reason, file=sys.stderr, flush=True)
     os._exit(1)
 
 
-def joined(server: Agent) -> int:
-    """How many clients are in the catalog, alive and with their service."""
-    found = json.loads(server.get("/v1/health/service/web?passing&stale"))
-    return len(found)
+def count_healthy_clients(server: Agent) -> int:
+    """The number of client agents that are alive in the catalog and have their service."""
+    return len(json.loads(server.get("/v1/health/service/web?passing&stale")))
 
 
-def connections(servers: list[Agent]) -> list[int]:
-    """How many others than servers are connected to each of them."""
+def format_connections(servers: list[Agent]) -> str:
+    """The number of RPC connections from client agents to each server, separated by commas."""
     hosts = {server.host for server in servers}
-    found: Counter[str] = Counter()
+    counts: Counter[str] = Counter()
     for line in Path("/proc/net/tcp").read_text().splitlines()[1:]:
         local, remote, state = line.split()[1:4]
-        host, port = _address(local)
-        if state == "01" and port == SERVER_PORT and host in hosts and _address(remote)[0] not in hosts:
-            found[host] += 1
-    return [found[server.host] for server in servers]
+        host, port = _parse_address(local)
+        if state == "01" and port == SERVER_PORT and host in hosts and _parse_address(remote)[0] not in hosts:
+            counts[host] += 1
+    return ", ".join(str(counts[server.host]) for server in servers)
 
 
-def _address(text: str) -> tuple[str, int]:
-    host, port = text.split(":")
+def _parse_address(field: str) -> tuple[str, int]:
+    host, port = field.split(":")
     return ".".join(str(byte) for byte in reversed(bytes.fromhex(host))), int(port, 16)
 
 
-def measure(cluster: Cluster, processes: list[Clients], seconds: float, profiled: bool) -> None:
-    """Print how they join, and what they cost."""
-    total = sum(one.count for one in processes)
-    for one in processes:
-        one.hear()
-    everybody = [*processes, *cluster.servers]
-    before, began = [one.cpu_seconds() for one in everybody], time.monotonic()
-    for one in processes:
-        one.tell("start")
-    while joined(cluster.servers[0]) < total:
-        if time.monotonic() - began > 10 * DEADLINE_SECONDS:
-            raise SystemExit(f"only {joined(cluster.servers[0])} have joined")
-        time.sleep(0.2)
-    took = time.monotonic() - began
-    used = [one.cpu_seconds() - was for one, was in zip(everybody, before, strict=True)]
-    agents, servers = sum(used[: len(processes)]), sum(used[len(processes) :])
-    print(f"{total} clients joined in {took:.1f} s: {agents:.1f} s of CPU, and {servers:.1f} s of the servers")
-    time.sleep(SETTLING_SECONDS)
-    for one in processes if profiled else []:
-        one.tell("rest")
-    before, began = [one.cpu_seconds() for one in everybody], time.monotonic()
+def send_to_all(workers: list[Worker], command: str) -> None:
+    """Send a command to each worker, and wait until it has confirmed it."""
+    for worker in workers:
+        worker.send(command)
+        worker.receive()
+
+
+def measure(servers: list[Agent], workers: list[Worker], clients: int, settle: float, seconds: float) -> None:
+    """Start the client agents, and print the table."""
+    for worker in workers:
+        worker.receive()
+    processes, split = [*workers, *servers], len(workers)
+    before, started = [process.cpu_seconds() for process in processes], time.monotonic()
+    send_to_all(workers, "start")
+    wait_for(lambda: count_healthy_clients(servers[0]) == clients, "all client agents", 10 * DEADLINE_SECONDS)
+    elapsed, cpu = time.monotonic() - started, cpu_seconds_since(processes, before)
+    print_header("what", "measured")
+    print_row(f"until the catalog has all {clients} with their services", f"{elapsed:.1f} s")
+    print_row("CPU time for that: client agents; servers", f"{sum(cpu[:split]):.1f} s; {sum(cpu[split:]):.1f} s")
+    time.sleep(settle)
+    send_to_all(workers, "idle")
+    before = [process.cpu_seconds() for process in processes]
     time.sleep(seconds)
-    lasted = time.monotonic() - began
-    used = [(one.cpu_seconds() - was) / lasted for one, was in zip(everybody, before, strict=True)]
-    for one in processes if profiled else []:
-        one.tell("end")
-    each = " + ".join(f"{one:.2%}" for one in used[len(processes) :])
-    print(f"at rest for {lasted:.0f} s: {sum(used[: len(processes)]) / total:.3%} of a core each; the servers {each}")
-    print(f"clients at each server: {connections(cluster.servers)}")
+    percents = [100 * cpu / seconds for cpu in cpu_seconds_since(processes, before)]
+    send_to_all(workers, "end")
+    print_row("an idle client agent", f"{sum(percents[:split]) / clients:.2f} % of a core")
+    print_row("a server meanwhile", f"{min(percents[split:]):.1f} to {max(percents[split:]):.1f} % of a core")
+    print_row("client agents connected to each server", format_connections(servers))
 
 
-def restart(cluster: Cluster) -> None:
-    """Start a follower again, and print how clients spread."""
-    server = cluster.servers[-1]
-    server.restart()
-    began = time.monotonic()
-    while time.monotonic() - began < SPREADING_SECONDS:
+def restart_follower(servers: list[Agent]) -> None:
+    """Kill and restart a follower, and print how the connections spread over the servers again."""
+    servers[-1].kill()
+    servers[-1].start()
+    for step in range(1, 9):
         time.sleep(SPREADING_SECONDS / 8)
-        print(f"{time.monotonic() - began:.0f} s after its restart: {connections(cluster.servers)}")
+        print_row(f"the same {step * SPREADING_SECONDS / 8:.0f} s after a restart", format_connections(servers))
 
 
 def main() -> int:
-    """Run it."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--clients", type=int, default=200)
     parser.add_argument("--processes", type=int, default=4)
-    parser.add_argument("--seconds", type=float, default=60.0)
-    parser.add_argument("--restart", action="store_true", help="start a server again, and see how clients spread")
-    parser.add_argument("--profile", metavar="FILE", default="", help="of the first process, at rest")
-    parser.add_argument("--serve", nargs=2, help=argparse.SUPPRESS)
+    parser.add_argument("--settle", type=float, default=30.0, help="seconds after the join until agents count as idle")
+    parser.add_argument("--seconds", type=float, default=60.0, help="how long the idle agents are measured")
+    parser.add_argument("--restart", action="store_true", help="restart a server at the end, and watch the connections")
+    parser.add_argument("--profile", metavar="FILE", default="", help="profile the first process while it is idle")
+    parser.add_argument("--serve", nargs=3, help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.serve:
-        addresses, servers = (one.split(",") for one in options.serve)
-        serve(addresses, servers, options.profile)
+        addresses, servers, directory = options.serve
+        serve(addresses.split(","), servers.split(","), Path(directory), options.profile)
         return 0
-    print(f"load average: {os.getloadavg()[0]:.1f}")
-    cluster = Cluster()
-    hosts = [server.host for server in cluster.servers]
-    addresses = [address(1000 + number) for number in range(options.clients)]
-    processes = [
-        Clients(addresses[number :: options.processes], hosts, "" if number else options.profile)
-        for number in range(options.processes)
-    ]
-    try:
-        measure(cluster, processes, options.seconds, bool(options.profile))
+    with ExitStack() as stack:
+        directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="txconsul-bench-"))
+        cluster, workers = Cluster(), []
+        stack.callback(cluster.stop)
+        servers = ",".join(server.host for server in cluster.servers)
+        for first in range(options.processes):
+            addresses = ",".join(address(1000 + number) for number in range(first, options.clients, options.processes))
+            profile = "" if first else options.profile
+            workers.append(Worker("clients", "--serve", addresses, servers, directory, "--profile", profile))
+            stack.callback(workers[-1].kill)
+        measure(cluster.servers, workers, options.clients, options.settle, options.seconds)
         if options.restart:
-            restart(cluster)
-    finally:
-        for one in processes:
-            one.stop()
-        cluster.stop()
+            restart_follower(cluster.servers)
     return 0
 
 

@@ -1,9 +1,10 @@
 """
-Three durable servers under load: CPU time of all three a request, p50 and p99, and what the time goes to.
+One request, repeated at one of three servers with their data on disk, without TLS and ACLs.
 
-    python -m benchmarks.cluster [--seconds 6] [--only put,put-256,...] [--profile put] [--program /usr/bin/consul]
+    python -m benchmarks.cluster [--program consul] [--seconds 6] [--only leader-put,...] [--profile leader-put]
 
-Needs wrk (script/debian-packages installs it). Servers and load share the machine.
+Prints the CPU time of all three servers per request, the rate and the latency. The exit status is 1 if a request
+failed. Needs wrk.
 """
 
 from __future__ import annotations
@@ -11,20 +12,20 @@ from __future__ import annotations
 import argparse
 import json
 import os
-import shutil
 import sys
 import tempfile
-import time
 
-from benchmarks.agents import DEADLINE_SECONDS, Agent, address, load
-from benchmarks.server import print_profile
+from benchmarks.agents import Agent, address
+from benchmarks.load import PUT_SCRIPT, run_wrk
+from benchmarks.report import print_header, print_profile, print_row
+from benchmarks.secured import wait_for
 
-#: Of each work: who is asked (the leader is the first), connections of wrk, and path.
-WORKS = {
-    "put": (0, 64, ""),
-    "put-256": (0, 256, ""),
+#: The server that gets the requests (0 is the leader), the connections, and the path. Without a path, keys are written.
+WORKLOADS = {
+    "leader-put": (0, 64, ""),
+    "leader-put-256": (0, 256, ""),
     "follower-put": (1, 64, ""),
-    "get": (0, 64, "/v1/kv/bench/1"),
+    "leader-get": (0, 64, "/v1/kv/bench/1"),
     "follower-get": (1, 64, "/v1/kv/bench/1"),
     "follower-get-stale": (1, 64, "/v1/kv/bench/1?stale"),
 }
@@ -32,80 +33,63 @@ WORKS = {
 
 class Cluster:
     """
-    Servers that have found each other.
+    Servers of one datacenter. The constructor returns when all are voters.
 
     @ivar servers: the leader first.
     """
 
     def __init__(self, servers: int = 3, profile: str = "", program: str = "") -> None:
-        """
-        @param profile: the beginning of paths; where a server was in the first order is added.
-        @param program: run instead of ours.
-        """
+        """See L{Agent}. Each server adds its number to the path C{profile}."""
         hosts = [address(number) for number in range(1, servers + 1)]
-        joined = [f"-retry-join={host}" for host in hosts]
+        flags = ["-server", f"-bootstrap-expect={servers}", "-retry-interval=1s"]
+        flags += [f"-retry-join={host}" for host in hosts]
         self.servers = [
-            Agent(
-                host, "-server", f"-bootstrap-expect={servers}", *joined,
-                profile=profile and f"{profile}{number}", program=program,
-            )
+            Agent(host, *flags, profile=profile and f"{profile}{number}", program=program)
             for number, host in enumerate(hosts)
-        ]  # fmt: skip
-        self.servers[0].wait_until_it_writes()
-        leader = json.loads(self.servers[0].get("/v1/status/leader")).partition(":")[0]
+        ]
+        try:
+            self.servers[0].wait_until_writable()
+            wait_for(lambda: self._count_voters() == servers, "all servers to be voters")
+            leader = json.loads(self.servers[0].get("/v1/status/leader")).partition(":")[0]
+        except OSError:
+            self.stop()
+            raise
         self.servers.sort(key=lambda server: server.host != leader)
-        self._wait_until_all_vote(servers)
 
-    def _wait_until_all_vote(self, count: int) -> None:
-        until = time.monotonic() + DEADLINE_SECONDS
-        while time.monotonic() < until:
-            found = json.loads(self.servers[0].get("/v1/operator/raft/configuration"))["Servers"]
-            if sum(server["Voter"] for server in found) == count:
-                return
-            time.sleep(0.1)
-        raise SystemExit("the servers do not find each other")
+    def _count_voters(self) -> int:
+        configuration = json.loads(self.servers[0].get("/v1/operator/raft/configuration"))
+        return sum(server["Voter"] for server in configuration["Servers"])
 
     def stop(self) -> None:
-        """End all, the leader last."""
+        """Stop all servers, the leader last."""
         for server in reversed(self.servers):
             server.stop()
 
 
-def row(cluster: Cluster, name: str, seconds: int) -> str:
-    """One work's row."""
-    asked, connections, path = WORKS[name]
-    found = load(cluster.servers, cluster.servers[asked], path, connections, seconds)
-    each = " + ".join(f"{one:.0f}" for one in found.cpu)
-    return (
-        f"| {name} | {found.rate:,.0f} | {sum(found.cpu):.0f} | {each} | {found.p50} | {found.p99} | {found.failed} |"
-    )
-
-
 def main() -> int:
-    """Run it."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--program", default="", help="measure this program, such as Consul")
     parser.add_argument("--seconds", type=int, default=6)
-    parser.add_argument("--only", default=",".join(WORKS))
-    parser.add_argument("--profile", choices=list(WORKS), help="profile the servers under this work instead")
-    parser.add_argument("--program", default="", help="measure this one, which takes Consul's flags, instead of ours")
+    parser.add_argument("--only", default=",".join(WORKLOADS))
+    parser.add_argument("--profile", choices=list(WORKLOADS), help="run only this workload, and profile the servers")
     options = parser.parse_args()
-    if shutil.which("wrk") is None:
-        print("notice: wrk is not installed; nothing is measured", file=sys.stderr)
-        return 0
     profile = os.path.join(tempfile.mkdtemp(), "profile") if options.profile else ""
-    cluster = Cluster(profile=profile, program=options.program)
-    print(f"load average: {os.getloadavg()[0]:.1f}")
-    print("| work | requests/s | CPU us a request | leader + followers | p50 | p99 | failed |")
-    print("|---|---|---|---|---|---|---|")
+    cluster, failed = Cluster(profile=profile, program=options.program), 0
     try:
-        for name in [options.profile] if profile else options.only.split(","):
-            print(row(cluster, name, options.seconds), flush=True)
+        print_header("request", "CPU µs", "leader + followers", "requests/s", "p99 ms", "failed")
+        for name in (options.profile or options.only).split(","):
+            target, connections, path = WORKLOADS[name]
+            url = cluster.servers[target].url + path
+            load = run_wrk(cluster.servers, url, connections, options.seconds, "" if path else PUT_SCRIPT)
+            failed += load.failed
+            cells = f"{load.cpu_us:,.1f}", load.format_shares(), f"{load.rate:,.0f}", load.format_p99()
+            print_row(name, *cells, load.failed)
     finally:
         cluster.stop()
     for role, server in zip(("leader", "follower"), cluster.servers if profile else (), strict=False):
         print(f"\nThe {role}:")
         print_profile(server.profile)
-    return 0
+    return int(failed > 0)
 
 
 if __name__ == "__main__":

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import argparse
 import http.client
-import os
 import socket
 import subprocess
 import sys
@@ -20,22 +19,25 @@ from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
 
+from benchmarks.agents import ENVIRONMENT
+from benchmarks.report import print_header, print_row
+
 __all__ = ["seconds_to_write"]
 
 PORTS = ("http", "dns", "grpc", "serf-lan", "serf-wan", "server")
 #: Seconds between two attempts to write.
-AGAIN = 0.005
+RETRY_SECONDS = 0.005
 
 
 def _free_ports(address: str) -> list[int]:
     with ExitStack() as stack:
         sockets = [stack.enter_context(socket.socket()) for _ in PORTS]
-        for one in sockets:
-            one.bind((address, 0))
-        return [one.getsockname()[1] for one in sockets]
+        for probe in sockets:
+            probe.bind((address, 0))
+        return [probe.getsockname()[1] for probe in sockets]
 
 
-def _writes(address: str, port: int) -> bool:
+def _try_write(address: str, port: int) -> bool:
     connection = http.client.HTTPConnection(address, port, timeout=30)
     try:
         connection.request("PUT", "/v1/kv/x", b"1")
@@ -46,48 +48,51 @@ def _writes(address: str, port: int) -> bool:
         connection.close()
 
 
-def seconds_to_write(program: str, address: str, more: Mapping[str, str]) -> float:
-    """Start an agent, write a key, and stop the agent. @param more: environment variables."""
+def seconds_to_write(program: str, address: str, variables: Mapping[str, str]) -> float:
+    """Start an agent, write a key, and stop the agent. @param variables: environment variables."""
     ports = _free_ports(address)
     flags = [f"-{name}-port={port}" for name, port in zip(PORTS, ports, strict=True)]
-    if "txconsul" in program:  # older releases of Consul do not have this port
+    if Path(program).name == "txconsul":  # older releases of Consul do not have this port
         flags.append("-grpc-tls-port=-1")
-    began = time.monotonic()
+    started = time.monotonic()
     process = subprocess.Popen(
         [program, "agent", "-dev", f"-bind={address}", f"-client={address}", *flags],
-        env={**os.environ, "CHECKPOINT_DISABLE": "1", **more},
+        env={**ENVIRONMENT, **variables},
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
     )
     try:
-        while not _writes(address, ports[0]):
+        while not _try_write(address, ports[0]):
             assert process.poll() is None, f"{program} has ended"
-            time.sleep(AGAIN)
-        return time.monotonic() - began
+            time.sleep(RETRY_SECONDS)
+        return time.monotonic() - started
     finally:
         process.terminate()
         process.wait(30)
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
-    """Measure, and print."""
     parser = argparse.ArgumentParser(description="How long agent -dev takes until the first write.")
     parser.add_argument("--times", type=int, default=10)
     parser.add_argument("--address", default="127.0.0.1")
-    parser.add_argument("--consul", help="a Consul to compare with")
-    asked = parser.parse_args(arguments)
-    own = str(Path(sys.executable).parent / "txconsul")
-    loaded = {"TXCONSUL_KEEP_LOADED": "30"}
-    kinds: dict[str, tuple[str, dict[str, str]]] = {"txconsul": (own, {}), "txconsul, loaded": (own, loaded)}
-    if asked.consul:
-        kinds["Consul"] = (asked.consul, {})
-    print(f"the first start with TXCONSUL_KEEP_LOADED: {seconds_to_write(own, asked.address, loaded):.2f} s")
-    taken: dict[str, list[float]] = {name: [] for name in kinds}
-    for _ in range(asked.times):
-        for name, (program, more) in kinds.items():
-            taken[name].append(seconds_to_write(program, asked.address, more))
-    for name, found in taken.items():
-        print(f"{name}: median {median(found):.2f} s, {min(found):.2f} to {max(found):.2f} s")
+    parser.add_argument("--consul", help="Consul's program, to compare with")
+    options = parser.parse_args(arguments)
+    txconsul = str(Path(sys.executable).parent / "txconsul")
+    keep_loaded = {"TXCONSUL_KEEP_LOADED": "30"}
+    programs: dict[str, tuple[str, dict[str, str]]] = {
+        "txconsul": (txconsul, {}),
+        "txconsul with `TXCONSUL_KEEP_LOADED`": (txconsul, keep_loaded),
+    }
+    if options.consul:
+        programs["Consul"] = (options.consul, {})
+    seconds_to_write(txconsul, options.address, keep_loaded)  # starts the process that stays loaded
+    times: dict[str, list[float]] = {name: [] for name in programs}
+    for _ in range(options.times):
+        for name, (program, variables) in programs.items():
+            times[name].append(seconds_to_write(program, options.address, variables))
+    print_header("program", "median", "range")
+    for name, seconds in times.items():
+        print_row(name, f"{median(seconds):.2f} s", f"{min(seconds):.2f} to {max(seconds):.2f} s")
 
 
 if __name__ == "__main__":

@@ -1,41 +1,39 @@
 """
-How long a datacenter takes no writes when its leader is killed.
+How long a datacenter accepts no writes after its leader is killed.
 
-C{python -m benchmarks.failover [--kills 50] [--multiplier 1]} runs three servers as processes on loopback addresses,
-kills the leader with SIGKILL, writes at one of the others until that is accepted, and starts the killed one again. It
-prints the seconds from the kill until another has won the election, and until the write was accepted.
+    python -m benchmarks.failover [--kills 50] [--multiplier 1]
+
+Three servers run on loopback addresses. The leader is killed with SIGKILL, a write is sent to another server until it
+is accepted, and the killed server is started again. Prints the seconds from the kill to the election and to the write.
 """
 
 from __future__ import annotations
 
 import argparse
-import os
 import re
 import statistics
+import sys
 import tempfile
 import time
 from datetime import datetime
 from pathlib import Path
 from random import Random
 
+from benchmarks.report import print_header, print_row
 from tests.real.cluster import Cluster, ClusterAgent
 
-#: Between two tries of a write that was refused.
-TRY_AGAIN_SECONDS = 0.01
+#: The pause before a refused write is sent again.
+RETRY_SECONDS = 0.01
 _WON = re.compile(r"^(\S+) .*Won the election")
 
 
-def when_won(agent: ClusterAgent, after: float) -> float | None:
-    """
-    When it won its newest election, by the clock on the wall, to a millisecond.
-
-    @param after: no earlier one counts.
-    """
+def election_time(agent: ClusterAgent, after: float) -> float | None:
+    """The time of the newest election that a server has won, from its log; None if it was before C{after}."""
     assert agent.process is not None
     for line in reversed(agent.process.lines):
-        if found := _WON.match(line):
-            at = datetime.fromisoformat(found[1]).timestamp()
-            return at if at >= after - 0.001 else None
+        if match := _WON.match(line):
+            moment = datetime.fromisoformat(match[1]).timestamp()
+            return moment if moment >= after - 0.001 else None
     return None
 
 
@@ -46,53 +44,45 @@ def fail_over(cluster: Cluster, rng: Random, number: int) -> tuple[float, float]
     leader = cluster.leader()
     assert leader is not None
     others = [agent for agent in cluster.servers if agent is not leader]
-    asked = rng.choice(others)
-    asked.ask("PUT", "/v1/kv/before", str(number))
+    target = rng.choice(others)
+    target.ask("PUT", "/v1/kv/before", str(number))
     time.sleep(rng.random())  # so that it is killed at any moment between two heartbeats
-    began = time.time()
+    killed = time.time()
     leader.kill()
-    while asked.ask("PUT", "/v1/kv/after", str(number)).body.strip() != b"true":
-        time.sleep(TRY_AGAIN_SECONDS)
+    while target.ask("PUT", "/v1/kv/after", str(number)).body.strip() != b"true":
+        time.sleep(RETRY_SECONDS)
     accepted = time.time()
-    while not (told := [at for agent in others if (at := when_won(agent, began)) is not None]):
-        time.sleep(TRY_AGAIN_SECONDS)  # its log comes by another way than its answer
-    won = told[-1]
-    print(
-        f"{leader.name} killed: another leads after {won - began:.2f} s, wrote after {accepted - began:.2f} s",
-        flush=True,
-    )
-    return won - began, accepted - began
+    while not (elections := [moment for agent in others if (moment := election_time(agent, killed)) is not None]):
+        time.sleep(RETRY_SECONDS)  # the line of the log may arrive after the response
+    won = elections[-1]
+    print(f"{leader.name} killed: a write was accepted after {accepted - killed:.2f} s", file=sys.stderr, flush=True)
+    return won - killed, accepted - killed
 
 
-def summary(name: str, seconds: list[float]) -> None:
-    """One line."""
-    ordered = sorted(seconds)
-    print(
-        f"{name}: median {statistics.median(ordered):.2f} s, 9 of 10 within {ordered[int(len(ordered) * 0.9)]:.2f} s, "
-        f"worst {ordered[-1]:.2f} s"
-    )
+def print_summary(name: str, seconds: list[float]) -> None:
+    """Print a row with the shortest, the median and the longest time."""
+    print_row(name, *[f"{summarize(seconds):.2f} s" for summarize in (min, statistics.median, max)])
 
 
 def main() -> None:
-    """Measure."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.failover", description=__doc__)
     parser.add_argument("--kills", type=int, default=50)
     parser.add_argument("--multiplier", type=int, default=1, help="raft_multiplier (default 1)")
-    wanted = parser.parse_args()
+    options = parser.parse_args()
     rng = Random(1)
     with tempfile.TemporaryDirectory(prefix="txconsul-bench-") as directory:
         cluster = Cluster(
             Path(directory),
-            performance={"raft_multiplier": wanted.multiplier},
-            autopilot={"min_quorum": 3},  # who comes back has its vote, and the next may be killed
+            performance={"raft_multiplier": options.multiplier},
+            autopilot={"min_quorum": 3},  # a killed server stays a voter, so the next one can be killed at once
         )
         try:
-            times = [fail_over(cluster, rng, number) for number in range(wanted.kills)]
+            times = [fail_over(cluster, rng, number) for number in range(options.kills)]
         finally:
             cluster.stop()
-    print(f"{wanted.kills} leaders killed, raft_multiplier {wanted.multiplier}, load average {os.getloadavg()[0]:.1f}")
-    summary("another won the election", [won for won, _ in times])
-    summary("a write was accepted", [accepted for _, accepted in times])
+    print_header(f"{options.kills} leaders killed", "shortest", "median", "longest")
+    print_summary("until another server has won the election", [won for won, _ in times])
+    print_summary("until a write is accepted", [accepted for _, accepted in times])
 
 
 if __name__ == "__main__":

@@ -1,74 +1,28 @@
 """
-A real pool on loopback: how long it takes until all know all, and what it costs to be a member of it.
+A gossip pool on loopback: the time until every member knows all others, and the CPU use of an idle member.
 
     python -m benchmarks.gossip_loopback [--members 100] [--processes 4] [--seconds 60] [--encrypt] [--profile FILE]
 
-That many membership services in a few processes, with the timing of a LAN. All join by the first one at the same
-moment. Printed are the seconds until each sees all as alive, the CPU time of each for that, and then, at rest, what
-share of a core each needs; C{--profile} keeps a profile of the first process's rest.
+Each process runs several members, with the timing of a LAN. All join the first member at the same moment.
 """
 
 from __future__ import annotations
 
 import argparse
-import os
-import subprocess
 import sys
 import time
 from cProfile import Profile
-from pathlib import Path
 from typing import Any
 
-__all__ = ["Members"]
+from benchmarks.agents import Worker
 
-ROOT = Path(__file__).resolve().parent.parent
-#: After joining, before a pool counts as at rest.
+#: The time after the join until a pool counts as idle.
 SETTLING_SECONDS = 15.0
 KEY = bytes(range(32))
 
 
-class Members:
-    """A process with some members. It is told what to do, and tells what it did, a line each."""
-
-    def __init__(self, first: int, count: int, total: int, *options: str) -> None:
-        command = [sys.executable, "-m", "benchmarks.gossip_loopback", "--serve", str(first), str(count), str(total)]
-        self.process = subprocess.Popen(
-            [*command, *options],
-            cwd=ROOT,
-            env={**os.environ, "PYTHONPATH": str(ROOT)},
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-        )
-
-    def tell(self, *words: object) -> None:
-        """Have it do something."""
-        assert self.process.stdin is not None
-        print(*words, file=self.process.stdin, flush=True)
-
-    def hear(self) -> list[str]:
-        """The words of what it says next."""
-        assert self.process.stdout is not None
-        return self.process.stdout.readline().split()
-
-    def cpu_seconds(self) -> float:
-        """What it has used: user and system time."""
-        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-    def peak_mb(self) -> float:
-        """The most memory that it has had."""
-        status = Path(f"/proc/{self.process.pid}/status").read_text()
-        return int(status.partition("VmHWM:")[2].split()[0]) / 1024
-
-    def stop(self) -> None:
-        """End it."""
-        self.process.terminate()
-        self.process.wait()
-
-
 def serve(first: int, count: int, total: int, encrypt: bool, profile: str | None) -> None:
-    """What a process with members does."""
+    """The main function of a worker process. Its commands are C{join HOST PORT}, C{idle} and C{end}."""
     from twisted.internet import reactor as installed
     from twisted.internet.stdio import StandardIO
     from twisted.protocols.basic import LineReceiver
@@ -85,7 +39,7 @@ def serve(first: int, count: int, total: int, encrypt: bool, profile: str | None
     reactor.seconds = time.monotonic
     network = DirectNetwork(reactor)
     ring = [KEY] if encrypt else None
-    profiling = Profile() if profile else None
+    profiler = Profile() if profile else None
     pools = [
         GossipPool(
             network,
@@ -105,35 +59,35 @@ def serve(first: int, count: int, total: int, encrypt: bool, profile: str | None
             word, *rest = line.decode().split()
             if word == "join":
                 for pool in pools:
-                    pool.on_event = lambda event, pool=pool: look(pool, event)
+                    pool.on_event = lambda event, pool=pool: on_event(pool, event)
                     if pool.address != (rest[0], int(rest[1])):
                         pool.join(rest[0], int(rest[1]))
                     else:
-                        look(pool)
-            elif word == "rest" and profiling is not None:
-                profiling.enable()
+                        on_event(pool)
+            elif word == "idle" and profiler is not None:
+                profiler.enable()
             elif word == "end":
-                if profiling is not None:
-                    profiling.disable()
-                    profiling.dump_stats(profile)
-                print("changes", changes, *sorted(set(map(alive, pools))), flush=True)
+                if profiler is not None:
+                    profiler.disable()
+                    profiler.dump_stats(profile)
+                print("changes", changes, *sorted(set(map(count_alive, pools))), flush=True)
 
         def connectionLost(self, reason: Any = None) -> None:
             if reactor.running:
                 reactor.stop()
 
-    def alive(pool: GossipPool) -> int:
+    def count_alive(pool: GossipPool) -> int:
         return sum(1 for member in pool.core.members if member.status is Status.ALIVE)
 
-    def look(pool: GossipPool, event: Any = None) -> None:
+    def on_event(pool: GossipPool, event: Any = None) -> None:
         nonlocal changes
         if not waiting:
-            # Who joined last is known before all events of it are told.
+            # The last members are known before their join events are delivered.
             changes += getattr(event, "kind", None) is not EventKind.JOIN
-        elif pool in waiting and alive(pool) == total:
+        elif pool in waiting and count_alive(pool) == total:
             waiting.discard(pool)
             if not waiting:
-                print("whole", flush=True)
+                print("complete", flush=True)
 
     for pool in pools:
         pool.open()
@@ -143,59 +97,58 @@ def serve(first: int, count: int, total: int, encrypt: bool, profile: str | None
 
 
 def measure(members: int, processes: int, seconds: float, options: list[str], profile: str | None) -> None:
-    """Print everything."""
-    share = [members // processes + (number < members % processes) for number in range(processes)]
-    firsts = [sum(share[:number]) for number in range(processes)]
-    started = [
-        Members(first, count, members, *options, *(["--profile", profile] if profile and not first else []))
-        for first, count in zip(firsts, share, strict=True)
-    ]
+    """Start the workers, and print the results."""
+    counts = [members // processes + (number < members % processes) for number in range(processes)]
+    firsts = [sum(counts[:number]) for number in range(processes)]
+    workers = []
+    for first, count in zip(firsts, counts, strict=True):
+        flags = [*options, *(["--profile", profile] if profile and not first else [])]
+        workers.append(Worker("gossip_loopback", "--serve", str(first), str(count), str(members), *flags))
     try:
-        opened = [one.hear() for one in started]
-        before, began = [one.cpu_seconds() for one in started], time.monotonic()
-        for one in started:
-            one.tell("join", *opened[0][1:])
-        for one in started:
-            if one.hear() != ["whole"]:
-                raise SystemExit("a process has stopped")
-        took = time.monotonic() - began
-        used = sum(one.cpu_seconds() for one in started) - sum(before)
-        print(f"{members} members in {processes} processes: all see all after {took:.2f} s, {used:.2f} s of CPU")
+        addresses = [worker.receive() for worker in workers]
+        before, started = [worker.cpu_seconds() for worker in workers], time.monotonic()
+        for worker in workers:
+            worker.send("join", *addresses[0][1:])
+        for worker in workers:
+            if worker.receive() != ["complete"]:
+                raise SystemExit("a worker sent an unexpected line")
+        elapsed = time.monotonic() - started
+        cpu = sum(worker.cpu_seconds() for worker in workers) - sum(before)
+        print(f"{members} members in {processes} processes: all see all after {elapsed:.2f} s, {cpu:.2f} s of CPU")
         time.sleep(SETTLING_SECONDS)
-        for one in started:
-            one.tell("rest")
-        before, began = [one.cpu_seconds() for one in started], time.monotonic()
+        for worker in workers:
+            worker.send("idle")
+        before, started = [worker.cpu_seconds() for worker in workers], time.monotonic()
         time.sleep(seconds)
-        after, lasted = [one.cpu_seconds() for one in started], time.monotonic() - began
-        each = [(end - begin) / lasted / count for begin, end, count in zip(before, after, share, strict=True)]
-        mean = (sum(after) - sum(before)) / lasted / members
-        print(f"at rest for {lasted:.0f} s: {mean:.3%} of a core each, {max(each):.3%} in the busiest process")
-        print(f"most memory of a process: {max(one.peak_mb() for one in started):.0f} MB")
-        for one in started:
-            one.tell("end")
-        said = [" ".join(one.hear()) for one in started]
-        if set(said) != {f"changes 0 {members}"}:
-            raise SystemExit(f"somebody was taken for gone meanwhile: {said}")
+        after, elapsed = [worker.cpu_seconds() for worker in workers], time.monotonic() - started
+        per_member = [(end - start) / elapsed / count for start, end, count in zip(before, after, counts, strict=True)]
+        mean = (sum(after) - sum(before)) / elapsed / members
+        print(f"idle for {elapsed:.0f} s: {mean:.3%} of a core each, {max(per_member):.3%} in the busiest process")
+        print(f"most memory of a process: {max(worker.peak_mb() for worker in workers):.0f} MB")
+        for worker in workers:
+            worker.send("end")
+        reports = [" ".join(worker.receive()) for worker in workers]
+        if set(reports) != {f"changes 0 {members}"}:
+            raise SystemExit(f"a member was suspected meanwhile: {reports}")
     finally:
-        for one in started:
-            one.stop()
+        for worker in workers:
+            worker.kill()
 
 
 def main() -> int:
-    """Run it."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--members", type=int, default=100)
     parser.add_argument("--processes", type=int, default=4)
     parser.add_argument("--seconds", type=float, default=60.0)
-    parser.add_argument("--encrypt", action="store_true", help="with a key")
-    parser.add_argument("--profile", metavar="FILE", help="of the first process, at rest")
+    parser.add_argument("--encrypt", action="store_true", help="encrypt the gossip")
+    parser.add_argument("--profile", metavar="FILE", help="profile the first process while it is idle")
     parser.add_argument("--serve", type=int, nargs=3, help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.serve:
         serve(*options.serve, options.encrypt, options.profile)
         return 0
-    more = ["--encrypt"] if options.encrypt else []
-    measure(options.members, options.processes, options.seconds, more, options.profile)
+    flags = ["--encrypt"] if options.encrypt else []
+    measure(options.members, options.processes, options.seconds, flags, options.profile)
     return 0
 
 

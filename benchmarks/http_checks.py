@@ -1,8 +1,10 @@
 """
-What HTTP checks cost: C{python -m benchmarks.http_checks PORT [CHECKS [INTERVAL]]}.
+The CPU time of HTTP checks, without the rest of an agent.
 
-It runs checks of a page of a running agent in this process, and tells the CPU time of this process. The agent
-must take as many connections from one client: C{limits.http_max_conns_per_client}.
+    python -m benchmarks.http_checks PORT [CHECKS [INTERVAL]]
+
+The checks run in this process, and request a page of an agent at 127.0.0.1:PORT. That agent must accept a connection
+for each check: see C{limits.http_max_conns_per_client}.
 """
 
 from __future__ import annotations
@@ -24,32 +26,34 @@ INTERVALS = 2
 
 
 def main(port: int, count: int = 1000, interval: float = 10.0) -> None:
-    """Run the checks and tell what they cost."""
+    """Run the checks and print what they cost."""
     monotonic(reactor)
-    network, rng, told = DirectNetwork(reactor), Random(1), {"all": 0, PASSING: 0}
-    begun: list[float] = []
+    network, rng, results = DirectNetwork(reactor), Random(1), {"all": 0, PASSING: 0}
+    at_start: list[float] = []
 
     def notify(status: str, output: str) -> None:
-        told["all"] += 1
-        told[PASSING] += status == PASSING
+        results["all"] += 1
+        results[PASSING] += status == PASSING
 
-    def begin() -> None:
-        begun.extend((time.process_time(), time.monotonic(), told["all"]))
+    def start() -> None:
+        at_start.extend((time.process_time(), time.monotonic(), results["all"]))
 
     def end() -> None:
-        cpu, passed = time.process_time() - begun[0], time.monotonic() - begun[1]
-        runs = told["all"] - begun[2]
-        print(f"{count} checks every {interval:g} s: {runs / passed:.0f} runs/s, {cpu / passed:.3f} of a core,")
-        print(f"{cpu / runs * 1e6:.0f} CPU us a run, {told['all'] - told[PASSING]} of {told['all']} not passing")
+        cpu, elapsed = time.process_time() - at_start[0], time.monotonic() - at_start[1]
+        runs = results["all"] - at_start[2]
+        print(f"{count} checks every {interval:g} s: {runs / elapsed:.0f} runs/s, {cpu / elapsed:.3f} of a core,")
+        print(
+            f"{cpu / runs * 1e6:.0f} CPU us a run, {results['all'] - results[PASSING]} of {results['all']} not passing"
+        )
         reactor.stop()  # type: ignore[attr-defined]
 
     for _ in range(count):
         check = HTTPCheck(network, f"http://127.0.0.1:{port}/v1/status/leader")
         CheckRunner(check, interval, 11.0, Thresholds(0, 0, 0), reactor, rng, notify).start()  # type: ignore[arg-type]
-    reactor.callLater(interval * 1.2, begin)  # type: ignore[attr-defined]
+    reactor.callLater(interval * 1.2, start)  # type: ignore[attr-defined]
     reactor.callLater(interval * (1.2 + INTERVALS), end)  # type: ignore[attr-defined]
     reactor.run()  # type: ignore[attr-defined]
 
 
 if __name__ == "__main__":
-    main(int(sys.argv[1]), *(int(one) for one in sys.argv[2:]))
+    main(int(sys.argv[1]), *(int(word) for word in sys.argv[2:]))

@@ -1,31 +1,33 @@
 """
-What the HTTP edge alone costs: CPU microseconds (user and system) a request, for a fixed answer of a KV read's size.
-
-Each server runs in a process of its own under Twisted's default reactor, and answers wrk's keep-alive connections. The
-rival is twisted.web; reactor is our connection over Twisted's own transports, each our descriptors without the
-epoll below the reactor's. With --idle it measures the memory of that many idle connections instead.
+CPU time per request of the HTTP server alone, with a fixed response of the size of a key's, compared with twisted.web.
 
     python -m benchmarks.http_edge [--seconds 4] [--connections 64] [--only direct,web] [--profile]
     python -m benchmarks.http_edge --idle 10000 [--only direct,web]
+
+Each kind of server runs in its own process, and wrk loads it on keep-alive connections. C{--idle} measures the memory
+of that many idle connections instead.
 """
 
 from __future__ import annotations
 
 import argparse
 import cProfile
-import os
 import pstats
-import re
-import resource
-import shutil
 import socket
-import subprocess
 import sys
 import time
-from pathlib import Path
 from typing import Any
 
-KINDS = ("direct", "each", "reactor", "web")
+from benchmarks.agents import Worker, raise_file_limit
+from benchmarks.load import Load, run_wrk
+from benchmarks.report import print_header, print_row
+
+KINDS = {
+    "web": "`twisted.web`",
+    "reactor": "txconsul on Twisted's transports",
+    "shared": "txconsul on its own descriptors, in the reactor's epoll",
+    "direct": "the same in a separate epoll, as the agent runs",
+}
 
 HEAD = {
     "Content-Type": "application/json",
@@ -66,7 +68,7 @@ def factory(kind: str, reactor: Any) -> Any:
 
 
 def serve(kind: str, seconds: float) -> None:
-    """Be a server; say the port on standard output. With C{seconds}, stop then and print a profile."""
+    """Run a server, and print its port. If C{seconds} is not zero, stop after that time and print a profile."""
     from twisted.internet import reactor
 
     from txconsul.net.direct import DirectNetwork
@@ -77,7 +79,7 @@ def serve(kind: str, seconds: float) -> None:
     loop.seconds = time.monotonic
     network = {
         "direct": lambda: DirectNetwork(loop),
-        "each": lambda: DirectNetwork(loop, ReactorPoller(loop)),
+        "shared": lambda: DirectNetwork(loop, ReactorPoller(loop)),
         "reactor": lambda: ReactorNetwork(loop),
         "web": lambda: ReactorNetwork(loop),
     }[kind]()
@@ -92,72 +94,44 @@ def serve(kind: str, seconds: float) -> None:
     pstats.Stats(profile, stream=sys.stderr).sort_stats("tottime").print_stats(14)
 
 
-def cpu_seconds(pid: int) -> float:
-    """User and system time of a process so far."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
-def measure(kind: str, seconds: int, connections: int, profiled: bool) -> tuple[float, float]:
-    """CPU microseconds a request, and requests a second."""
-    command = [sys.executable, "-m", "benchmarks.http_edge", "--serve", kind]
-    if profiled:
-        command += ["--stop-after", str(seconds + 1)]
-    server = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+def measure(kind: str, seconds: int, connections: int, profile: bool) -> Load:
+    """Start a server of one kind, and load it."""
+    server = Worker("http_edge", "--serve", kind, "--stop-after", str(seconds + 1 if profile else 0))
     try:
-        assert server.stdout is not None
-        url = f"http://127.0.0.1:{int(server.stdout.readline())}/v1/kv/bench/1"
-        before = cpu_seconds(server.pid)
-        load = ["wrk", "-t1", f"-c{connections}", f"-d{seconds}s", url]
-        out = subprocess.run(load, capture_output=True, text=True, check=True).stdout
-        used = cpu_seconds(server.pid) - before
+        load = run_wrk([server], f"http://127.0.0.1:{server.receive()[0]}/v1/kv/bench/1", connections, seconds)
+        if profile:
+            server.process.wait(30)
+        return load
     finally:
-        if profiled:
-            server.wait(30)
-        server.terminate()
-        server.wait()
-    if re.search(r"Non-2xx|Socket errors", out):
-        print(out, file=sys.stderr)
-    count = re.search(r"(\d+) requests in", out)
-    rate = re.search(r"Requests/sec:\s+([\d.]+)", out)
-    assert count is not None and rate is not None, out
-    return used / int(count[1]) * 1e6, float(rate[1])
-
-
-def resident_kb(pid: int) -> int:
-    """Resident memory of a process."""
-    found = re.search(r"VmRSS:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
-    assert found is not None
-    return int(found[1])
+        server.kill()
 
 
 def measure_idle(kind: str, count: int) -> float:
-    """KiB of resident memory that each of C{count} connections takes, which had a request and are idle."""
-    server = subprocess.Popen([sys.executable, "-m", "benchmarks.http_edge", "--serve", kind], stdout=subprocess.PIPE)
+    """KiB of resident memory per connection, with C{count} connections that are idle after one request."""
+    server = Worker("http_edge", "--serve", kind)
     try:
-        assert server.stdout is not None
-        where = ("127.0.0.1", int(server.stdout.readline()))
-        request = b"GET /v1/kv/bench/1 HTTP/1.1\r\nHost: a\r\n\r\n"
-        clients = [socket.create_connection(where)]
-        clients[0].sendall(request)
-        clients[0].recv(65536)
-        before = resident_kb(server.pid)
+        port = int(server.receive()[0])
+        connections = []
+
+        def connect() -> None:
+            connections.append(socket.create_connection(("127.0.0.1", port)))
+            connections[-1].sendall(b"GET /v1/kv/bench/1 HTTP/1.1\r\nHost: a\r\n\r\n")
+            connections[-1].recv(65536)
+
+        connect()
+        before = server.resident_mb()
         for _ in range(count):
-            clients.append(socket.create_connection(where))
-            clients[-1].sendall(request)
-            clients[-1].recv(65536)
-        return (resident_kb(server.pid) - before) / count
+            connect()
+        return (server.resident_mb() - before) * 1024 / count
     finally:
-        server.terminate()
-        server.wait()
+        server.kill()
 
 
 def main() -> int:
-    """Measure the kinds that were asked for, and compare."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=int, default=4)
     parser.add_argument("--connections", type=int, default=64)
-    parser.add_argument("--only", default=",".join(KINDS))
+    parser.add_argument("--only", default=",".join(KINDS), help="default: %(default)s")
     parser.add_argument("--profile", action="store_true")
     parser.add_argument("--idle", type=int, default=0)
     parser.add_argument("--serve", choices=KINDS, help=argparse.SUPPRESS)
@@ -165,22 +139,16 @@ def main() -> int:
     options = parser.parse_args()
     if options.serve:
         serve(options.serve, options.stop_after)
-        return 0
-    if options.idle:
-        hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    elif options.idle:
+        raise_file_limit()
+        print_header("server", "KiB per idle connection")
         for kind in options.only.split(","):
-            print(f"{kind:8} {measure_idle(kind, options.idle):7.2f} KiB an idle connection", flush=True)
-        return 0
-    if shutil.which("wrk") is None:
-        print("skipped: there is no wrk", file=sys.stderr)
-        return 0
-    rival = 0.0
-    for kind in reversed(options.only.split(",")):
-        cost, rate = measure(kind, options.seconds, options.connections, options.profile)
-        rival = cost if kind == "web" else rival
-        ratio = f"  {rival / cost:5.1f} times less than twisted.web" if rival and kind != "web" else ""
-        print(f"{kind:8} {cost:7.1f} us/request {rate:9.0f} requests/s{ratio}", flush=True)
+            print_row(KINDS[kind], f"{measure_idle(kind, options.idle):.2f}")
+    else:
+        print_header("server", "CPU µs", "requests/s", "failed")
+        for kind in options.only.split(","):
+            load = measure(kind, options.seconds, options.connections, options.profile)
+            print_row(KINDS[kind], f"{load.cpu_us:.1f}", f"{load.rate:,.0f}", load.failed)
     return 0
 
 

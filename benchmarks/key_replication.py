@@ -12,10 +12,7 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
 import signal
-import subprocess
-import sys
 import tempfile
 import time
 from base64 import b64encode
@@ -24,114 +21,100 @@ from pathlib import Path
 from typing import Any
 from urllib.request import Request, urlopen
 
-from benchmarks.agents import ROOT, address
+from benchmarks.agents import HTTP_PORT, address
+from benchmarks.report import print_header, print_row
+from benchmarks.timed_agent import TimedAgent
 
 #: Operations in one transaction.
 BATCH = 128
 
 
-class Server:
+class Server(TimedAgent):
     """The only server of a datacenter."""
 
     def __init__(self, path: Path, number: int, **settings: Any) -> None:
-        self.host = address(number)
-        self._longest = path / f"longest{number}"
-        file = path / f"{number}.json"
-        settings |= {"datacenter": f"dc{number}", "bind_addr": self.host, "client_addr": self.host, "log_level": "warn"}
-        file.write_text(json.dumps({**settings, "server": True, "bootstrap_expect": 1}))
-        flags = [f"-data-dir={path}/data{number}", f"-config-file={file}"]
-        command = [sys.executable, "-m", "benchmarks.timed_agent", str(self._longest), *flags]
-        self.process = subprocess.Popen(command, cwd=ROOT)
+        settings |= {"node_name": f"server{number}", "datacenter": f"dc{number}", "bind_addr": address(number)}
+        super().__init__(path, {**settings, "server": True, "bootstrap_expect": 1})
 
-    def ask(self, method: str, path: str, body: Any = None) -> bytes:
+    def request(self, method: str, path: str, body: Any = None) -> bytes:
         """The body of the response."""
         data = None if body is None else json.dumps(body).encode()
-        with urlopen(Request(f"http://{self.host}:8500{path}", data, method=method), timeout=60) as answer:
-            return bytes(answer.read())
-
-    def longest(self) -> float:
-        """The longest turn since the last call, in milliseconds."""
-        self._longest.unlink(missing_ok=True)
-        os.kill(self.process.pid, signal.SIGUSR1)
-        while not self._longest.exists():
-            time.sleep(0.05)
-        return float(self._longest.read_text()) * 1000
+        with urlopen(Request(f"http://{self.host}:{HTTP_PORT}{path}", data, method=method), timeout=60) as response:
+            return bytes(response.read())
 
     def change(self, verb: str, numbers: Iterable[int], value: str = "") -> None:
         """Write or delete keys."""
         rest = [f"shared/service/{number:07}" for number in numbers]
-        text = b64encode(f"{value} {'x' * 100}".encode()).decode()
+        encoded = b64encode(f"{value} {'x' * 100}".encode()).decode()
         while rest:
-            some, rest = rest[:BATCH], rest[BATCH:]
-            self.ask("PUT", "/v1/txn", [{"KV": {"Verb": verb, "Key": key, "Value": text}} for key in some])
+            batch, rest = rest[:BATCH], rest[BATCH:]
+            self.request("PUT", "/v1/txn", [{"KV": {"Verb": verb, "Key": key, "Value": encoded}} for key in batch])
 
 
 def _wait_until_equal(source: Server, copy: Server, last: bytes) -> float:
     """Seconds until the key that was written last has arrived, and the status says that all are equal."""
-    began = time.monotonic()
+    started = time.monotonic()
     while True:
         try:
-            (status,) = json.loads(copy.ask("GET", "/v1/txconsul/kv/replication"))
-            if status["Lag"] == "0s" and copy.ask("GET", "/v1/kv/shared/last?raw") == last:
+            (status,) = json.loads(copy.request("GET", "/v1/txconsul/kv/replication"))
+            if status["Lag"] == "0s" and copy.request("GET", "/v1/kv/shared/last?raw") == last:
                 break
         except (OSError, ValueError):  # there is no leader, or no such key yet
             pass
         time.sleep(0.05)
-    took = time.monotonic() - began
-    kept = [json.loads(server.ask("GET", "/v1/kv/shared/?recurse")) for server in (source, copy)]
-    rows = [[(row["Key"], row["Value"], row["Flags"]) for row in some] for some in kept]
+    elapsed = time.monotonic() - started
+    listings = [json.loads(server.request("GET", "/v1/kv/shared/?recurse")) for server in (source, copy)]
+    rows = [[(row["Key"], row["Value"], row["Flags"]) for row in entries] for entries in listings]
     if rows[0] != rows[1]:
         raise SystemExit("the keys are not equal")
-    return took
+    return elapsed
 
 
 def _wait_for_leader(server: Server) -> None:
     while True:
         try:
-            server.ask("PUT", "/v1/kv/ready", 1)
+            server.request("PUT", "/v1/kv/ready", 1)
             return
         except OSError:
             time.sleep(0.2)
 
 
 def main() -> None:
-    """Run it."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").split("\n\n")[0])
     parser.add_argument("--keys", type=int, default=100_000)
     parser.add_argument("--changes", type=int, default=1000)
     parser.add_argument("--seconds", type=float, default=600.0)
-    arguments = parser.parse_args()
+    options = parser.parse_args()
     servers: list[Server] = []
     with tempfile.TemporaryDirectory(prefix="txc-copies-") as path:
         try:
             servers.append(source := Server(Path(path), 1))
             _wait_for_leader(source)
-            source.change("set", range(arguments.keys), "first")
-            source.ask("PUT", "/v1/kv/shared/last", 1)
+            source.change("set", range(options.keys), "first")
+            source.request("PUT", "/v1/kv/shared/last", 1)
             rows = [{"prefix": "shared/", "source_datacenter": "dc1"}]
             servers.append(copy := Server(Path(path), 2, retry_join_wan=[source.host], kv_replication=rows))
             _wait_for_leader(copy)
-            print("| | equal after | longest turn: source | copy |\n|---|---|---|---|")
+            print_header("what", "equal after", "longest turn: source", "copy")
 
-            def row(name: str, last: bytes) -> None:
+            def measure(name: str, last: bytes) -> None:
                 for server in servers:
-                    server.longest()
-                took = _wait_until_equal(source, copy, last)
-                turns = " | ".join(f"{server.longest():.0f} ms" for server in servers)
-                print(f"| {name} | {took:.1f} s | {turns} |", flush=True)
+                    server.read_longest_turn()
+                elapsed = _wait_until_equal(source, copy, last)
+                turns = [f"{server.read_longest_turn()[0] * 1000:.0f} ms" for server in servers]
+                print_row(name, f"{elapsed:.1f} s", *turns)
 
-            row(f"first copy of {arguments.keys:,} keys", b"1")
+            measure(f"first copy of {options.keys:,} keys", b"1")
             copy.process.send_signal(signal.SIGSTOP)
-            source.change("set", range(0, arguments.keys, arguments.keys // arguments.changes), "second")
-            source.change("delete", range(1, arguments.keys, arguments.keys // arguments.changes))
-            source.ask("PUT", "/v1/kv/shared/last", 2)
-            time.sleep(arguments.seconds)
+            source.change("set", range(0, options.keys, options.keys // options.changes), "second")
+            source.change("delete", range(1, options.keys, options.keys // options.changes))
+            source.request("PUT", "/v1/kv/shared/last", 2)
+            time.sleep(options.seconds)
             copy.process.send_signal(signal.SIGCONT)
-            row(f"after {arguments.seconds:g} s", b"2")
+            measure(f"after {options.seconds:g} s", b"2")
         finally:
             for server in servers:
-                server.process.kill()
-                server.process.wait()
+                server.kill()
 
 
 if __name__ == "__main__":

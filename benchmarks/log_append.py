@@ -1,5 +1,7 @@
 """
-What a durable log entry costs: C{python benchmarks/log_append.py [--directory DIR] [--entries N] [--bytes B]}.
+What a durable log entry costs.
+
+    python -m benchmarks.log_append [--directory DIR] [--entries N] [--bytes B]
 
 Prints microseconds an entry, wall and CPU, for batches of several sizes, against SQLite (WAL, synchronous=FULL) with
 the same batches in one transaction each, and the seconds to open a log of a million entries.
@@ -11,13 +13,9 @@ import argparse
 import os
 import shutil
 import sqlite3
-import sys
 import tempfile
 import time
 from collections.abc import Callable
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from twisted.internet import reactor
 from twisted.internet.defer import Deferred, inlineCallbacks
@@ -31,19 +29,19 @@ from txconsul.storage.segments import SegmentLog
 BATCHES = (1, 16, 64, 256)
 
 
-def made(first: int, count: int, size: int) -> list[Entry]:
+def make_entries(first: int, count: int, size: int) -> list[Entry]:
     return [Entry(index=first + i, term=3, data=os.urandom(size)) for i in range(count)]
 
 
-def timed(work: Callable[[], object], count: int) -> tuple[float, float]:
+def time_per_entry(work: Callable[[], object], count: int) -> tuple[float, float]:
     """Wall and CPU microseconds an entry."""
     wall, cpu = time.perf_counter(), time.process_time()
     work()
     return (time.perf_counter() - wall) / count * 1e6, (time.process_time() - cpu) / count * 1e6
 
 
-def encoding(batch: int, size: int) -> float:
-    entries = made(1, batch, size)
+def measure_encoding(batch: int, size: int) -> float:
+    entries = make_entries(1, batch, size)
     rounds = max(1, 50_000 // batch)
 
     def work() -> None:
@@ -53,7 +51,7 @@ def encoding(batch: int, size: int) -> float:
             encode_frames(entries, parts, lengths)
             encode_batch(parts, lengths, (3, 3), 1, None, 1, b"saltsalt", 4096)
 
-    return timed(work, rounds * batch)[1]
+    return time_per_entry(work, rounds * batch)[1]
 
 
 def segments_inline(directory: str, batches: list[list[Entry]]) -> tuple[float, float]:
@@ -64,7 +62,7 @@ def segments_inline(directory: str, batches: list[list[Entry]]) -> tuple[float, 
             log.append(batch)
             log.sync()
 
-    result = timed(work, sum(map(len, batches)))
+    result = time_per_entry(work, sum(map(len, batches)))
     log.close()
     return result
 
@@ -82,20 +80,20 @@ def segments_threaded(directory: str, batches: list[list[Entry]]) -> object:
 
 
 def sqlite(directory: str, batches: list[list[Entry]]) -> tuple[float, float]:
-    base = sqlite3.connect(os.path.join(directory, "log.db"), isolation_level=None)
-    base.execute("PRAGMA journal_mode=WAL")
-    base.execute("PRAGMA synchronous=FULL")
-    base.execute("CREATE TABLE log (id INTEGER PRIMARY KEY, term INTEGER, type INTEGER, data BLOB, appended BLOB)")
+    database = sqlite3.connect(os.path.join(directory, "log.db"), isolation_level=None)
+    database.execute("PRAGMA journal_mode=WAL")
+    database.execute("PRAGMA synchronous=FULL")
+    database.execute("CREATE TABLE log (id INTEGER PRIMARY KEY, term INTEGER, type INTEGER, data BLOB, appended BLOB)")
 
     def work() -> None:
         for batch in batches:
-            base.execute("BEGIN")
+            database.execute("BEGIN")
             rows = [(e.index, e.term, e.type, e.data, e.appended_at) for e in batch]
-            base.executemany("INSERT INTO log VALUES (?, ?, ?, ?, ?)", rows)
-            base.execute("COMMIT")
+            database.executemany("INSERT INTO log VALUES (?, ?, ?, ?, ?)", rows)
+            database.execute("COMMIT")
 
-    result = timed(work, sum(map(len, batches)))
-    base.close()
+    result = time_per_entry(work, sum(map(len, batches)))
+    database.close()
     return result
 
 
@@ -107,21 +105,21 @@ def main(_: object, directory: str, entries: int, size: int) -> object:
         rounds = max(20, entries // batch)
         results = []
         for run in (segments_inline, segments_threaded, sqlite):
-            place = tempfile.mkdtemp(dir=directory)
-            batches = [made(1 + i * batch, batch, size) for i in range(rounds)]
-            found = run(place, batches)
-            results.append((yield found) if isinstance(found, Deferred) else found)
-            shutil.rmtree(place)
+            log_directory = tempfile.mkdtemp(dir=directory)
+            batches = [make_entries(1 + i * batch, batch, size) for i in range(rounds)]
+            result = run(log_directory, batches)
+            results.append((yield result) if isinstance(result, Deferred) else result)
+            shutil.rmtree(log_directory)
         cells = " ".join(f"{wall:8.1f} ({cpu:5.1f})" for wall, cpu in results)
-        print(f"{batch:6d} {encoding(batch, size):8.2f} {cells} {results[2][0] / results[0][0]:6.2f}")
+        print(f"{batch:6d} {measure_encoding(batch, size):8.2f} {cells} {results[2][0] / results[0][0]:6.2f}")
     for batch in (1, 64):
-        place = tempfile.mkdtemp(dir=directory)
-        recovery(place, batch, size)
-        shutil.rmtree(place)
+        log_directory = tempfile.mkdtemp(dir=directory)
+        measure_opening(log_directory, batch, size)
+        shutil.rmtree(log_directory)
 
 
-def recovery(directory: str, batch: int, size: int) -> None:
-    """A million entries; the syncs are left out while it is written."""
+def measure_opening(directory: str, batch: int, size: int) -> None:
+    """Write a million entries without syncs, and print how long it takes to open and to read the log."""
     count = 1_000_000
     log = SegmentLog(directory, Inline())
     log._files.sync_data = lambda descriptor: None  # type: ignore[method-assign]
@@ -130,14 +128,14 @@ def recovery(directory: str, batch: int, size: int) -> None:
         log.append([Entry(index=first + i, term=3, data=data) for i in range(batch)])
         log.sync()
     log.close()
-    begin = time.perf_counter()
+    started = time.perf_counter()
     log = SegmentLog(directory, Inline())
-    opened = time.perf_counter() - begin
-    begin, index = time.perf_counter(), 1
+    open_seconds = time.perf_counter() - started
+    started, index = time.perf_counter(), 1
     while index <= log.last:
         index += len(log.entries(index, log.last + 1, 1 << 20))
-    read = time.perf_counter() - begin
-    print(f"a million entries in batches of {batch}: opened in {opened:.2f} s, all read in {read:.2f} s")
+    read_seconds = time.perf_counter() - started
+    print(f"a million entries in batches of {batch}: opened in {open_seconds:.2f} s, all read in {read_seconds:.2f} s")
 
 
 if __name__ == "__main__":
@@ -145,5 +143,5 @@ if __name__ == "__main__":
     parser.add_argument("--directory", default=".")
     parser.add_argument("--entries", type=int, default=4000)
     parser.add_argument("--bytes", type=int, default=200)
-    given = parser.parse_args()
-    react(main, (given.directory, given.entries, given.bytes))
+    options = parser.parse_args()
+    react(main, (options.directory, options.entries, options.bytes))

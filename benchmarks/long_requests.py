@@ -6,8 +6,8 @@ How long one large request keeps the other requests of a server, and of a client
 A server with ACLs starts with a large state (see L{benchmarks.large_state}), and a client agent joins it. Each read is
 sent to the server, and then to the client agent. What can be done only once is sent to the client agent.
 
-The table has the longest turn of each agent's reactor: no other request is answered within a turn. It is CPU time of
-the reactor's thread, which other work on the machine changes little. The exit status is 1 after a turn above 25 ms.
+The table has the longest turn of each agent's reactor: no other request is served during a turn. It is CPU time of
+the reactor's thread, which other work on the machine changes little. The exit status is 3 after a turn above 25 ms.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ import argparse
 import http.client
 import json
 import os
-import signal
 import socket
 import subprocess
 import sys
@@ -32,18 +31,20 @@ from typing import Any, NamedTuple
 from twisted.names import dns
 
 from benchmarks import large_state
-from benchmarks.agents import ROOT, address
+from benchmarks.agents import DNS_PORT, HTTP_PORT, address
+from benchmarks.report import ABOVE_LIMIT, print_header, print_row
 from benchmarks.startup import build
+from benchmarks.timed_agent import TimedAgent
 from txconsul.driver import finish
 from txconsul.serf.tags import write_tags
 from txconsul.swim.messages import NodeState
 from txconsul.swim.packet import Wrapping
 from txconsul.swim.stream import PushPull, write_stream
 
-#: The goal for the longest turn.
-GOAL_SECONDS = 0.025
+#: No turn should take longer.
+LIMIT_SECONDS = 0.025
 #: Seconds after a restore in which the old state is freed.
-FREED_AFTER = 35.0
+FREEING_SECONDS = 35.0
 
 MANAGEMENT = large_state.uuid(8, 1)
 #: A token that may read nearly everything, so that each row is checked.
@@ -64,47 +65,33 @@ SIZES = {
 }
 
 
-class Agent:
-    """A process of L{benchmarks.timed_agent}."""
+class Agent(TimedAgent):
+    """An agent with ACLs."""
 
-    def __init__(self, path: Path, name: str, host: str, **settings: Any) -> None:
-        self.host = host
-        self._longest = path / f"{name}.longest"
+    def __init__(self, path: Path, name: str, host: str, stacks: bool, **settings: Any) -> None:
         tokens = {"initial_management": MANAGEMENT, "agent": MANAGEMENT, "dns": MANAGEMENT}
         settings |= {
             "node_name": name,
-            "data_dir": str(path / name),
             "bind_addr": host,
-            "client_addr": host,
             "acl": {"enabled": True, "default_policy": "deny", "tokens": tokens},
             "limits": {"http_max_conns_per_client": 2000},
         }
-        file = path / f"{name}.json"
-        file.write_text(json.dumps(settings))
-        command = [sys.executable, "-m", "benchmarks.timed_agent", str(self._longest), f"-config-file={file}"]
-        self.log = path / f"{name}.log"
-        with self.log.open("wb") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, cwd=ROOT)
+        super().__init__(path, settings, stacks)
 
     def wait_until_registered(self, name: str) -> None:
         """Return when this agent finds a node in the catalog."""
         while self.process.poll() is None:
             try:
-                if self.ask("GET", f"/v1/catalog/node/{name}") != b"null":
+                if self.request("GET", f"/v1/catalog/node/{name}") != b"null":
                     return
             except OSError:
                 pass
             time.sleep(0.3)
         raise SystemExit(self.log.read_text())
 
-    def stop(self) -> None:
-        """End it at once."""
-        self.process.kill()
-        self.process.wait()
-
-    def ask(self, method: str, path: str, body: Any = None, token: str = MANAGEMENT) -> bytes:
+    def request(self, method: str, path: str, body: Any = None, token: str = MANAGEMENT) -> bytes:
         """The body of the response. @param body: bytes, or a value for JSON. @raise OSError: the status is not 200."""
-        connection = http.client.HTTPConnection(self.host, 8500, timeout=600)
+        connection = http.client.HTTPConnection(self.host, HTTP_PORT, timeout=600)
         try:
             data = body if body is None or isinstance(body, bytes) else json.dumps(body)
             connection.request(method, path, data, {"X-Consul-Token": token})
@@ -116,21 +103,6 @@ class Agent:
             raise OSError(f"{method} {path}: {response.status} {content[:200]!r}")
         return content
 
-    def longest(self) -> tuple[float, str]:
-        """The longest turn since the last call: its seconds, and its stacks."""
-        self._longest.unlink(missing_ok=True)
-        os.kill(self.process.pid, signal.SIGUSR1)
-        while not self._longest.exists():
-            if self.process.poll() is not None:
-                raise SystemExit(self.log.read_text())
-            time.sleep(0.02)
-        return float(self._longest.read_text()), Path(f"{self._longest}.stacks").read_text()
-
-    def peak_mib(self) -> int:
-        """The most memory that it had."""
-        lines = Path(f"/proc/{self.process.pid}/status").read_text().splitlines()
-        return next(int(line.split()[1]) >> 10 for line in lines if line.startswith("VmHWM"))
-
 
 class Setup(NamedTuple):
     """The agents, and the factor for all sizes."""
@@ -140,7 +112,7 @@ class Setup(NamedTuple):
     scale: float
 
     def count(self, full: int) -> int:
-        """A number at this scale."""
+        """Multiply a size by the scale; the result is at least 1."""
         return max(1, round(full * self.scale))
 
 
@@ -150,7 +122,7 @@ class Row(NamedTuple):
 
     @ivar needs: a key of L{SIZES}, C{"keys"}, or None.
     @ivar run: does the work, and returns a remark.
-    @ivar pause: seconds to wait for work that goes on after the response.
+    @ivar pause: seconds to wait for work that continues after the response.
     """
 
     name: str
@@ -163,7 +135,9 @@ def read(path: str, tokens: Iterable[str] = (MANAGEMENT, LIMITED)) -> Callable[[
     """A read at both agents, with each token."""
 
     def run(setup: Setup) -> str:
-        sizes = [len(agent.ask("GET", path, token=token)) for agent in (setup.server, setup.client) for token in tokens]
+        sizes = [
+            len(agent.request("GET", path, token=token)) for agent in (setup.server, setup.client) for token in tokens
+        ]
         return f"{max(sizes) / 1e6:.1f} MB"
 
     return run
@@ -171,7 +145,12 @@ def read(path: str, tokens: Iterable[str] = (MANAGEMENT, LIMITED)) -> Callable[[
 
 def write(method: str, path: str, body: Any = None) -> Callable[[Setup], str]:
     """A write at the client agent."""
-    return lambda setup: setup.client.ask(method, path, body).decode().strip()
+
+    def run(setup: Setup) -> str:
+        setup.client.request(method, path, body)
+        return ""
+
+    return run
 
 
 def remove(node: str) -> Callable[[Setup], str]:
@@ -179,7 +158,7 @@ def remove(node: str) -> Callable[[Setup], str]:
     return write("PUT", "/v1/catalog/deregister", {"Node": node})
 
 
-def at_once(work: Callable[[int], object], count: int) -> None:
+def run_concurrently(work: Callable[[int], object], count: int) -> None:
     """Call a function with each number below C{count}, in a thread each."""
     with ThreadPoolExecutor(count) as threads:
         list(threads.map(work, range(count)))
@@ -189,18 +168,18 @@ def look_up(host: str, name: str, kind: int) -> None:
     """Send a DNS query. @raise OSError: there is no answer."""
     message = dns.Message()  # type: ignore[no-untyped-call]
     message.addQuery(name.encode(), kind)  # type: ignore[no-untyped-call]
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as link:
-        link.settimeout(60)
-        link.sendto(message.toStr(), (host, 8600))  # type: ignore[no-untyped-call]
-        message.fromStr(link.recv(4096))  # type: ignore[no-untyped-call]
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as connection:
+        connection.settimeout(60)
+        connection.sendto(message.toStr(), (host, DNS_PORT))  # type: ignore[no-untyped-call]
+        message.fromStr(connection.recv(4096))  # type: ignore[no-untyped-call]
     if not message.answers:
         raise OSError(f"no answer for {name}")
 
 
 def reverse_lookups(setup: Setup) -> str:
     """Ten PTR queries at once, at each agent."""
-    at_once(lambda number: look_up(setup.server.host, f"{number}.0.1.10.in-addr.arpa", dns.PTR), 10)
-    at_once(lambda number: look_up(setup.client.host, f"{number}.0.1.10.in-addr.arpa", dns.PTR), 10)
+    run_concurrently(lambda number: look_up(setup.server.host, f"{number}.0.1.10.in-addr.arpa", dns.PTR), 10)
+    run_concurrently(lambda number: look_up(setup.client.host, f"{number}.0.1.10.in-addr.arpa", dns.PTR), 10)
     return ""
 
 
@@ -213,14 +192,14 @@ def large_service_by_dns(setup: Setup) -> str:
 
 def prepared_query(setup: Setup) -> str:
     """Execute a query for the large service."""
-    setup.server.ask("POST", "/v1/query", {"Name": "large", "Service": {"Service": "large"}})
+    setup.server.request("POST", "/v1/query", {"Name": "large", "Service": {"Service": "large"}})
     return read("/v1/query/large/execute")(setup)
 
 
 def read_tree(setup: Setup) -> str:
     """A transaction that reads 1/64 of the keys, at each agent."""
     operations = [{"KV": {"Verb": "get-tree", "Key": "service/01/"}}]
-    sizes = [len(agent.ask("PUT", "/v1/txn", operations, LIMITED)) for agent in (setup.server, setup.client)]
+    sizes = [len(agent.request("PUT", "/v1/txn", operations, LIMITED)) for agent in (setup.server, setup.client)]
     return f"{max(sizes) / 1e6:.1f} MB"
 
 
@@ -229,9 +208,9 @@ def write_service_defaults(setup: Setup) -> str:
 
     def put(number: int) -> None:
         entry = {"Kind": "service-defaults", "Name": f"api-{number}", "Protocol": "http"}
-        (setup.server, setup.client)[number % 2].ask("PUT", "/v1/config", entry)
+        (setup.server, setup.client)[number % 2].request("PUT", "/v1/config", entry)
 
-    at_once(put, 64)
+    run_concurrently(put, 64)
     return ""
 
 
@@ -249,42 +228,46 @@ def write_other_entries(setup: Setup) -> str:
         },
     ]
     for entry in kinds:
-        at_once(lambda n, entry=entry: setup.client.ask("PUT", "/v1/config", entry(n)), 64)  # type: ignore[misc]
+        run_concurrently(lambda n, entry=entry: setup.client.request("PUT", "/v1/config", entry(n)), 64)  # type: ignore[misc]
     return ""
 
 
 def rotate_root(setup: Setup) -> str:
     """A new root certificate, after which the agents replace the certificates of L{sign_leaves} within 30 seconds."""
-    config = json.loads(setup.server.ask("GET", "/v1/connect/ca/configuration"))
+    config = json.loads(setup.server.request("GET", "/v1/connect/ca/configuration"))
     config["Config"]["PrivateKeyBits"] = 384
-    setup.server.ask("PUT", "/v1/connect/ca/configuration", config)
+    setup.server.request("PUT", "/v1/connect/ca/configuration", config)
     return ""
 
 
 def sign_leaves(setup: Setup) -> str:
     """300 concurrent requests for leaf certificates, at each agent."""
-    config = json.loads(setup.server.ask("GET", "/v1/connect/ca/configuration"))
+    config = json.loads(setup.server.request("GET", "/v1/connect/ca/configuration"))
     config["Config"]["CSRMaxPerSecond"] = 0
-    setup.server.ask("PUT", "/v1/connect/ca/configuration", config)
-    at_once(lambda number: setup.server.ask("GET", f"/v1/agent/connect/ca/leaf/a{number}"), setup.count(300))
-    at_once(lambda number: setup.client.ask("GET", f"/v1/agent/connect/ca/leaf/b{number}"), setup.count(300))
+    setup.server.request("PUT", "/v1/connect/ca/configuration", config)
+    run_concurrently(
+        lambda number: setup.server.request("GET", f"/v1/agent/connect/ca/leaf/a{number}"), setup.count(300)
+    )
+    run_concurrently(
+        lambda number: setup.client.request("GET", f"/v1/agent/connect/ca/leaf/b{number}"), setup.count(300)
+    )
     return ""
 
 
-def write_behind_readers(at: str) -> Callable[[Setup], str]:
+def write_behind_readers(role: str) -> Callable[[Setup], str]:
     """Writes at the client agent, while 1,000 connections read a list at the agent of this role, again and again."""
 
     def run(setup: Setup) -> str:
         keys = [{"KV": {"Verb": "set", "Key": f"list/{number}", "Value": "eA=="}} for number in range(256)]
         for start in range(0, len(keys), 64):
-            setup.server.ask("PUT", "/v1/txn", keys[start : start + 64])
-        url = f"http://{getattr(setup, at).host}:8500/v1/kv/list/?recurse"
+            setup.server.request("PUT", "/v1/txn", keys[start : start + 64])
+        url = f"http://{getattr(setup, role).host}:{HTTP_PORT}/v1/kv/list/?recurse"
         flags = ["-t1", f"-c{setup.count(1000)}", "-d6s", "--timeout=60s", f"-HX-Consul-Token: {LIMITED}"]
         longest = 0.0
         with subprocess.Popen(["wrk", *flags, url], stdout=subprocess.DEVNULL) as readers:
             while readers.poll() is None:
                 started = time.monotonic()
-                setup.client.ask("PUT", "/v1/kv/probe", b"x")
+                setup.client.request("PUT", "/v1/kv/probe", b"x")
                 longest = max(longest, time.monotonic() - started)
                 time.sleep(0.1)
         return f"slowest write {longest * 1000:.0f} ms"
@@ -299,7 +282,7 @@ def save(setup: Setup) -> str:
 
 def restore(setup: Setup) -> str:
     """Restore a snapshot at the client agent."""
-    setup.client.ask("PUT", "/v1/snapshot", setup.server.ask("GET", "/v1/snapshot"))
+    setup.client.request("PUT", "/v1/snapshot", setup.server.request("GET", "/v1/snapshot"))
     return ""
 
 
@@ -322,10 +305,10 @@ def push_pull(setup: Setup) -> str:
         ]
         request = finish(write_stream(PushPull(True, nodes, b""), Wrapping(entropy=os.urandom), compress=False))
         for agent in (setup.client, setup.server) * 2:
-            with socket.create_connection((agent.host, 8301), timeout=60) as link:
-                link.sendall(request)
-                size = len(link.makefile("rb").read())
-            while len(json.loads(agent.ask("GET", "/v1/agent/members"))) < len(nodes):
+            with socket.create_connection((agent.host, 8301), timeout=60) as connection:
+                connection.sendall(request)
+                size = len(connection.makefile("rb").read())
+            while len(json.loads(agent.request("GET", "/v1/agent/members"))) < len(nodes):
                 time.sleep(0.5)
     return f"{size / 1e6:.1f} MB"
 
@@ -373,7 +356,7 @@ ROWS = (
     Row("remove a node with checks", _CHECKS, remove("checks")),
     Row("remove a node with services", _CATALOG, remove("crowded")),
     Row("snapshot: save", "keys", save, 1.0),
-    Row("snapshot: restore", "keys", restore, FREED_AFTER),
+    Row("snapshot: restore", "keys", restore, FREEING_SECONDS),
     Row("keys: delete all", "keys", write("DELETE", "/v1/kv/?recurse"), 10.0),
     Row("push/pull", None, push_pull, 3.0),
 )
@@ -383,49 +366,45 @@ def measure(row: Row, setup: Setup) -> float:
     """Run a row, and print it. @return: the longest turn of both agents, in seconds."""
     agents = (setup.server, setup.client)
     for agent in agents:
-        agent.longest()
+        agent.read_longest_turn()
     started = time.monotonic()
     remark = row.run(setup)
-    took = time.monotonic() - started
+    elapsed = time.monotonic() - started
     time.sleep(row.pause)
-    turns = [agent.longest() for agent in agents]
-    cells = [row.name, remark, f"{took:.1f} s", *[f"{seconds * 1000:.0f} ms" for seconds, _ in turns]]
-    print(f"| {' | '.join(cells)} |", flush=True)
+    turns = [agent.read_longest_turn() for agent in agents]
+    print_row(row.name, remark or "-", f"{elapsed:.1f} s", *[f"{seconds * 1000:.0f} ms" for seconds, _ in turns])
     for role, (seconds, stacks) in zip(("server", "client"), turns, strict=True):
-        if seconds > GOAL_SECONDS and stacks:
+        if seconds > LIMIT_SECONDS and stacks:
             print(f"  {role}:\n{stacks}", end="", flush=True)
     return max(seconds for seconds, _ in turns)
 
 
 def main() -> None:
-    """Run it."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").split("\n\n")[0])
     parser.add_argument("--only", action="append", metavar="TEXT", help="only the rows whose names contain this")
     parser.add_argument("--scale", type=float, default=1.0, help="factor for all sizes")
     parser.add_argument("--keys", type=int, default=1_000_000)
-    parser.add_argument("--stacks", action="store_true", help="show what ran in the turns that miss the goal")
-    arguments = parser.parse_args()
-    if arguments.stacks:
-        os.environ["TXCONSUL_BENCH_STACKS"] = "1"
-    rows = [row for row in ROWS if any(text in row.name for text in arguments.only or [""])]
+    parser.add_argument("--stacks", action="store_true", help="show what ran in the turns above the limit")
+    options = parser.parse_args()
+    rows = [row for row in ROWS if any(text in row.name for text in options.only or [""])]
     needed = {row.needs for row in rows}
-    commands = [part(round(size * arguments.scale)) for part, size in SIZES.items() if part in needed]
+    commands = [part(round(size * options.scale)) for part, size in SIZES.items() if part in needed]
     with ExitStack() as stack:
         path = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="txc-long-")))
-        keys = round(arguments.keys * arguments.scale) if "keys" in needed else 1
+        keys = round(options.keys * options.scale) if "keys" in needed else 1
         build(path / "server", keys, commands=chain(*commands))
-        server = Agent(path, "server", address(1), server=True, bootstrap_expect=1)
-        stack.callback(server.stop)
+        server = Agent(path, "server", address(1), options.stacks, server=True, bootstrap_expect=1)
+        stack.callback(server.kill)
         server.wait_until_registered("server")
-        client = Agent(path, "client", address(2), retry_join=[server.host])
-        stack.callback(client.stop)
+        client = Agent(path, "client", address(2), options.stacks, retry_join=[server.host])
+        stack.callback(client.kill)
         client.wait_until_registered("client")
-        server.ask("PUT", "/v1/acl/policy", {"Name": "limited", "Rules": LIMITED_RULES})
-        server.ask("PUT", "/v1/acl/token", {"SecretID": LIMITED, "Policies": [{"Name": "limited"}]})
-        print("| request | result | took | longest turn: server | client agent |\n|---|---|---|---|---|")
-        longest = max(measure(row, Setup(server, client, arguments.scale)) for row in rows)
-        print(f"\nPeak memory: server {server.peak_mib()} MiB, client agent {client.peak_mib()} MiB.")
-    sys.exit(longest > GOAL_SECONDS)
+        server.request("PUT", "/v1/acl/policy", {"Name": "limited", "Rules": LIMITED_RULES})
+        server.request("PUT", "/v1/acl/token", {"SecretID": LIMITED, "Policies": [{"Name": "limited"}]})
+        print_header("request", "result", "took", "longest turn: server", "client agent")
+        longest = max(measure(row, Setup(server, client, options.scale)) for row in rows)
+        print(f"\nPeak memory: server {server.peak_mb():.0f} MB, client agent {client.peak_mb():.0f} MB.")
+    sys.exit(ABOVE_LIMIT if longest > LIMIT_SECONDS else 0)
 
 
 if __name__ == "__main__":

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import argparse
 import itertools
-import os
 import random
 import re
 import subprocess
@@ -27,12 +26,11 @@ from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from benchmarks.agents import ROOT
+from benchmarks.agents import ENVIRONMENT, program_command
 from benchmarks.production_clients import DB_PORT, UPSTREAM_PORT, Clients, Outages, fill_catalog, mesh_status
 from benchmarks.secured import (
     GRPC_TLS_PORT,
     HTTPS_PORT,
-    TXCONSUL,
     Datacenter,
     SecuredAgent,
     secured_datacenter,
@@ -75,7 +73,6 @@ def start_mesh(datacenter: Datacenter, cleanup: ExitStack) -> None:
         service = {"Name": name, "Address": agent.host, "Port": DB_PORT, "Connect": {"SidecarService": sidecar}}
         datacenter.connect(agent, token).put("agent/service/register", service)
         environment = {
-            "PYTHONPATH": str(ROOT),
             "CONSUL_HTTP_ADDR": f"https://{agent.host}:{HTTPS_PORT}",
             "CONSUL_GRPC_ADDR": f"https://{agent.host}:{GRPC_TLS_PORT}",
             "CONSUL_HTTP_TOKEN": token,
@@ -85,14 +82,14 @@ def start_mesh(datacenter: Datacenter, cleanup: ExitStack) -> None:
         flags = [f"-sidecar-for={name}", f"-admin-bind={agent.host}:19000", "--", "--disable-hot-restart"]
         log = cleanup.enter_context((datacenter.directory / f"envoy-{name}.log").open("w"))
         envoy = subprocess.Popen(
-            [*TXCONSUL, "connect", "envoy", *flags], env={**os.environ, **environment}, stdout=log, stderr=log
+            [*program_command(""), "connect", "envoy", *flags], env=ENVIRONMENT | environment, stdout=log, stderr=log
         )
         cleanup.callback(envoy.wait)
         cleanup.callback(envoy.kill)
     wait_for(lambda: mesh_status(web.host, "/allowed") == 200, "a request through the mesh")
 
 
-def leader_of(datacenter: Datacenter) -> SecuredAgent:
+def find_leader(datacenter: Datacenter) -> SecuredAgent:
     """The server that leads now."""
     api = datacenter.connect(datacenter.servers[0])
     host = wait_for(lambda: api.get("status/leader"), "a leader").partition(":")[0]
@@ -107,18 +104,18 @@ def kill_agents(datacenter: Datacenter, outages: Outages, minutes: float) -> Cou
     clients = itertools.cycle(datacenter.clients)
     for number in range(int(minutes * 60 / KILL_EVERY_SECONDS)):
         time.sleep(max(0.0, start + (number + 0.2) * KILL_EVERY_SECONDS - time.monotonic()))
-        role, agent = next(roles), leader_of(datacenter)
+        role, agent = next(roles), find_leader(datacenter)
         if role == "follower":
             agent = random.choice([server for server in datacenter.servers if server is not agent])
         elif role == "client agent":
             agent = next(clients)
-        with outages.of(agent, role):
+        with outages.record(agent, role):
             agent.kill()
             time.sleep(DOWN_SECONDS)
             agent.start()
             wait_for(partial(datacenter.connect(agent).get, "status/leader"), f"{agent.name} to start")
         kills[role] += 1
-        memory = ", ".join(f"{each.resident_mb():.0f}" for each in datacenter.agents)
+        memory = ", ".join(f"{member.resident_mb():.0f}" for member in datacenter.agents)
         print(f"minute {number + 1}: killed {agent.name} ({role}); MB: {memory}", file=sys.stderr, flush=True)
     time.sleep(max(0.0, start + minutes * 60 - time.monotonic()))
     return kills
@@ -133,7 +130,7 @@ def count_lost_writes(datacenter: Datacenter, acknowledged: set[str]) -> int:
 
 
 def count_wrong_instances(datacenter: Datacenter, instances: int) -> int:
-    """How many instances the catalog lacks or has too many, beside what was filled in and what the agents have."""
+    """The number of missing or extra instances in the catalog, compared with the initial ones and the agents' own."""
     api = datacenter.connect(datacenter.servers[0])
     wrong = abs(instances - sum(check["Name"] == "external" for check in api.get("health/state/any")))
     for agent in datacenter.clients:
@@ -147,7 +144,7 @@ def _timestamp(logged: str) -> float:
 
 
 def report(datacenter: Datacenter, clients: Clients, outages: Outages, instances: int, start: float) -> bool:
-    """Print what happened, and return whether all was right."""
+    """Print the counts, and return whether nothing went wrong."""
     logs = "".join(agent.log.read_text(errors="replace") for agent in datacenter.agents)
     elections = [at for at in map(_timestamp, _ELECTED.findall(logs)) if at > start]
     faults = {
@@ -175,7 +172,6 @@ def report(datacenter: Datacenter, clients: Clients, outages: Outages, instances
 
 
 def main() -> int:
-    """Run it."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--minutes", type=float, default=30)
     parser.add_argument("--instances", type=int, default=20_000)

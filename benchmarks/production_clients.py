@@ -18,7 +18,8 @@ from typing import Any
 
 from twisted.names import dns
 
-from benchmarks.secured import DNS_PORT, READ_CATALOG, Connection, Datacenter, RequestFailed, SecuredAgent
+from benchmarks.agents import DNS_PORT
+from benchmarks.secured import READ_CATALOG, Connection, Datacenter, RequestFailed, SecuredAgent
 
 DB_PORT, UPSTREAM_PORT = 8080, 9191
 #: Instances of each service, and of each node.
@@ -37,7 +38,7 @@ class Outages:
         self._outages: list[tuple[set[str], float, float]] = []
 
     @contextmanager
-    def of(self, agent: SecuredAgent, role: str) -> Iterator[None]:
+    def record(self, agent: SecuredAgent, role: str) -> Iterator[None]:
         """Record the time of this block as an outage."""
         names, start = {agent.name, role}, time.time()
         self._outages.append((names, start, math.inf))
@@ -48,7 +49,7 @@ class Outages:
         """Whether an agent with one of these names or roles was down at this moment."""
         return any(start <= moment <= end and down.intersection(names) for down, start, end in self._outages)
 
-    def began(self, earliest: float, latest: float) -> bool:
+    def started_between(self, earliest: float, latest: float) -> bool:
         """Whether any agent was killed in this time."""
         return any(earliest <= start <= latest for _, start, _ in self._outages)
 
@@ -113,7 +114,7 @@ class Clients:
         work += [(self.ui_list, agent, 30.0) for agent in datacenter.clients]
         work += [(self.mesh, datacenter.clients[0], 0.1)]
         with ThreadPoolExecutor(len(work)) as threads:
-            running = [threads.submit(self._repeat, *each) for each in work]
+            running = [threads.submit(self._repeat, *arguments) for arguments in work]
             try:
                 yield
             finally:
@@ -130,7 +131,7 @@ class Clients:
                 try:
                     action(agent, api)
                 except OSError as error:
-                    interrupted = action != self.mesh and self._outages.began(start - 1, time.time())
+                    interrupted = action != self.mesh and self._outages.started_between(start - 1, time.time())
                     with self._counting:
                         if interrupted or self._outages.covers(start, *needed):
                             self.failed_in_outages += 1
@@ -192,7 +193,7 @@ class Clients:
         """Register a service at the agent, and deregister the oldest if there are more than 20."""
         name = f"job-{next(self._jobs):08}"
         api.put("agent/service/register", {"Name": name, "Port": 80, "Check": {"TTL": "1h", "Status": "passing"}})
-        for old in sorted(each for each in api.get("agent/services") if each.startswith("job-"))[:-20]:
+        for old in sorted(id for id in api.get("agent/services") if id.startswith("job-"))[:-20]:
             api.put(f"agent/service/deregister/{old}")
 
     def ui_list(self, agent: SecuredAgent, api: Connection) -> None:

@@ -1,5 +1,5 @@
 """
-Prepared queries: what running one costs, beside the health query that it stands for.
+The cost of prepared queries, compared with the equivalent health query.
 
     python -m benchmarks.queries [--instances 10] [--seconds 4]
 
@@ -9,18 +9,14 @@ Prints CPU microseconds of the server for each request, over sockets, by HTTP (w
 from __future__ import annotations
 
 import argparse
-import json
 import sys
-import tempfile
-import urllib.request
-from pathlib import Path
 from typing import Any
 
-from benchmarks.catalog import cost
-from benchmarks.server import Server
-from benchmarks.watchers import instance
+from benchmarks.agents import Server, registration
+from benchmarks.load import run_dnsperf, run_wrk, service_questions
+from benchmarks.report import print_header, print_row
 
-#: The service of L{instance} by itself, with tags, and by a template.
+#: Queries for the service C{web}: plain, with tags, and by a template.
 QUERIES: tuple[dict[str, Any], ...] = (
     {"Name": "plain", "Service": {"Service": "web"}},
     {"Name": "tags", "Service": {"Service": "web", "Tags": ["!old", "!older"]}},
@@ -42,7 +38,6 @@ NAMES = ("web.service.consul", "plain.query.consul", "find-web.query.consul")
 
 
 def main() -> int:
-    """Run it."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--instances", type=int, default=10)
     parser.add_argument("--seconds", type=int, default=4)
@@ -50,28 +45,18 @@ def main() -> int:
     server = Server()
     try:
         for number in range(options.instances):
-            server.put("/v1/catalog/register", instance(number))
+            server.put("/v1/catalog/register", registration(number))
         for query in QUERIES:
-            create(server, query)
+            server.put("/v1/query", query, method="POST")
+        print_header("request", "CPU µs")
         for path in PATHS:
-            used = cost(server, ["wrk", "-t1", "-c64", f"-d{options.seconds}s", server.base + path])
-            print(f"{path:40} {used:7.1f} us", flush=True)
+            print_row(f"`{path}`", f"{run_wrk([server], server.url + path, 64, options.seconds).cpu_us:.1f}")
         for name in NAMES:
-            asked = Path(tempfile.mkdtemp()) / "names"
-            asked.write_text(f"{name} A\n{name} SRV\n")
-            port = str(server.dns_port)
-            load = ["dnsperf", "-s", server.host, "-p", port, "-d", str(asked), "-c16", "-q100"]
-            print(f"{name:40} {cost(server, [*load, f'-l{options.seconds}']):7.1f} us", flush=True)
+            load = run_dnsperf([server], server.host, service_questions(name), options.seconds)
+            print_row(f"`{name}`", f"{load.cpu_us:.1f}")
     finally:
         server.stop()
     return 0
-
-
-def create(server: Server, query: dict[str, Any]) -> None:
-    """Write a query."""
-    request = urllib.request.Request(f"{server.base}/v1/query", json.dumps(query).encode(), method="POST")
-    with urllib.request.urlopen(request, timeout=10) as answer:
-        answer.read()
 
 
 if __name__ == "__main__":

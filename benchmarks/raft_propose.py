@@ -1,7 +1,7 @@
 """
-What a proposal costs in the driver and the Raft core of a lone server, beside disk and state machine.
+The CPU time of a proposal in the driver and the Raft core of a single server, without disk and state machine.
 
-C{python benchmarks/raft_propose.py [BATCH ...]} prints CPU microseconds a proposal for each batch size.
+    python -m benchmarks.raft_propose [BATCH ...]
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ PROPOSALS = 64_000
 
 
 @implementer(IStateMachine)
-class Nothing:
+class NullStateMachine:
     """A state machine that costs nothing."""
 
     def apply(self, index: int, data: bytes, record: object) -> object:
@@ -34,7 +34,7 @@ class Nothing:
         return True
 
     def apply_piece(self, index: int, term: int, data: bytes, extensions: bytes) -> object:
-        """See L{IStateMachine.apply_piece}: nobody cuts up a command here."""
+        """See L{IStateMachine.apply_piece}: no command is split here."""
         return None
 
     def applied(self, index: int) -> None:
@@ -50,7 +50,7 @@ class Nothing:
 
 
 def measure(batch: int) -> float:
-    """@return: CPU microseconds a proposal."""
+    """CPU microseconds per proposal, if they come in batches of this size."""
     clock = SimulatedClock()
     disk = MemoryDisk(clock, lambda: 0.0003)
     consensus = Consensus(
@@ -58,7 +58,7 @@ def measure(batch: int) -> float:
         log_store=MemoryLogStore(disk),
         stable_store=MemoryStableStore(disk),
         snapshot_store=MemorySnapshotStore(disk),
-        machine=Nothing(),
+        machine=NullStateMachine(),
         transport=Transport(Network(clock, Random(1), lambda line: None), "a"),
         clock=clock,
         rng=Random(1),
@@ -68,14 +68,14 @@ def measure(batch: int) -> float:
     clock.advance(1.0)
     done: list[object] = []
     data = b"\x02" + bytes(120)
-    began = time.process_time()
+    started = time.process_time()
     for _ in range(PROPOSALS // batch):
         for _ in range(batch):
             consensus.propose(data).addCallback(done.append)
         clock.advance(0.001)
-    spent = time.process_time() - began
+    cpu = time.process_time() - started
     assert len(done) == PROPOSALS // batch * batch
-    return spent / len(done) * 1e6
+    return cpu / len(done) * 1e6
 
 
 if __name__ == "__main__":

@@ -20,7 +20,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater, react
 
-from benchmarks.raft_propose import Nothing
+from benchmarks.raft_propose import NullStateMachine
 from txconsul.consensus import Consensus
 from txconsul.consensus.snapshots import SnapshotPolicy
 from txconsul.net.direct import DirectNetwork
@@ -38,8 +38,8 @@ ENTRIES = 20_000
 DATA = b"\x02" + bytes(180)
 
 
-async def group(reactor: Any, directory: Path) -> list[Consensus]:
-    """Three servers."""
+async def start_servers(reactor: Any, directory: Path) -> list[Consensus]:
+    """Start three servers with their logs in a directory."""
     network = DirectNetwork(reactor)
     dialer = Dialer(network)
     ports, servers = [], []
@@ -49,7 +49,7 @@ async def group(reactor: Any, directory: Path) -> list[Consensus]:
         address = f"127.0.0.1:{listening.getHost().port}"
         ports.append(port)
         servers.append(Server(id=id, address=address))
-    found = []
+    instances = []
     for port, server in zip(ports, servers, strict=True):
         transport = RaftTransport(
             server.id,
@@ -58,15 +58,15 @@ async def group(reactor: Any, directory: Path) -> list[Consensus]:
             clock=reactor,
         )
         port.protocols[FirstByte.RAFT] = transport.factory.buildProtocol
-        place = directory / server.id
-        place.mkdir()
+        log_directory = directory / server.id
+        log_directory.mkdir()
         disk = MemoryDisk(reactor)
         consensus = Consensus(
             server.id,
-            log_store=SegmentLog(str(place), DiskThread(reactor, server.id)),
+            log_store=SegmentLog(str(log_directory), DiskThread(reactor, server.id)),
             stable_store=MemoryStableStore(disk),
             snapshot_store=MemorySnapshotStore(disk),
-            machine=Nothing(),
+            machine=NullStateMachine(),
             transport=transport,
             clock=reactor,
             rng=Random(server.id),
@@ -75,20 +75,20 @@ async def group(reactor: Any, directory: Path) -> list[Consensus]:
         )
         transport.consensus = consensus
         await consensus.start(Configuration(servers=tuple(servers)))
-        found.append(consensus)
-    return found
+        instances.append(consensus)
+    return instances
 
 
 def load(leader: Consensus, in_flight: int, count: int) -> Deferred[None]:
-    """Keep so many proposals under way, until so many are committed."""
+    """Keep C{in_flight} proposals in progress, until C{count} are committed."""
     done: Deferred[None] = Deferred()
     left = [count, count]
 
     def propose() -> None:
         left[0] -= 1
-        leader.propose(DATA).addCallbacks(answered, done.errback)
+        leader.propose(DATA).addCallbacks(on_commit, done.errback)
 
-    def answered(_: object) -> None:
+    def on_commit(_: object) -> None:
         left[1] -= 1
         if left[0] > 0:
             propose()
@@ -101,11 +101,10 @@ def load(leader: Consensus, in_flight: int, count: int) -> Deferred[None]:
 
 
 async def main(reactor: Any, *words: str) -> None:
-    """Measure."""
     reactor.seconds = time.monotonic
     sizes = [int(word) for word in words if word.isdigit()] or [1, 64, 256]
     with tempfile.TemporaryDirectory(dir=".") as directory:
-        servers = await group(reactor, Path(directory))
+        servers = await start_servers(reactor, Path(directory))
         while not any(server.is_leader for server in servers):
             await deferLater(reactor, 0.05)
         (leader,) = [server for server in servers if server.is_leader]
@@ -114,17 +113,17 @@ async def main(reactor: Any, *words: str) -> None:
             count = ENTRIES if in_flight > 1 else ENTRIES // 20
             profile = cProfile.Profile() if "--profile" in words else None
             appends = leader.core._rounds.next  # type: ignore[attr-defined]
-            began, wall = time.process_time(), time.monotonic()
+            cpu_before, wall = time.process_time(), time.monotonic()
             if profile is not None:
                 profile.enable()
             await load(leader, in_flight, count)
             if profile is not None:
                 profile.disable()
-            spent, took = time.process_time() - began, time.monotonic() - wall
+            cpu, elapsed = time.process_time() - cpu_before, time.monotonic() - wall
             appends = leader.core._rounds.next - appends  # type: ignore[attr-defined]
             print(
-                f"{in_flight} in flight: {spent / count * 1e6:.1f} us CPU an entry,"
-                f" {count / took:.0f} entries a second, {2 * count / appends:.1f} entries an append"
+                f"{in_flight} in flight: {cpu / count * 1e6:.1f} us CPU an entry,"
+                f" {count / elapsed:.0f} entries a second, {2 * count / appends:.1f} entries an append"
             )
             if profile is not None:
                 pstats.Stats(profile).sort_stats("tottime").print_stats(35)

@@ -1,11 +1,10 @@
 """
-What a call from server to server costs: the pool, the connection and the listener, both ends in this process.
+The CPU time of an RPC call between servers: the pool, the connection and the listener, with both ends in this process.
 
-    nice python benchmarks/rpc_calls.py
+    python -m benchmarks.rpc_calls [--calls 20000] [--profile]
 
-C{KVS.Get}'s request and answer as real servers exchange them, with an endpoint that answers at once (an attribute
-look-up), over loopback TCP, in clear and by TLS. CPU microseconds a call, for both ends together, by the number of
-calls in flight.
+The request and the response are those of C{KVS.Get}, and the endpoint responds at once. Prints CPU microseconds per
+call over loopback TCP, with and without TLS, for several numbers of calls in flight.
 """
 
 from __future__ import annotations
@@ -59,7 +58,7 @@ ENTRY = {
     "Session": "",
     "Value": b"x" * 100,
 }
-ANSWER = pack(
+RESPONSE = pack(
     {
         "Backend": 0,
         "ConsistencyLevel": "",
@@ -73,42 +72,42 @@ ANSWER = pack(
 )
 
 
-class Asker:
-    """Keeps so many calls in flight, until so many are answered."""
+class Caller:
+    """Keeps C{in_flight} calls in progress, until C{calls} have their response. Then C{done} fires."""
 
     def __init__(self, pool: ConnectionPool, peer: Peer, in_flight: int, calls: int) -> None:
         self.pool = pool
         self.peer = peer
-        self.left = calls
-        self.unanswered = calls
+        self.unsent = calls
+        self.pending = calls
         self.done: Deferred[None] = Deferred()
         for _ in range(in_flight):
-            self.ask()
+            self.call()
 
-    def ask(self) -> None:
-        """One more."""
-        if self.left:
-            self.left -= 1
-            self.pool.call(self.peer, "KVS.Get", REQUEST).addCallbacks(self.answered, self.done.errback)
+    def call(self) -> None:
+        """Send the next call, if one is left."""
+        if self.unsent:
+            self.unsent -= 1
+            self.pool.call(self.peer, "KVS.Get", REQUEST).addCallbacks(self.on_response, self.done.errback)
 
-    def answered(self, body: bytes) -> None:
-        """One less."""
-        self.unanswered -= 1
-        self.ask()
-        if not self.unanswered:
+    def on_response(self, body: bytes) -> None:
+        """Count a response, and send the next call."""
+        self.pending -= 1
+        self.call()
+        if not self.pending:
             self.done.callback(None)
 
 
-class Protected:
-    """A port that wants TLS, and everybody's certificate; C{outgoing} is for who calls it."""
+class MutualTLS:
+    """The TLS settings of a port that requires client certificates, and in C{outgoing} those of its callers."""
 
     required = True
 
     def __init__(self) -> None:
-        made = new_authority("", 1, (), "")
-        authority = Authority(load_pem_x509_certificate(made.certificate), load_pem_private_key(made.key, None))  # type: ignore[arg-type]
-        signed = authority.sign(["server.dc1.consul"], [], [], "server.dc1.consul", 1)
-        agent = pair(signed.certificate, signed.key)._replace(trusted=certificates(made.certificate))
+        root = new_authority("", 1, (), "")
+        authority = Authority(load_pem_x509_certificate(root.certificate), load_pem_private_key(root.key, None))  # type: ignore[arg-type]
+        leaf = authority.sign(["server.dc1.consul"], [], [], "server.dc1.consul", 1)
+        agent = pair(leaf.certificate, leaf.key)._replace(trusted=certificates(root.certificate))
         self.incoming = self.insecure = server_options(agent, verify_incoming=True, protocols=())
         self.client = ClientTLS(agent)
 
@@ -122,44 +121,43 @@ class Protected:
 
 
 async def measure(reactor: Any, calls: int, profile: bool) -> None:
-    """All of it, in turns, so that both ways have the same company on the machine."""
+    """Measure with and without TLS in turn, so that other load on the machine affects both alike."""
     network = DirectNetwork(reactor)
-    tls = Protected()
-    ways = {}
+    tls = MutualTLS()
+    transports = {}
     for name, port, dialer in (
-        ("in clear", ServerPort(reactor), Dialer(network)),
-        ("by TLS", ServerPort(reactor, tls=tls), Dialer(network, tls.outgoing)),
+        ("plain", ServerPort(reactor), Dialer(network)),
+        ("TLS", ServerPort(reactor, tls=tls), Dialer(network, tls.outgoing)),
     ):
-        CallServer(reactor, lambda method, body, source: ANSWER, port.warnings).register(port)
+        CallServer(reactor, lambda method, body, source: RESPONSE, port.warnings).register(port)
         listening = await network.listen("tcp:0:interface=127.0.0.1", port)
         pool = ConnectionPool(reactor, dialer)
         peer = Peer("here", f"127.0.0.1:{listening.getHost().port}")
-        await Asker(pool, peer, 64, 5000).done
-        ways[name] = listening, pool, peer
+        await Caller(pool, peer, 64, 5000).done
+        transports[name] = listening, pool, peer
     for in_flight in (1, 8, 64, 256):
-        for name, (_, pool, peer) in ways.items():
+        for name, (_, pool, peer) in transports.items():
             profiler = cProfile.Profile() if profile and in_flight == 64 else None
-            began, cpu = time.perf_counter(), time.process_time()
+            started, cpu = time.perf_counter(), time.process_time()
             if profiler is not None:
                 profiler.enable()
-            await Asker(pool, peer, in_flight, calls).done
+            await Caller(pool, peer, in_flight, calls).done
             if profiler is not None:
                 profiler.disable()
-            took, cpu = time.perf_counter() - began, time.process_time() - cpu
-            micros, rate = cpu / calls * 1e6, calls / took
+            elapsed, cpu = time.perf_counter() - started, time.process_time() - cpu
+            micros, rate = cpu / calls * 1e6, calls / elapsed
             print(f"{in_flight:4d} in flight, {name:8s}: {micros:6.1f} us of CPU a call, {rate:8.0f} calls/s")
             if profiler is not None:
                 pstats.Stats(profiler).sort_stats("tottime").print_stats(25)
-    for listening, pool, _ in ways.values():
+    for listening, pool, _ in transports.values():
         await pool.stop()
         await listening.stopListening()
 
 
 def main() -> None:
-    """Command line."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--calls", type=int, default=20000)
-    parser.add_argument("--profile", action="store_true", help="of 64 in flight")
+    parser.add_argument("--profile", action="store_true", help="profile with 64 calls in flight")
     options = parser.parse_args()
     task.react(lambda reactor: ensureDeferred(measure(reactor, options.calls, options.profile)))
 

@@ -6,7 +6,6 @@ import base64
 import http.client
 import json
 import os
-import re
 import shutil
 import ssl
 import subprocess
@@ -19,10 +18,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
-from benchmarks.agents import DEADLINE_SECONDS, ROOT, address
+from benchmarks.agents import DEADLINE_SECONDS, ENVIRONMENT, HTTP_PORT, Process, address, program_command
 
-TXCONSUL = (sys.executable, "-m", "txconsul")
-HTTPS_PORT, GRPC_TLS_PORT, DNS_PORT = 8501, 8503, 8600
+HTTPS_PORT, GRPC_TLS_PORT = 8501, 8503
 READ_CATALOG = 'node_prefix "" { policy = "read" }\nservice_prefix "" { policy = "read" }\n'
 
 T = TypeVar("T")
@@ -44,10 +42,14 @@ def wait_for(condition: Callable[[], T], what: str, seconds: float = DEADLINE_SE
 
 
 class Connection:
-    """An HTTPS connection to an agent, for one thread. It connects again after an error."""
+    """A connection to an agent, for one thread; plain HTTP if C{tls} is None. It connects again after an error."""
 
-    def __init__(self, host: str, tls: ssl.SSLContext, token: str, timeout: float = DEADLINE_SECONDS) -> None:
-        self._connection = http.client.HTTPSConnection(host, HTTPS_PORT, timeout=timeout, context=tls)
+    def __init__(self, host: str, tls: ssl.SSLContext | None, token: str, timeout: float = DEADLINE_SECONDS) -> None:
+        self._connection = (
+            http.client.HTTPSConnection(host, HTTPS_PORT, timeout=timeout, context=tls)
+            if tls
+            else http.client.HTTPConnection(host, HTTP_PORT, timeout=timeout)
+        )
         self._token = token
         self.index = 0
 
@@ -61,14 +63,14 @@ class Connection:
         try:
             self._connection.request(method, f"/v1/{path}", data, {"X-Consul-Token": token or self._token})
             response = self._connection.getresponse()
-            text = response.read()
+            content = response.read()
         except (OSError, http.client.HTTPException) as error:
             self.close()
             raise RequestFailed(f"{method} {path}: {error!r}") from error
         if response.status not in (200, 404):
-            raise RequestFailed(f"{method} {path}: {response.status} {text[:200]!r}")
+            raise RequestFailed(f"{method} {path}: {response.status} {content[:200]!r}")
         self.index = int(response.getheader("X-Consul-Index", "0"))
-        return json.loads(text) if text and response.status == 200 else None
+        return json.loads(content) if content and response.status == 200 else None
 
     def get(self, path: str, token: str = "") -> Any:
         """See L{request}."""
@@ -87,53 +89,46 @@ class Connection:
         self._connection.close()
 
 
-class SecuredAgent:
-    """One agent. Its log is the file C{log}, over all its runs."""
+class SecuredAgent(Process):
+    """An agent with a configuration file. The constructor starts it. All its runs log to the file C{log}."""
 
-    def __init__(self, directory: Path, settings: dict[str, Any]) -> None:
+    def __init__(self, directory: Path, settings: dict[str, Any], program: str) -> None:
         self.name: str = settings["node_name"]
         self.host: str = settings["bind_addr"]
         self.log = directory / f"{self.name}.log"
         self._file = directory / f"{self.name}.json"
-        self._file.write_text(json.dumps(settings))
+        self._settings = settings
+        self._command = [*program_command(program), "agent", "-config-file", str(self._file)]
+        self.write_settings()
         self.start()
 
+    def write_settings(self, **changes: object) -> None:
+        """Write the configuration file: the original settings with these changes."""
+        self._file.write_text(json.dumps(self._settings | changes))
+
     def start(self) -> None:
-        """Start its process."""
+        """Start the process."""
         with self.log.open("a") as log:
-            self.process = subprocess.Popen(
-                [*TXCONSUL, "agent", "-config-file", str(self._file)],
-                env={**os.environ, "PYTHONPATH": str(ROOT)},
-                stdout=log,
-                stderr=subprocess.STDOUT,
-            )
-
-    def kill(self) -> None:
-        """End its process with SIGKILL."""
-        self.process.kill()
-        self.process.wait()
-
-    def resident_mb(self) -> float:
-        """The resident memory of its process."""
-        status = Path(f"/proc/{self.process.pid}/status").read_text()
-        return int(re.findall(r"VmRSS:\s+(\d+)", status)[0]) / 1024
+            self.process = subprocess.Popen(self._command, env=ENVIRONMENT, stdout=log, stderr=subprocess.STDOUT)
 
 
 class Datacenter:
     """
-    Servers and client agents. The agent token of each is valid for its own node only.
+    Servers and client agents that share a CA and a gossip key.
 
     @ivar management: the secret of a token with all permissions.
     """
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, program: str = "") -> None:
+        """@param program: see L{program_command}."""
         self.directory = directory
+        self._program = program
         self.management = str(uuid.uuid4())
         self.servers: list[SecuredAgent] = []
         self.clients: list[SecuredAgent] = []
         self.ca_file = str(directory / "consul-agent-ca.pem")
         self._gossip_key = base64.b64encode(os.urandom(32)).decode()
-        self._run("tls", "ca", "create")
+        self.run_command("tls", "ca", "create")
         self._tls = ssl.create_default_context(cafile=self.ca_file)
 
     @property
@@ -155,13 +150,13 @@ class Datacenter:
         return secret
 
     def start(self, servers: int, clients: int) -> None:
-        """Start the agents, and wait until all are in the catalog."""
-        for number in range(1, servers + 1):
-            self.servers.append(self._agent(f"server{number}", servers, server=True))
+        """Start the agents, each with an agent token for its own node only. Wait until all are in the catalog."""
+        for _ in range(servers):
+            self.add_agent(servers, server=True)
         api = self.connect(self.servers[0])
         wait_for(lambda: api.get("acl/token/self"), "the management token")
-        for number in range(1, clients + 1):
-            self.clients.append(self._agent(f"client{number}", servers, server=False))
+        for _ in range(clients):
+            self.add_agent(servers, server=False)
         dns_token = self.create_token(READ_CATALOG)
         for agent in self.agents:
             own_token = self.create_token(NodeIdentities=[{"NodeName": agent.name, "Datacenter": "dc1"}])
@@ -171,11 +166,19 @@ class Datacenter:
             own.put("agent/token/dns", {"Token": dns_token})
         wait_for(lambda: len(api.get("catalog/nodes")) == len(self.agents), "all nodes")
 
-    def _agent(self, name: str, servers: int, *, server: bool) -> SecuredAgent:
+    def add_agent(self, servers: int, *, server: bool, agent_token: str = "", **changes: object) -> SecuredAgent:
+        """
+        Start an agent, and do not wait for it. Add the servers first.
+
+        @param servers: how many servers the datacenter will have.
+        @param changes: settings that replace the default ones.
+        """
         host = address(len(self.agents) + 1)
-        kind = "server" if server else "client"
-        self._run("tls", "cert", "create", f"-{kind}", f"-additional-ipaddress={host}")
-        stem = self.directory / f"dc1-{kind}-consul-{len(self.servers if server else self.clients)}"
+        kind, group = ("server", self.servers) if server else ("client", self.clients)
+        name = f"{kind}{len(group) + 1}"
+        self.run_command("tls", "cert", "create", f"-{kind}", f"-additional-ipaddress={host}")
+        stem = self.directory / f"dc1-{kind}-consul-{len(group)}"
+        tokens = {"initial_management": self.management} if server else {}
         files = {"ca_file": self.ca_file, "cert_file": f"{stem}.pem", "key_file": f"{stem}-key.pem"}
         settings = {
             "node_name": name,
@@ -184,6 +187,7 @@ class Datacenter:
             "data_dir": str(self.directory / name),
             "retry_join": [address(number) for number in range(1, servers + 1)],
             "retry_interval": "1s",
+            "disable_update_check": True,
             "ports": {"http": -1, "https": HTTPS_PORT, "grpc_tls": GRPC_TLS_PORT},
             "encrypt": self._gossip_key,
             "tls": {
@@ -194,24 +198,29 @@ class Datacenter:
                 "enabled": True,
                 "default_policy": "deny",
                 "enable_token_persistence": True,
-                "tokens": {"initial_management": self.management} if server else {},
+                "tokens": tokens | ({"agent": agent_token} if agent_token else {}),
             },
             **({"server": True, "bootstrap_expect": servers} if server else {}),
         }
-        return SecuredAgent(self.directory, settings)
+        group.append(SecuredAgent(self.directory, settings | changes, self._program))
+        return group[-1]
 
-    def _run(self, *words: str) -> None:
-        environment = {**os.environ, "PYTHONPATH": str(ROOT)}
-        subprocess.run([*TXCONSUL, *words], cwd=self.directory, env=environment, check=True, capture_output=True)
+    def run_command(self, *words: str) -> None:
+        """Run a command of the CLI in the datacenter's directory."""
+        command = [*program_command(self._program), *words]
+        subprocess.run(command, cwd=self.directory, env=ENVIRONMENT, check=True, capture_output=True)
 
 
 @contextmanager
-def secured_datacenter(servers: int, clients: int, logs: Path | None = None) -> Iterator[Datacenter]:
-    """A running datacenter in a temporary directory. @param logs: a directory that gets the logs at the end."""
+def empty_datacenter(program: str = "", logs: Path | None = None) -> Iterator[Datacenter]:
+    """
+    A datacenter without agents, in a temporary directory. Agents that are added are killed at the end.
+
+    @param logs: a directory that gets the logs at the end.
+    """
     with tempfile.TemporaryDirectory(prefix="txconsul-bench-") as directory:
-        datacenter = Datacenter(Path(directory))
+        datacenter = Datacenter(Path(directory), program)
         try:
-            datacenter.start(servers, clients)
             yield datacenter
         except OSError:
             for agent in datacenter.agents:
@@ -224,3 +233,11 @@ def secured_datacenter(servers: int, clients: int, logs: Path | None = None) -> 
                 logs.mkdir(parents=True, exist_ok=True)
                 for log in datacenter.directory.glob("*.log"):
                     shutil.copy(log, logs)
+
+
+@contextmanager
+def secured_datacenter(servers: int, clients: int, logs: Path | None = None) -> Iterator[Datacenter]:
+    """A running datacenter of txconsul's agents. See L{empty_datacenter}."""
+    with empty_datacenter(logs=logs) as datacenter:
+        datacenter.start(servers, clients)
+        yield datacenter

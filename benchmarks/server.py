@@ -1,86 +1,104 @@
-#!/usr/bin/env python3
 """
-One durable server under load: throughput, CPU time a request, p50 and p99, memory, and what the time goes to.
+One request, repeated at one server with its data on disk and without TLS and ACLs: the best case for caches.
 
-    python -m benchmarks.server [--seconds 6] [--only kv-get,kv-put,...] [--profile kv-put]
+    python -m benchmarks.server [--program consul] [--seconds 6] [--only kv-get,kv-put,...] [--profile kv-put]
 
-Needs wrk (script/debian-packages installs it). CPU time is the server's own, user and system, divided by the requests
-that it answered: a busy machine moves the rate and the latencies, and that hardly at all.
+Prints the server's CPU time per request, the rate and the latency. The exit status is 1 if a request failed.
+Needs wrk and dnsperf.
 """
 
 from __future__ import annotations
 
 import argparse
+import json
 import os
-import pstats
-import shutil
 import sys
 import tempfile
-from pathlib import Path
+import time
+from collections.abc import Callable
 
-from benchmarks.agents import Agent, address, load
+from benchmarks.agents import Server, raise_file_limit, registration
+from benchmarks.load import PUT_SCRIPT, Load, run_dnsperf, run_wrk, service_questions
+from benchmarks.report import print_header, print_profile, print_row
+from benchmarks.watchers import Watchers
 
-#: Connections of wrk, and path, of each work.
-WORKS = {
-    "kv-get": (64, "/v1/kv/bench/1"),
-    "kv-get-stale": (64, "/v1/kv/bench/1?stale"),
-    "kv-get-consistent": (64, "/v1/kv/bench/1?consistent"),
-    "kv-put": (64, ""),
-    "kv-put-256": (256, ""),
+#: Blocking queries that wait for one key.
+WATCHERS = 2000
+
+#: Loads a server for some seconds.
+Workload = Callable[[Server, int], Load]
+
+
+def get(path: str) -> Workload:
+    """GET requests on 64 connections."""
+    return lambda server, seconds: run_wrk([server], server.url + path, 64, seconds)
+
+
+def put(connections: int) -> Workload:
+    """Writes of keys on that many connections."""
+    return lambda server, seconds: run_wrk([server], server.url, connections, seconds, PUT_SCRIPT)
+
+
+def query_dns(server: Server, seconds: int) -> Load:
+    """A and SRV queries for one service."""
+    return run_dnsperf([server], server.host, service_questions("web.service.consul"), seconds)
+
+
+def wake_watchers(server: Server, seconds: int) -> Load:
+    """Let blocking queries wait for a key for some seconds. Then write it, and measure until all have the response."""
+    path = "/v1/kv/bench/watched"
+    server.put(path, 0)
+    index = json.loads(server.get(path))[0]["ModifyIndex"]
+    watchers = Watchers(server, WATCHERS)
+    watchers.send(path)
+    watchers.read_responses()
+    watchers.send(f"{path}?index={index}&wait=10m")
+    time.sleep(seconds)
+    too_early = watchers.count_readable()
+    before, started = server.cpu_seconds(), time.monotonic()
+    server.put(path, 1)
+    watchers.read_responses()
+    load = Load(WATCHERS, too_early, [server.cpu_seconds() - before], WATCHERS / (time.monotonic() - started))
+    watchers.close()
+    return load
+
+
+WORKLOADS = {
+    "kv-get": get("/v1/kv/bench/1"),
+    "kv-get-stale": get("/v1/kv/bench/1?stale"),
+    "kv-get-consistent": get("/v1/kv/bench/1?consistent"),
+    "health-service": get("/v1/health/service/web?passing"),
+    "catalog-services": get("/v1/catalog/services"),
+    "kv-put": put(64),
+    "kv-put-256": put(256),
+    "dns": query_dns,
+    "watchers": wake_watchers,
 }
-
-
-class Server(Agent):
-    """A server that is alone, and takes writes."""
-
-    def __init__(self, profile: str = "") -> None:
-        super().__init__(address(1), "-server", "-bootstrap-expect=1", profile=profile)
-        self.wait_until_it_writes()
-
-
-def row(server: Server, name: str, seconds: int) -> str:
-    """One work's row."""
-    connections, path = WORKS[name]
-    found = load([server], server, path, connections, seconds)
-    return (
-        f"| {name} | {found.rate:,.0f} | {found.cpu[0]:.1f} | {found.p50} | {found.p99} | {server.peak_mb():.0f}"
-        f" | {found.failed} |"
-    )
-
-
-def print_profile(path: str) -> None:
-    """The functions in which most time was spent."""
-    stats = pstats.Stats(path)
-    rows = sorted(stats.stats.items(), key=lambda row: -row[1][2])[:10]  # type: ignore[attr-defined]
-    total = sum(row[2] for row in stats.stats.values())  # type: ignore[attr-defined]
-    print("\n| function | calls | own time | share |\n|---|---|---|---|")
-    for (file, line, function), (_, calls, own, _, _) in rows:
-        where = f"{Path(file).parent.name}/{Path(file).name}:{line} {function}" if line else function
-        print(f"| `{where}` | {calls:,} | {own:.2f} s | {own / total:.0%} |")
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--program", default="", help="measure this program, such as Consul")
     parser.add_argument("--seconds", type=int, default=6)
-    parser.add_argument("--only", default=",".join(WORKS))
-    parser.add_argument("--profile", choices=list(WORKS), help="profile the server under this work instead")
-    arguments = parser.parse_args()
-    if shutil.which("wrk") is None:
-        print("notice: wrk is not installed; nothing is measured", file=sys.stderr)
-        return 0
-    if arguments.profile:
-        path = os.path.join(tempfile.mkdtemp(), "profile")
-        server = Server(path)
-        print(row(server, arguments.profile, arguments.seconds), flush=True)
+    parser.add_argument("--only", default=",".join(WORKLOADS))
+    parser.add_argument("--profile", choices=list(WORKLOADS), help="run only this workload, and profile the server")
+    options = parser.parse_args()
+    raise_file_limit()
+    profile = os.path.join(tempfile.mkdtemp(), "profile") if options.profile else ""
+    server, failed = Server(profile=profile, program=options.program), 0
+    try:
+        for number in range(10):
+            server.put("/v1/catalog/register", registration(number))
+        print_header("request", "CPU µs", "requests/s", "p99 ms", "failed")
+        for name in (options.profile or options.only).split(","):
+            load = WORKLOADS[name](server, options.seconds)
+            failed += load.failed
+            print_row(name, f"{load.cpu_us:,.1f}", f"{load.rate:,.0f}", load.format_p99(), load.failed)
+    finally:
         server.stop()
-        print_profile(path)
-        return 0
-    server = Server()
-    print("| work | requests/s | CPU us a request | p50 | p99 | VmHWM MB | failed |\n|---|---|---|---|---|---|---|")
-    for name in arguments.only.split(","):
-        print(row(server, name, arguments.seconds), flush=True)
-    server.stop()
-    return 0
+    if profile:
+        print_profile(profile)
+    return int(failed > 0)
 
 
 if __name__ == "__main__":

@@ -19,7 +19,8 @@ from typing import NamedTuple
 
 from twisted.names import dns
 
-from benchmarks.secured import DNS_PORT, READ_CATALOG, Connection, Datacenter, secured_datacenter
+from benchmarks.agents import DNS_PORT
+from benchmarks.secured import READ_CATALOG, Connection, Datacenter, secured_datacenter
 
 THREADS = 8
 ROUNDS = 10

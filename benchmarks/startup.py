@@ -3,24 +3,24 @@ How long a server with many keys takes to start.
 
     python -m benchmarks.startup [--keys 1000000] [--log 0]
 
-Makes a data directory with a snapshot of that many small keys (and as many entries in the log behind it as C{--log}
-says), starts C{txconsul agent} on it, and prints what it says of the restore, the seconds until it leads, and the most
-memory that it had resident.
+Builds a data directory with a snapshot of small keys, followed by C{--log} entries in the log, and starts a server on
+it. Prints the seconds until the server is the leader, and its peak of resident memory.
 """
 
 from __future__ import annotations
 
 import argparse
 import json
-import re
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
+from benchmarks.agents import ROOT, memory_mb
+from benchmarks.report import print_header, print_row
 from txconsul.codec import gomsgpack
 from txconsul.records.command import Command
 from txconsul.records.kv.keys import DirEntry, KVSRequest
@@ -35,13 +35,13 @@ from txconsul.storage.stable import StableStore
 __all__ = ["build", "start"]
 
 NODE_ID = "0b5a7b2e-7c53-4a4b-9b3c-3f7ed0cf0f0e"
-#: The index at which the snapshot was taken: what comes before the keys.
-BEFORE = 10
+#: The index of the log before the first key.
+INDEX_BEFORE_KEYS = 10
 
 
 def build(path: Path, keys: int, log: int = 0, commands: Iterable[tuple[Command, Any]] = ()) -> None:
     """
-    Make the data directory of a lone server with C{keys} keys in a snapshot and C{log} writes after it.
+    Create the data directory of a single server with C{keys} keys in a snapshot and C{log} writes after it.
 
     @param commands: applied before the snapshot is taken, each with its record.
     """
@@ -49,10 +49,10 @@ def build(path: Path, keys: int, log: int = 0, commands: Iterable[tuple[Command,
     directory.open()
     store_node_id(directory.node_id, NODE_ID)
     configuration = Configuration(servers=(Server(id=NODE_ID, address="127.0.0.1:8300"),))
-    last = BEFORE + keys
+    last = INDEX_BEFORE_KEYS + keys
     machine = StateMachine()
     for number in range(keys):
-        index = BEFORE + number + 1
+        index = INDEX_BEFORE_KEYS + number + 1
         entry = DirEntry(
             key=b"service/%02d/instance/%07d" % (number % 64, number),
             value=b"value %d" % number,
@@ -87,11 +87,11 @@ def build(path: Path, keys: int, log: int = 0, commands: Iterable[tuple[Command,
     directory.close()
 
 
-def start(path: Path, root: Path) -> tuple[float, int, list[str]]:
+def start(path: Path, root: Path) -> tuple[float, float, list[str]]:
     """
     Start a server on the data.
 
-    @return: seconds until it leads, bytes of VmHWM, and the lines that it logged.
+    @return: seconds until it is the leader, its peak of memory in MB, and the lines that it logged.
     """
     configuration = {
         "server": True,
@@ -102,7 +102,7 @@ def start(path: Path, root: Path) -> tuple[float, int, list[str]]:
     }
     file = path.with_suffix(".json")
     file.write_text(json.dumps(configuration))
-    began = time.monotonic()
+    started = time.monotonic()
     process = subprocess.Popen(
         [sys.executable, "-m", "txconsul", "agent", "-config-file", str(file)],
         cwd=root,
@@ -116,31 +116,25 @@ def start(path: Path, root: Path) -> tuple[float, int, list[str]]:
             lines.append(line.rstrip())
             if "Leadership is established" in line:
                 break
-        taken = time.monotonic() - began
-        found = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{process.pid}/status").read_text())
-        assert found is not None, "\n".join(lines)
-        return taken, int(found[1]) * 1024, lines
+        else:
+            raise SystemExit("\n".join(["the server has stopped:", *lines]))
+        return time.monotonic() - started, memory_mb(process.pid, "VmHWM"), lines
     finally:
         process.terminate()
         process.communicate(timeout=30)
 
 
-def _told(lines: list[str]) -> Iterator[str]:
-    return (line for line in lines if "restor" in line)
-
-
 def main(arguments: list[str] | None = None) -> None:
-    """Measure, and print."""
     parser = argparse.ArgumentParser(description="How long a server with many keys takes to start.")
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--log", type=int, default=0, help="entries in the log behind the snapshot")
-    asked: Any = parser.parse_args(arguments)
+    options = parser.parse_args(arguments)
     with tempfile.TemporaryDirectory(prefix="txc-") as folder:
         path = Path(folder) / "data"
-        build(path, asked.keys, asked.log)
-        taken, memory, lines = start(path, Path(__file__).resolve().parent.parent)
-    print(*_told(lines), sep="\n")
-    print(f"{asked.keys} keys, {asked.log} entries in the log: {taken:.1f} s to lead, VmHWM {memory / 2**20:.0f} MiB")
+        build(path, options.keys, options.log)
+        seconds, peak_mb, _ = start(path, ROOT)
+    print_header("keys", "entries in the log", "leader after", "peak of resident memory")
+    print_row(f"{options.keys:,}", f"{options.log:,}", f"{seconds:.1f} s", f"{peak_mb:.0f} MB")
 
 
 if __name__ == "__main__":

@@ -1,6 +1,5 @@
 """
-The replicated state against a plain dict: what a key costs to write and to read, to freeze and to restore. All figures
-are CPU time.
+CPU time of the replicated state for writes, reads, waiting queries and snapshots, compared with a plain dict.
 
     python -m benchmarks.store [KEYS]
 """
@@ -9,11 +8,11 @@ from __future__ import annotations
 
 import gc
 import io
-import resource
 import sys
 from collections.abc import Callable
 from time import process_time
 
+from benchmarks.report import print_header, print_row
 from txconsul.codec.gomsgpack import encode
 from txconsul.records.command import Command
 from txconsul.records.kv.keys import DirEntry, KVSRequest
@@ -21,163 +20,173 @@ from txconsul.state.db.watches import kv_key, kv_prefix
 from txconsul.state.machine import StateMachine
 
 KEYS = 1_000_000
-#: Times that a small figure is taken; the best counts, as others disturb the machine.
+#: A short measurement is repeated this often, and the lowest figure counts.
 ROUNDS = 3
 
 
-def best(run: Callable[[], object], each: int) -> float:
-    """Microseconds of one of C{each} things that C{run} does."""
-    taken = []
+def lowest_cpu_us(run: Callable[[], object], count: int) -> float:
+    """CPU microseconds per operation, in the fastest round. @param count: the operations of one call of C{run}."""
+    cpu_time = []
     for _ in range(ROUNDS):
-        begin = process_time()
+        started = process_time()
         run()
-        taken.append(process_time() - begin)
-    return min(taken) / each * 1e6
+        cpu_time.append(process_time() - started)
+    return min(cpu_time) / count * 1e6
 
 
-def show(what: str, figure: str, rival: str = "") -> None:
-    print(f"{what:<58}{figure:>14}   {rival}", flush=True)
+def print_figure(what: str, figure: str, remark: str = "") -> None:
+    print_row(what, f"{figure} ({remark})" if remark else figure)
 
 
-def command(key: bytes, value: bytes) -> tuple[bytes, KVSRequest]:
+def set_command(key: bytes, value: bytes) -> tuple[bytes, KVSRequest]:
     request = KVSRequest(op="set", dir_ent=DirEntry(key=key, value=value))
     return bytes([Command.KVS]) + encode(request), request
 
 
-def writing_and_reading(count: int) -> StateMachine:
-    """One write and one read, beside a dict's."""
+def measure_keys(count: int) -> StateMachine:
+    """Fill a state machine with keys, and measure writes and reads."""
     machine = StateMachine()
     keys = [b"service/%d/key/%08d" % (n % 97, n) for n in range(count)]
-    first = [command(key, b"value") for key in keys]
+    inserts = [set_command(key, b"value") for key in keys]
     plain: dict[bytes, DirEntry] = {}
 
     def fill() -> None:
         index = 0
-        for data, record in first:
+        for data, record in inserts:
             index += 1
             machine.apply(index, data, record)
             if not index & 63:
                 machine.applied(index)
         machine.applied(index)
 
-    begin = process_time()
+    started = process_time()
     fill()
-    taken = (process_time() - begin) / count * 1e6
-    show("set of a new key, record given", f"{taken:.2f} us")
+    cpu_time = (process_time() - started) / count * 1e6
+    print_figure("write a new key", f"{cpu_time:.2f} µs")
 
-    first.clear()
-    some = [command(key, b"other%d" % n) for n, key in enumerate(keys[: min(count, 100_000)])]
+    inserts.clear()
+    updates = [set_command(key, b"other%d" % n) for n, key in enumerate(keys[: min(count, 100_000)])]
     position = [count]
 
     def overwrite() -> None:
         index = position[0]
-        for data, record in some:
+        for data, record in updates:
             index += 1
             machine.apply(index, data, record)
             if not index & 63:
                 machine.applied(index)
         position[0] = index
 
-    def alternate() -> None:
-        some[:] = [
+    def change_values() -> None:
+        updates[:] = [
             (data, KVSRequest(op="set", dir_ent=DirEntry(key=r.dir_ent.key, value=b"%d" % position[0])))
-            for data, r in some
+            for data, r in updates
         ]
 
     figures = []
     for _ in range(ROUNDS):
-        alternate()
-        begin = process_time()
+        change_values()
+        started = process_time()
         overwrite()
-        figures.append((process_time() - begin) / len(some) * 1e6)
+        figures.append((process_time() - started) / len(updates) * 1e6)
 
     def dict_write() -> None:
-        for _, record in some:
+        for _, record in updates:
             entry = record.dir_ent
             plain[entry.key] = entry
 
-    rival = best(dict_write, len(some))
-    show("set of an existing key, record given", f"{min(figures):.2f} us", f"a dict alone {rival:.2f} us")
-    from_bytes = [bytes([Command.KVS]) + encode(record) for _, record in some[:20_000]]
+    dict_us = lowest_cpu_us(dict_write, len(updates))
+    print_figure("write an existing key", f"{min(figures):.2f} µs", f"a dict alone {dict_us:.2f} µs")
+    from_bytes = [bytes([Command.KVS]) + encode(record) for _, record in updates[:20_000]]
 
     def decode_and_apply() -> None:
         for n, data in enumerate(from_bytes):
             machine.apply(n + 1, data, None)
         machine.applied(1)
 
-    show("the same from its bytes (a follower)", f"{best(decode_and_apply, len(from_bytes)):.2f} us")
-    get, wanted = machine.store.kv.get, keys[: len(some)]
+    print_figure(
+        "the same from its encoded bytes, as a follower does",
+        f"{lowest_cpu_us(decode_and_apply, len(from_bytes)):.2f} µs",
+    )
+    get, read_keys = machine.store.kv.get, keys[: len(updates)]
 
     def read() -> None:
-        for key in wanted:
+        for key in read_keys:
             get(key)
 
     def dict_read() -> None:
-        for key in wanted:
+        for key in read_keys:
             plain.get(key)
 
-    show("get", f"{best(read, len(wanted)):.2f} us", f"a dict alone {best(dict_read, len(wanted)):.2f} us")
+    print_figure(
+        "read a key",
+        f"{lowest_cpu_us(read, len(read_keys)):.2f} µs",
+        f"a dict alone {lowest_cpu_us(dict_read, len(read_keys)):.2f} µs",
+    )
     kv = machine.store.kv
     entries = len(kv.list(b"service/1/")[1])
-    show(f"list of {entries} keys", f"{best(lambda: kv.list(b'service/1/'), entries):.2f} us a key")
+    print_figure(f"list {entries:,} keys", f"{lowest_cpu_us(lambda: kv.list(b'service/1/'), entries):.2f} µs per key")
     return machine
 
 
-def waiting(machine: StateMachine) -> None:
-    """Ten thousand waiters: to wait, to be passed by, to be woken."""
+def measure_watches(machine: StateMachine) -> None:
+    """Measure starting to wait, a write that wakes nobody, and waking 10,000 queries."""
     watches, waiters = machine.store.watches, 10_000
-    hidden = [0]
+    wakeups = [0]
 
-    def called() -> None:
-        hidden[0] += 1
+    def wake() -> None:
+        wakeups[0] += 1
 
     def wait() -> None:
         for n in range(waiters):
-            watches.wait((kv_key(b"waited/%d" % n),), called)
-            watches.wait((kv_prefix(b"waited/%d/" % n),), called)
+            watches.wait((kv_key(b"waited/%d" % n),), wake)
+            watches.wait((kv_prefix(b"waited/%d/" % n),), wake)
 
-    show("wait", f"{best(wait, 2 * waiters):.2f} us")
-    data, _ = command(b"elsewhere/1", b"")
+    print_figure("start to wait for a key or a prefix", f"{lowest_cpu_us(wait, 2 * waiters):.2f} µs")
+    data, _ = set_command(b"elsewhere/1", b"")
     index = [10**9]
 
-    def passed_by() -> None:
+    def write_other_key() -> None:
         for _ in range(1000):
             index[0] += 1
             request = KVSRequest(op="set", dir_ent=DirEntry(key=b"elsewhere/1", value=b"%d" % index[0]))
             machine.apply(index[0], data, request)
             machine.applied(index[0])
 
-    show(f"set in a batch of its own beside {len(watches)} waiters", f"{best(passed_by, 1000):.2f} us")
+    print_figure(
+        f"a single write, while {len(watches):,} queries wait for other keys",
+        f"{lowest_cpu_us(write_other_key, 1000):.2f} µs",
+    )
     watches.wake_all()
     for _ in range(waiters):
-        watches.wait((kv_key(b"one"),), called)
-    begin = process_time()
+        watches.wait((kv_key(b"one"),), wake)
+    started = process_time()
     watches.wake([kv_key(b"one")])
-    show(f"wake {waiters} waiters of one key", f"{(process_time() - begin) * 1e3:.1f} ms")
+    print_figure(f"wake {waiters:,} queries for one key", f"{(process_time() - started) * 1e3:.1f} ms")
 
 
-def snapshots(machine: StateMachine, count: int) -> None:
-    """Freeze and restore."""
+def measure_snapshots(machine: StateMachine, count: int) -> None:
+    """Measure freezing the state, writing the snapshot and restoring it."""
     gc.collect()
-    begin = process_time()
+    started = process_time()
     pieces = machine.freeze()
-    frozen = process_time() - begin
-    begin, longest, stream = process_time(), 0.0, bytearray()
-    last = begin
+    freeze_seconds = process_time() - started
+    started, longest, stream = process_time(), 0.0, bytearray()
+    last = started
     for piece in pieces:
         stream += piece
         now = process_time()
         longest, last = max(longest, now - last), now
-    show(f"freeze of {count} keys, in one go", f"{frozen * 1e3:.0f} ms")
-    show("writing it, in pieces", f"{process_time() - begin:.2f} s", f"longest piece {longest * 1e3:.1f} ms")
+    print_figure(f"freeze {count:,} keys for a snapshot", f"{freeze_seconds * 1e3:.0f} ms")
+    print_figure("write the snapshot", f"{process_time() - started:.2f} s", f"longest step {longest * 1e3:.1f} ms")
     other, longest = StateMachine(), 0.0
-    begin = last = process_time()
+    started = last = process_time()
     for _ in other.restore(io.BytesIO(bytes(stream))):
         now = process_time()
         longest, last = max(longest, now - last), now
-    show(
-        f"restore of {len(stream) / 1e6:.0f} MB",
-        f"{process_time() - begin:.2f} s",
+    print_figure(
+        f"restore its {len(stream) / 1e6:.0f} MB",
+        f"{process_time() - started:.2f} s",
         f"longest step {longest * 1e3:.0f} ms",
     )
     assert dict(other.store.tables.kv.rows) == dict(machine.store.tables.kv.rows)
@@ -185,10 +194,10 @@ def snapshots(machine: StateMachine, count: int) -> None:
 
 def main() -> None:
     count = int(sys.argv[1]) if len(sys.argv) > 1 else KEYS
-    machine = writing_and_reading(count)
-    waiting(machine)
-    snapshots(machine, count)
-    show("peak memory", f"{resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024:.0f} MB")
+    print_header("what", "CPU time")
+    machine = measure_keys(count)
+    measure_watches(machine)
+    measure_snapshots(machine, count)
 
 
 if __name__ == "__main__":

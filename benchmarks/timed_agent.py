@@ -9,8 +9,10 @@ is set, it samples its stack, and writes the most frequent stacks of that turn t
 
 from __future__ import annotations
 
+import json
 import os
 import signal
+import subprocess
 import sys
 import time
 from collections import Counter
@@ -18,8 +20,37 @@ from pathlib import Path
 from types import FrameType
 from typing import Any
 
+from benchmarks.agents import ENVIRONMENT, ROOT, Process
+
 #: CPU time between two samples.
 SAMPLE_SECONDS = 0.002
+
+
+class TimedAgent(Process):
+    """A child process that runs this module. Its output goes to the file C{log}."""
+
+    def __init__(self, directory: Path, settings: dict[str, Any], stacks: bool = False) -> None:
+        """
+        @param settings: the agent's configuration. It gets a data directory named after the node.
+        @param stacks: whether to sample the stack.
+        """
+        name, self.host = settings["node_name"], settings["bind_addr"]
+        self.log, self._result, file = (directory / f"{name}.{suffix}" for suffix in ("log", "longest", "json"))
+        file.write_text(json.dumps({**settings, "client_addr": self.host, "data_dir": str(directory / name)}))
+        command = [sys.executable, "-m", "benchmarks.timed_agent", str(self._result), f"-config-file={file}"]
+        environment = {**ENVIRONMENT, "TXCONSUL_BENCH_STACKS": "1" if stacks else ""}
+        with self.log.open("wb") as log:
+            self.process = subprocess.Popen(command, stdout=log, stderr=log, cwd=ROOT, env=environment)
+
+    def read_longest_turn(self) -> tuple[float, str]:
+        """The longest turn since the last call: its seconds, and its most frequent stacks."""
+        self._result.unlink(missing_ok=True)
+        self.process.send_signal(signal.SIGUSR1)
+        while not self._result.exists():
+            if self.process.poll() is not None:
+                raise SystemExit(self.log.read_text())
+            time.sleep(0.02)
+        return float(self._result.read_text()), Path(f"{self._result}.stacks").read_text()
 
 
 class TimedPoller:
@@ -32,7 +63,7 @@ class TimedPoller:
         self._longest = 0.0
         self._stacks: list[str] = []
         self._stacks_of_longest: list[str] = []
-        self._is_asked = False
+        self._is_requested = False
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._poller, name)
@@ -42,18 +73,18 @@ class TimedPoller:
         seconds = time.thread_time() - self._since
         if seconds > self._longest:
             self._longest, self._stacks_of_longest = seconds, self._stacks
-        if self._is_asked:
+        if self._is_requested:
             self._write()
         events = self._poller.poll(*arguments)
         self._since, self._stacks = time.thread_time(), []
         return events
 
-    def ask(self, number: int, frame: FrameType | None) -> None:
-        """Write the result at the end of the present turn."""
-        self._is_asked = True
+    def request_result(self, number: int, frame: FrameType | None) -> None:
+        """The handler of C{SIGUSR1}: write the result at the end of the current turn."""
+        self._is_requested = True
 
     def sample(self, number: int, frame: FrameType | None) -> None:
-        """Note the stack."""
+        """The handler of C{SIGPROF}: record the current stack."""
         names = []
         while frame is not None and frame.f_code.co_name != "mainLoop":
             if "txconsul" in frame.f_globals.get("__name__", ""):
@@ -67,11 +98,10 @@ class TimedPoller:
         part = Path(f"{self._path}.part")
         part.write_text(str(self._longest))
         part.rename(self._path)
-        self._longest, self._is_asked = 0.0, False
+        self._longest, self._is_requested = 0.0, False
 
 
 def main(path: str, *flags: str) -> None:
-    """Run it."""
     from twisted.internet import epollreactor
 
     epollreactor.install()  # type: ignore[no-untyped-call]
@@ -79,10 +109,10 @@ def main(path: str, *flags: str) -> None:
 
     from txconsul.cli.main import run
 
-    timed = reactor._poller = TimedPoller(reactor._poller, path)  # type: ignore[attr-defined]
-    signal.signal(signal.SIGUSR1, timed.ask)
+    poller = reactor._poller = TimedPoller(reactor._poller, path)  # type: ignore[attr-defined]
+    signal.signal(signal.SIGUSR1, poller.request_result)
     if os.environ.get("TXCONSUL_BENCH_STACKS"):
-        signal.signal(signal.SIGPROF, timed.sample)
+        signal.signal(signal.SIGPROF, poller.sample)
         signal.setitimer(signal.ITIMER_PROF, SAMPLE_SECONDS, SAMPLE_SECONDS)
     sys.argv = ["txconsul", "agent", *flags]
     sys.exit(run())

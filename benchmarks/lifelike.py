@@ -1,0 +1,328 @@
+"""
+Varied requests at a server and through a client agent, with TLS, encrypted gossip and ACLs.
+
+    python -m benchmarks.lifelike [--program consul] [--only kv-one,health-client,...] [--seconds 3]
+                                  [--keys 100000] [--services 5000]
+
+Requests have the token of an application. Prints the CPU time of both agents per request, and their memory. The exit
+status is 1 if a request failed. Needs wrk and dnsperf.
+"""
+
+from __future__ import annotations
+
+import argparse
+import base64
+import random
+import resource
+import selectors
+import signal
+import socket
+import sys
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, nullcontext, suppress
+from threading import Event
+from typing import Any
+
+from benchmarks.agents import HTTP_PORT, address, memory_mb, raise_file_limit
+from benchmarks.load import Load, cpu_seconds_since, run_dnsperf, run_wrk
+from benchmarks.report import print_header, print_row
+from benchmarks.secured import (
+    HTTPS_PORT,
+    READ_CATALOG,
+    Connection,
+    Datacenter,
+    SecuredAgent,
+    empty_datacenter,
+    wait_for,
+)
+
+#: The instances of the service C{big}. Every other service has three.
+BIG_SERVICE = 500
+#: Operations in one transaction.
+BATCH = 126
+#: HTTP checks of the client agent, each with an interval of a second.
+HTTP_CHECKS = 1000
+#: The workloads during which ten checks change each second.
+WITH_CHURN = ("health-random", "health-client", "dns-random", "dns-client")
+
+Operation = dict[str, object]
+
+
+def set_key(number: int) -> Operation:
+    """The operation of a transaction that writes a key of 100 bytes."""
+    return {"KV": {"Verb": "set", "Key": f"app/{number}", "Value": base64.b64encode(b"x" * 100).decode()}}
+
+
+def set_node(number: int) -> Operation:
+    """The operation of a transaction that registers a node."""
+    host = f"127.23.{number // 250}.{number % 250 + 1}"
+    node = {"Node": f"host{number}", "Address": host, "Meta": {"zone": f"z{number % 3}"}}
+    return {"Node": {"Verb": "set", "Node": node}}
+
+
+def set_check(node: int, service: str, status: str = "passing") -> Operation:
+    """The operation of a transaction that registers or updates the check of an instance."""
+    check = {"Node": f"host{node}", "CheckID": f"service:{service}", "Name": "alive", "ServiceID": service}
+    return {"Check": {"Verb": "set", "Check": {**check, "Status": status, "Output": "HTTP GET: 200 OK"}}}
+
+
+def set_instance(node: int, name: str) -> list[Operation]:
+    """The operations of a transaction that register a service instance and its check."""
+    service = {"ID": name, "Service": name, "Port": 8080, "Tags": ["v1", "prod"], "Meta": {"version": "1.2.3"}}
+    return [{"Service": {"Verb": "set", "Node": f"host{node}", "Service": service}}, set_check(node, name)]
+
+
+def repeat_until_measurable(run: Callable[[], Load]) -> Load:
+    """Run a load until the agents have used a second of CPU time, at most five times, and add up the results."""
+    total = run()
+    for _ in range(4):
+        if sum(total.cpu_seconds) >= 1:
+            break
+        load = run()
+        total = load._replace(
+            requests=total.requests + load.requests,
+            failed=total.failed + load.failed,
+            cpu_seconds=[sum(pair) for pair in zip(total.cpu_seconds, load.cpu_seconds, strict=True)],
+        )
+    return total
+
+
+class CheckTarget:
+    """A minimal HTTP server for health checks. It responds only while L{serve} runs."""
+
+    def __init__(self) -> None:
+        self._listener = socket.create_server((address(9), 0), backlog=4096)
+        self._listener.setblocking(False)
+        self._selector = selectors.DefaultSelector()
+        self._selector.register(self._listener, selectors.EVENT_READ, self._listener)
+        self.url = "http://{}:{}/health".format(*self._listener.getsockname())
+
+    def serve(self, seconds: float, limit: int = sys.maxsize) -> int:
+        """Respond to requests for some seconds, or until there were C{limit}. @return: their number."""
+        count, deadline = 0, time.monotonic() + seconds
+        while time.monotonic() < deadline and count < limit:
+            for key, _ in self._selector.select(0.1):
+                with suppress(OSError):
+                    if key.data is self._listener:
+                        self._accept()
+                    else:
+                        count += self._respond(key.data)
+        return count
+
+    def _accept(self) -> None:
+        for _ in range(200):
+            connection = self._listener.accept()[0]
+            self._selector.register(connection, selectors.EVENT_READ, connection)
+
+    def _respond(self, connection: socket.socket) -> bool:
+        self._selector.unregister(connection)
+        with connection:
+            if not connection.recv(4096):
+                return False
+            connection.send(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nok")
+        return True
+
+    def close(self) -> None:
+        """Close all sockets."""
+        for key in self._selector.get_map().values():
+            key.data.close()
+        self._selector.close()
+
+
+class Setup:
+    """A server, a client agent and the token of an application. The constructor returns when they serve requests."""
+
+    def __init__(self, datacenter: Datacenter, keys: int, services: int, seconds: int) -> None:
+        self._datacenter, self._keys, self._services, self._seconds = datacenter, keys, services, seconds
+        self._nodes = max(BIG_SERVICE, services // 5)
+        settings = {
+            "ports": {"http": HTTP_PORT, "https": HTTPS_PORT, "grpc": -1, "grpc_tls": -1},
+            "limits": {"http_max_conns_per_client": 8000},
+            "log_level": "warn",
+        }
+        self.server = datacenter.add_agent(1, server=True, agent_token=datacenter.management, retry_join=[], **settings)
+        self.client = datacenter.add_agent(1, server=False, agent_token=datacenter.management, **settings)
+        wait_for(lambda: self._put(self.client, "kv/app/0", b"x"), "the first write", 90)
+        rules = READ_CATALOG + 'key_prefix "app/" { policy = "write" }'
+        self._put(self.server, "acl/policy", {"Name": "app", "Rules": rules})
+        self._token = self._put(self.server, "acl/token", {"Policies": [{"Name": "app"}]})["SecretID"]
+        for agent in datacenter.agents:
+            self._put(agent, "agent/token/dns", {"Token": self._token})
+
+    def _put(self, agent: SecuredAgent, path: str, body: object) -> Any:
+        """Send a PUT request with the management token, on a new connection without TLS."""
+        with closing(Connection(agent.host, None, self._datacenter.management)) as connection:
+            return connection.put(path, body)
+
+    def _apply(self, operations: Sequence[Operation]) -> float:
+        """Apply operations in transactions. @return: the CPU microseconds that the server needed for all."""
+        before = self.server.cpu_seconds()
+        for start in range(0, len(operations), BATCH):
+            self._put(self.server, "txn", operations[start : start + BATCH])
+        return (self.server.cpu_seconds() - before) * 1e6
+
+    def measure_cli(self) -> float:
+        """CPU milliseconds of the command C{kv get}: the lowest of three runs."""
+        times = []
+        for _ in range(3):
+            before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+            flags = f"-http-addr={self.client.host}:{HTTP_PORT}", f"-token={self._token}"
+            self._datacenter.run_command("kv", "get", *flags, "app/0")
+            times.append(sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before)
+        return min(times) * 1000
+
+    def fill_keys(self) -> float:
+        """Write the keys. @return: the server's CPU microseconds per key."""
+        return self._apply([set_key(number) for number in range(self._keys)]) / self._keys
+
+    def fill_catalog(self) -> float:
+        """Register the nodes and services. @return: the server's CPU microseconds per instance of a small service."""
+        self._apply([set_node(number) for number in range(self._nodes)])
+        instances = [set_instance(number % self._nodes, f"svc{number // 3}") for number in range(self._services * 3)]
+        cpu_us = self._apply([operation for instance in instances for operation in instance])
+        self._apply([operation for node in range(BIG_SERVICE) for operation in set_instance(node, "big")])
+        return cpu_us / len(instances)
+
+    @contextmanager
+    def churn(self) -> Iterator[None]:
+        """Change the status of ten random checks each second while the block runs."""
+        stop = Event()
+
+        def change_checks() -> None:
+            status = "warning"
+            while not stop.wait(0.1):
+                number = random.randrange(self._services)
+                self._put(self.server, "txn", [set_check(number * 3 % self._nodes, f"svc{number}", status)])
+                status = "passing" if status == "warning" else "warning"
+
+        with ThreadPoolExecutor(1) as thread:
+            changes = thread.submit(change_checks)
+            try:
+                yield
+            finally:
+                stop.set()
+            changes.result()
+
+    def _http(
+        self,
+        agent: SecuredAgent,
+        path: str,
+        count: int = 1,
+        *,
+        method: str = "GET",
+        connections: int = 32,
+        https: bool = False,
+        reconnect: bool = False,
+    ) -> Callable[[], Load]:
+        """A workload of HTTP requests. A C{%d} in the path is replaced by a random number below C{count}."""
+        headers = f'["X-Consul-Token"]="{self._token}"' + (', ["Connection"]="close"' if reconnect else "")
+        body = 'string.rep("y", 90) .. math.random(1000000000)' if method == "PUT" else "nil"
+        target = f'string.format("{path}", math.random(0, {count - 1}))'
+        script = (
+            "init = function() math.randomseed(os.time()) end\n"
+            f'request = function() return wrk.format("{method}", {target}, {{{headers}}}, {body}) end\n'
+        )
+        url = f"https://{agent.host}:{HTTPS_PORT}" if https else f"http://{agent.host}:{HTTP_PORT}"
+        agents = self._datacenter.agents
+        return lambda: repeat_until_measurable(lambda: run_wrk(agents, url, connections, self._seconds, script))
+
+    def _dns(self, agent: SecuredAgent, services: Sequence[str], outstanding: int = 16) -> Callable[[], Load]:
+        """A workload of A queries for random ones of these services."""
+
+        def run() -> Load:
+            questions = (f"{name}.service.consul A" for name in random.choices(services, k=200_000))
+            return run_dnsperf(self._datacenter.agents, agent.host, questions, self._seconds, outstanding, sockets=1)
+
+        return lambda: repeat_until_measurable(run)
+
+    def _run_http_checks(self) -> Load:
+        """Give the client agent HTTP checks by a reload, and measure after four rounds. Each run is one request."""
+        agents = self._datacenter.agents
+        with closing(CheckTarget()) as target:
+            check = {"http": target.url, "interval": "1s", "token": self._datacenter.management}
+            checks = [{"id": f"c{number}", "name": f"c{number}", **check} for number in range(HTTP_CHECKS)]
+            self.client.write_settings(checks=checks)
+            self.client.process.send_signal(signal.SIGHUP)
+            target.serve(60, 4 * HTTP_CHECKS)
+            before = [agent.cpu_seconds() for agent in agents]
+            return Load(target.serve(2 * self._seconds), 0, cpu_seconds_since(agents, before))
+
+    def workloads(self) -> dict[str, Callable[[], Load]]:
+        """The workloads by name. C{http-checks} is the last, because its checks keep running."""
+        server, client, http, dns = self.server, self.client, self._http, self._dns
+        key, health = "/v1/kv/app/%d", "/v1/health/service/svc%d?passing"
+        names = [f"svc{number}" for number in range(self._services)]
+        return {
+            "kv-one": http(server, key),
+            "kv-random": http(server, key, self._keys),
+            "kv-https": http(server, key, self._keys, https=True),
+            "kv-https-new": http(server, key, self._keys, https=True, reconnect=True, connections=4),
+            "kv-client": http(client, key, self._keys),
+            "kv-client-single": http(client, key, self._keys, connections=1),
+            "put-client": http(client, key, self._keys, method="PUT"),
+            "put-client-single": http(client, key, self._keys, method="PUT", connections=1),
+            "health-one": http(server, health),
+            "health-random": http(server, health, self._services),
+            "health-client": http(client, health, self._services),
+            "health-big-client": http(client, "/v1/health/service/big?passing", connections=2),
+            "services-client": http(client, "/v1/catalog/services", connections=1),
+            "dns-one": dns(server, names[:1]),
+            "dns-random": dns(server, names),
+            "dns-client": dns(client, names),
+            "dns-big-client": dns(client, ["big"], 2),
+            "http-checks": self._run_http_checks,
+        }
+
+
+def measure(setup: Setup, only: Sequence[str]) -> int:
+    """Fill the server, run the workloads, and print the results. @return: the number of failed requests."""
+    server, client, workloads = setup.server, setup.client, setup.workloads()
+    if unknown := set(only) - set(workloads):
+        raise SystemExit(f"no such workload: {', '.join(sorted(unknown))}; there are {', '.join(workloads)}")
+    figures = {
+        "start-client, CPU ms": client.cpu_seconds() * 1000,
+        "idle-client, MB": client.resident_mb(),
+        "idle-client-anonymous, MB": memory_mb(client.process.pid, "RssAnon"),
+        "idle-server, MB": server.resident_mb(),
+        "cli-kv-get, CPU ms": setup.measure_cli(),
+        "fill-key, CPU µs": setup.fill_keys(),
+        "fill-instance, CPU µs": setup.fill_catalog(),
+        "filled-server, MB": server.resident_mb(),
+    }
+    failed = 0
+    print_header("request", "CPU µs", "server + client agent", "p99 ms", "failed")
+    for name in only or workloads:
+        with setup.churn() if name in WITH_CHURN else nullcontext():
+            load = workloads[name]()
+        time.sleep(1)  # requests that are still in progress must not count for the next workload
+        if not load.requests:
+            print_row(name, "-", "-", "-", "all")
+        else:
+            print_row(name, f"{load.cpu_us:,.1f}", load.format_shares(), load.format_p99(), load.failed)
+        failed += load.failed if load.requests else 1
+    figures |= {"peak-server, MB": server.peak_mb(), "peak-client, MB": client.peak_mb()}
+    print_header("what", "measured")
+    for name, figure in figures.items():
+        print_row(name, f"{figure:,.1f}")
+    return failed
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--program", default="", help="measure this program, such as Consul")
+    parser.add_argument("--only", default="", help="names of workloads, separated by commas")
+    parser.add_argument("--seconds", type=int, default=3)
+    parser.add_argument("--keys", type=int, default=100_000)
+    parser.add_argument("--services", type=int, default=5000, help="each has three instances with a check")
+    options = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    raise_file_limit()
+    with empty_datacenter(options.program) as datacenter:
+        setup = Setup(datacenter, options.keys, options.services, options.seconds)
+        return int(measure(setup, options.only.split(",") if options.only else ()) > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,201 @@
+"""
+Run the benchmarks of RESULTS.md, one after the other. Use an idle machine.
+
+    python -m benchmarks.run [--consul PATH] [--only lifelike,failover,...] [--output build/benchmarks] [--quick]
+
+The directory gets the output of each benchmark in NAME.txt, that for Consul in NAME-consul.txt, and error messages in
+files that end with .log. NAME.md has the tables with Consul's figures beside ours. If a benchmark fails, the others
+still run, and the exit status is 1.
+"""
+
+from __future__ import annotations
+
+import argparse
+import compileall
+import os
+import platform
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from benchmarks.agents import ENVIRONMENT, ROOT, program_command
+from benchmarks.report import ABOVE_LIMIT, format_header, format_row
+from txconsul import __version__
+
+
+class Benchmark(NamedTuple):
+    """
+    A module of this package.
+
+    @ivar quick_arguments: tiny sizes, to see that it works.
+    @ivar seconds: roughly how long it takes for one program on two idle cores.
+    @ivar compares: whether it also runs with C{--program} for Consul.
+    """
+
+    name: str
+    arguments: str
+    quick_arguments: str
+    seconds: int
+    compares: bool = False
+
+
+BENCHMARKS = (
+    Benchmark("lifelike", "", "--seconds 1 --keys 100 --services 20 --only kv-client,dns-client", 105, compares=True),
+    Benchmark("server", "--seconds 3", "--seconds 1 --only kv-put,dns,watchers", 35, compares=True),
+    Benchmark("cluster", "--seconds 3", "--seconds 1 --only follower-put", 35, compares=True),
+    Benchmark("failover", "--kills 12", "--kills 1", 60),
+    Benchmark("long_requests", "", "--scale 0.01 --only catalog --only list", 200),
+    Benchmark("startup", "", "--keys 1000", 15),
+    Benchmark("dev_start", "--times 5", "--times 1", 10),
+    Benchmark("store", "", "1000", 25),
+    Benchmark("http_edge", "--seconds 2", "--seconds 1", 12),
+    Benchmark("watchers", "", "--watchers 100", 15),
+    Benchmark("clients", "--seconds 15", "--clients 4 --processes 1 --settle 0 --seconds 1", 65),
+)
+
+Table = list[list[str]]
+
+
+def parse_tables(output: str) -> list[Table]:
+    """The Markdown tables in the output of a benchmark. Each is a list of rows, with the titles first."""
+    return [
+        [line[2:-2].split(" | ") for line in block.splitlines() if line.startswith("| ")]
+        for block in re.findall(r"(?:^\|.*\n)+", output, re.MULTILINE)
+    ]
+
+
+def format_ratio(numerator: str, denominator: str) -> str:
+    """The ratio of two cells of a table; a dash if one of them is not a number."""
+    try:
+        return f"{float(numerator.replace(',', '')) / float(denominator.replace(',', '')):.1f}"
+    except (ValueError, ZeroDivisionError):
+        return "-"
+
+
+def compare_tables(ours: Table, consul: Table) -> str:
+    """
+    Merge the tables of both programs. The second column gets Consul's figure and the ratio beside it.
+
+    Latencies and failures are shown for both programs, any other column only for txconsul.
+    """
+    titles, consul_rows = ours[0], {row[0]: row for row in consul}
+    for_both = [column for column, title in enumerate(titles) if title in ("p99 ms", "failed")]
+    other_titles = [f"{title}: txconsul / Consul" if n in for_both else title for n, title in enumerate(titles)][2:]
+    lines = [format_header(titles[0], f"{titles[1]}: txconsul", "Consul", "ratio", *other_titles)]
+    for row in ours[1:]:
+        consul_row = consul_rows.get(row[0], ["-"] * len(row))
+        cells = [f"{cell} / {consul_row[n]}" if n in for_both else cell for n, cell in enumerate(row)]
+        lines.append(format_row(*row[:2], consul_row[1], format_ratio(consul_row[1], row[1]), *cells[2:]))
+    return "\n".join(lines)
+
+
+def format_results(output: str, consul_output: str) -> str:
+    """The output of a benchmark as Markdown, with Consul's figures if there are any."""
+    pairs = zip(parse_tables(output), parse_tables(consul_output), strict=False)
+    return "\n\n".join(compare_tables(*pair) for pair in pairs) or output.strip()
+
+
+def describe_machine(consul: str) -> str:
+    """The date, the hardware, the versions and the load average, as a table."""
+    processor = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    memory_gb = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+    programs = [f"txconsul {__version__}"]
+    if consul:
+        programs.append(subprocess.check_output([consul, "version"], env=ENVIRONMENT, text=True).partition("\n")[0])
+    cells = {
+        "date": time.strftime("%Y-%m-%d"),
+        "machine": f"{os.cpu_count()} cores, {processor[1] if processor else platform.machine()}, {memory_gb:.0f} GB",
+        "Python": f"{platform.python_implementation()} {platform.python_version()}",
+        "programs": ", ".join(programs),
+        "load average before": f"{os.getloadavg()[0]:.1f}",
+    }
+    return f"{format_header(*cells)}\n{format_row(*cells.values())}"
+
+
+def run_module(words: list[str], path: Path, timeout: float) -> str:
+    """
+    Run a benchmark, and end all processes that it leaves behind.
+
+    @param path: the file for its standard output. Standard error goes to the same name with C{.log}.
+    @return: why it failed; empty if it did not.
+    """
+    with (
+        path.open("w") as output,
+        path.with_suffix(".log").open("w") as log,
+        tempfile.TemporaryDirectory(prefix="txc-", ignore_cleanup_errors=True) as directory,
+    ):
+        process = subprocess.Popen(
+            [sys.executable, "-m", *words],
+            cwd=ROOT,
+            env={**ENVIRONMENT, "TMPDIR": directory, "PYTHONUTF8": "1"},
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=log,
+            process_group=0,
+        )
+        try:
+            status = process.wait(timeout)
+        except subprocess.TimeoutExpired:
+            return f"not done after {timeout:.0f} s"
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+    return "" if status in (0, ABOVE_LIMIT) else f"exit status {status}"
+
+
+def run_benchmark(benchmark: Benchmark, consul: str, directory: Path, quick: bool) -> bool:
+    """Run a benchmark for txconsul and for Consul, and store and print its tables. @return: whether it succeeded."""
+    words = [f"benchmarks.{benchmark.name}", *(benchmark.quick_arguments if quick else benchmark.arguments).split()]
+    runs = {benchmark.name: words}
+    if consul and benchmark.compares:
+        runs[f"{benchmark.name}-consul"] = [*words, "--program", consul]
+    outputs, succeeded = [], True
+    for name, command in runs.items():
+        print(f"{time.strftime('%X')} python -m {' '.join(command)}", flush=True)
+        path, started = directory / f"{name}.txt", time.monotonic()
+        if problem := run_module(command, path, 2 * benchmark.seconds + 60):
+            succeeded = False
+            print(f"{name} FAILED: {problem}; see {path.with_suffix('.log')}")
+        print(f"{name} took {time.monotonic() - started:.0f} s", flush=True)
+        outputs.append(path.read_text("utf-8"))
+    results = format_results(outputs[0], "".join(outputs[1:]))
+    (directory / f"{benchmark.name}.md").write_text(f"{results}\n", "utf-8")
+    print(f"\n{results}\n", flush=True)
+    return succeeded
+
+
+def main() -> int:
+    by_name = {benchmark.name: benchmark for benchmark in BENCHMARKS}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--consul", metavar="PATH", default="", help="Consul's program, to compare with")
+    parser.add_argument("--only", default=",".join(by_name), help="default: %(default)s")
+    parser.add_argument("--output", metavar="DIRECTORY", type=Path, default=ROOT / "build" / "benchmarks")
+    parser.add_argument("--quick", action="store_true", help="tiny sizes: only see that the benchmarks work")
+    options = parser.parse_args()
+    names = options.only.split(",")
+    if unknown := [name for name in names if name not in by_name]:
+        parser.error(f"no such benchmark: {', '.join(unknown)}")
+    if missing := [program for program in ("wrk", "dnsperf", options.consul) if program and not shutil.which(program)]:
+        parser.error(f"no such program: {', '.join(missing)}")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    consul = options.consul and program_command(options.consul)[0]
+    options.output.mkdir(parents=True, exist_ok=True)
+    machine = describe_machine(consul)
+    (options.output / "machine.md").write_text(f"{machine}\n")
+    print(f"{machine}\n")
+    compileall.compile_dir(ROOT / "txconsul", quiet=1)  # as pip does; or each start might include the compiler
+    failed = [name for name in names if not run_benchmark(by_name[name], consul, options.output, options.quick)]
+    print(f"FAILED: {','.join(failed)}" if failed else f"Done. The results are in {options.output}.")
+    return int(bool(failed))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
