@@ -121,7 +121,7 @@ class RoutingTests(SynchronousTestCase):
         for _ in range(3):
             asking.ask("GET", "/v1/kv/a")
             asking.ask("GET", "/v1/kv/" + "a" * 1000)
-        info = asking.api._kept.cache_info()
+        info = asking.api._resolve_cached.cache_info()
         self.assertEqual((info.misses, info.hits), (1, 2))
 
 
@@ -354,10 +354,10 @@ class BodyTests(SynchronousTestCase):
 
     def test_refused(self) -> None:
         """The message contains the length, the limit and the address of its documentation."""
-        answer = Bodies(settings()).refused(self.request("PUT", "/v1/kv/a"), BodyTooLarge(1001, 1000))
+        answer = Bodies(settings()).refusal_response(self.request("PUT", "/v1/kv/a"), BodyTooLarge(1001, 1000))
         self.assertEqual(answer.status, 413)
         self.assertIn(b"Request body(1001 bytes) too large, max size: 1000 bytes. See https://", answer.body)
-        answer = Bodies(settings()).refused(self.request("PUT", "/v1/config"), BodyTooLarge(9 << 20, 8 << 20))
+        answer = Bodies(settings()).refusal_response(self.request("PUT", "/v1/config"), BodyTooLarge(9 << 20, 8 << 20))
         self.assertEqual(
             (answer.status, answer.body), (413, b"Request body(9437184 bytes) too large, max size: 8388608 bytes")
         )

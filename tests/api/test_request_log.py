@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.api.request_log import RequestLog, shown_target
+from txconsul.api.request_log import RequestLog, redact_target
 from txconsul.http.request import Request
 
 
@@ -28,7 +28,7 @@ class TargetTests(SynchronousTestCase):
             (b"/v1/acl/info/s3cret?pretty", "/v1/acl/info/<hidden>?pretty"),
             (b"/v1/kv/token=a?keys", "/v1/kv/token=a?keys"),
         ):
-            self.assertEqual(shown_target(target), shown)
+            self.assertEqual(redact_target(target), shown)
 
 
 class RequestLogTests(SynchronousTestCase):

@@ -27,8 +27,8 @@ from txconsul.dns.message import (
     Record,
     decode,
     encode,
+    format_name,
     make_name,
-    show_name,
 )
 from txconsul.dns.server import DNSServer
 from txconsul.dns.settings import DNSSettings
@@ -59,14 +59,14 @@ def show(record: Record) -> str:
         text = separator.join(map(str, first)) if kind == "A" else first.hex()
     elif kind == "SRV":
         numbers = [int.from_bytes(first[at : at + 2], "big") for at in (0, 2, 4)]
-        text = f"{numbers[0]} {numbers[1]} {numbers[2]} {show_name(record.data[1])}"  # type: ignore[arg-type]
+        text = f"{numbers[0]} {numbers[1]} {numbers[2]} {format_name(record.data[1])}"  # type: ignore[arg-type]
     elif kind == "TXT":
         text = first[1:].decode()
     elif isinstance(first, tuple):
-        text = show_name(first)
+        text = format_name(first)
     else:
         text = first.hex()
-    return f"{show_name(record.name)} {record.ttl} {kind} {text}"
+    return f"{format_name(record.name)} {record.ttl} {kind} {text}"
 
 
 class FakeNetwork:
@@ -165,9 +165,9 @@ class Asking:
         """Send bytes, and return the answer: empty, or one message."""
         sent: list[bytes] = []
         if udp:
-            kept = self.server.udp_answers.get(packet[2:])
+            kept = self.server.udp_cache.get(packet[2:])
         else:
-            kept = self.server.tcp_answers.get(packet[2:])
+            kept = self.server.tcp_cache.get(packet[2:])
         if kept is not None:
             sent.append(packet[:2] + kept)
         else:

@@ -30,10 +30,10 @@ from txconsul.dns.message import (
     Record,
     decode,
     encode,
+    format_name,
     make_name,
-    make_text,
     read_id,
-    show_name,
+    txt_data,
 )
 
 labels = st.binary(min_size=1, max_size=20)
@@ -92,7 +92,7 @@ def sample() -> Message:
         authority=[Record(make_name("consul"), SOA, 0, (make_name("ns.consul"), make_name("a.consul"), bytes(20)))],
         additional=[
             Record(node, A, 5, (b"\x0a\0\0\1",)),
-            Record(node, TXT, 5, (make_text(b"k=v"),)),
+            Record(node, TXT, 5, (txt_data(b"k=v"),)),
             EDNS(1232, ((8, b"\0\1\x18\0\x0a\0\0"),)).record(),
         ],
     )
@@ -238,7 +238,7 @@ class NameTests(SynchronousTestCase):
         self.assertEqual(make_name("a.B."), (b"a", b"B"))
         self.assertEqual(make_name("a.B"), (b"a", b"B"))
         self.assertEqual(make_name("."), ())
-        self.assertEqual(show_name((b"a", b"B")), "a.B.")
+        self.assertEqual(format_name((b"a", b"B")), "a.B.")
 
     def test_bad(self) -> None:
         """Empty labels, long labels, and names of more than 255 bytes are invalid."""
@@ -248,5 +248,5 @@ class NameTests(SynchronousTestCase):
 
     def test_text(self) -> None:
         """A long text is several strings, an empty one is one."""
-        self.assertEqual(make_text(b""), b"\0")
-        self.assertEqual(make_text(b"a" * 256), b"\xff" + b"a" * 255 + b"\1a")
+        self.assertEqual(txt_data(b""), b"\0")
+        self.assertEqual(txt_data(b"a" * 256), b"\xff" + b"a" * 255 + b"\1a")

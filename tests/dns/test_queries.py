@@ -97,9 +97,9 @@ class QueryTests(SynchronousTestCase):
         """An answer is cached until its prepared query, its service, or a query with the same name changes."""
         id = self.put("all")
         self.assertEqual(len(self.asking.answers("all.query.consul")), 2)
-        self.assertEqual(len(self.asking.server.udp_answers), 1)
+        self.assertEqual(len(self.asking.server.udp_cache), 1)
         self.asking.service("n3", "10.0.0.3", "web")
-        self.assertEqual(len(self.asking.server.udp_answers), 0)
+        self.assertEqual(len(self.asking.server.udp_cache), 0)
         self.assertEqual(len(self.asking.answers("all.query.consul")), 3)
         self.put("all", "update", id, OnlyPassing=True)
         self.assertEqual(len(self.asking.answers("all.query.consul")), 2)
@@ -167,10 +167,10 @@ class QueryTests(SynchronousTestCase):
                     ("t-web.query.consul", "A"),
                 ):
                     kept = self.asking.ask(name, record_type)
-                    self.asking.server.udp_answers, old = AnswerCache(), self.asking.server.udp_answers
+                    self.asking.server.udp_cache, old = AnswerCache(), self.asking.server.udp_cache
                     fresh = self.asking.ask(name, record_type)
-                    self.asking.server.udp_answers.clear()
-                    self.asking.server.udp_answers = old
+                    self.asking.server.udp_cache.clear()
+                    self.asking.server.udp_cache = old
                     self.assertEqual(sorted(map(show, kept.answer)), sorted(map(show, fresh.answer)))
                     self.assertEqual(kept.rcode, fresh.rcode)
 
@@ -185,7 +185,7 @@ class QueryTests(SynchronousTestCase):
             self.asking.server.answer(packet, True, sent.append, f"10.0.0.{number}")
             first = sent[0].index(b"\0\4\n\0\0") + 5
             self.assertEqual(sent[0][first], number)
-        self.assertEqual(len(self.asking.server.udp_answers), 0)
+        self.assertEqual(len(self.asking.server.udp_cache), 0)
         subnet = (CLIENT_SUBNET, b"\0\1\x20\0\n\0\0\2")
         for _ in range(10):
             reply = self.asking.ask("near.query.consul", size=1232, options=[subnet])
@@ -217,4 +217,4 @@ class QueryTests(SynchronousTestCase):
         self.successResultOf(applied)
         self.assertEqual(self.asking.ask("n-x.query.consul").rcode, SERVFAIL)
         self.assertEqual(self.asking.ask("n-y.query.consul").rcode, NXDOMAIN)
-        self.assertEqual(len(self.asking.server.udp_answers), 1)
+        self.assertEqual(len(self.asking.server.udp_cache), 1)

@@ -184,7 +184,7 @@ class KeepingTests(SynchronousTestCase):
         bounded = Asking(max_stale=10.0)
         bounded.ask("web.service.consul")
         for one in (asking, strict, bounded):
-            self.assertEqual(len(one.server.udp_answers), 0)
+            self.assertEqual(len(one.server.udp_cache), 0)
 
     def test_stale(self) -> None:
         """Responses from a state that is behind the leader's are counted."""
@@ -243,7 +243,7 @@ class KeepingTests(SynchronousTestCase):
         self.assertEqual(asking.ask("1.0.0.10.in-addr.arpa", "PTR").rcode, SERVFAIL)
         asking.served.door.call = call  # type: ignore[method-assign]
         self.assertEqual(asking.ask("web.service.dc2.consul").rcode, NXDOMAIN)
-        self.assertEqual(len(asking.server.udp_answers), 0)
+        self.assertEqual(len(asking.server.udp_cache), 0)
 
 
 class RefusalTests(SynchronousTestCase):
@@ -420,7 +420,7 @@ class RecursorTests(SynchronousTestCase):
         self.reply()
         self.assertEqual(decode(self.got[0]).id, 7)
         self.assertEqual(show(decode(self.got[0]).answer[0]), "www.example.com. 9 A 1.2.3.4")
-        self.assertEqual((self.network.places, len(self.asking.server.udp_answers)), ([], 0))
+        self.assertEqual((self.network.places, len(self.asking.server.udp_cache)), ([], 0))
 
     def test_forged(self) -> None:
         """An answer from elsewhere, with another id or to another question, is no matter."""
@@ -535,6 +535,6 @@ class DatagramTests(SynchronousTestCase):
         self.assertEqual(
             [(decode(data).id, to) for data, to in asking.network.sent], [(1, ("192.0.2.7", 1)), (2, ("192.0.2.7", 2))]
         )
-        self.assertEqual(len(asking.server.udp_answers), 1)
+        self.assertEqual(len(asking.server.udp_cache), 1)
         asking.server.stop()
-        self.assertEqual(len(asking.server.udp_answers), 0)
+        self.assertEqual(len(asking.server.udp_cache), 0)

@@ -60,7 +60,7 @@ class MemoryTests(SynchronousTestCase):
     def ask(self, edge: DNSServer, name: str, kind: str) -> list[str]:
         """The answers to a question."""
         packet, got = question(name, kind), []
-        kept = edge.udp_answers.get(packet[2:])
+        kept = edge.udp_cache.get(packet[2:])
         if kept is None:
             edge.answer(packet, True, got.append)
         else:

@@ -136,7 +136,11 @@ class ProxyTests(SynchronousTestCase):
             ("db", {"Kind": "service-intentions", "Name": "db", "JWT": providers, "Sources": [web]}, "token (JWT)"),
             ("*", {"Kind": "service-intentions", "Name": "*", "JWT": providers, "Sources": [web]}, "token (JWT)"),
             ("db", {"Kind": "service-defaults", "Name": "db", "EnvoyExtensions": [extension]}, "builtin/lua"),
-            ("web", {"Kind": "service-defaults", "Name": "web", "EnvoyExtensions": [extension]}, "no outbound"),
+            (
+                "web",
+                {"Kind": "service-defaults", "Name": "web", "EnvoyExtensions": [extension]},
+                "outbound connections are refused",
+            ),
             ("global", {"Kind": "proxy-defaults", "Name": "global", "EnvoyExtensions": [extension]}, "builtin/lua"),
             ("mesh", mesh, "SanitizeXForwardedClientCert"),
         ):

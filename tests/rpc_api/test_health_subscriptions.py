@@ -28,7 +28,7 @@ from txconsul.records.catalog.services import (
 from txconsul.records.health import HealthCheck, HealthCheckDefinition
 from txconsul.rpc_api import subscribe_events
 from txconsul.rpc_api.health_subscriptions import HealthSubscriptions, Reset
-from txconsul.rpc_api.subscribe_events import MESSAGES, changed, decode_request, registered
+from txconsul.rpc_api.subscribe_events import MESSAGES, change_events, decode_request, register_event
 
 PATH = "/subscribe.StateChangeSubscription/Subscribe"
 
@@ -217,7 +217,7 @@ class EventTests(SynchronousTestCase):
             ),
             checks=(HealthCheck(name="c", definition=definition),),
         )
-        shown = MessageToDict(MESSAGES["Event"].FromString(registered(9, row)))
+        shown = MessageToDict(MESSAGES["Event"].FromString(register_event(9, row)))
         found = shown["ServiceHealth"]["CheckServiceNode"]
         self.assertEqual(found["Node"]["RaftIndex"], {"CreateIndex": "3", "ModifyIndex": "4"})
         self.assertEqual(found["Service"]["TaggedAddresses"], {"wan": {"Address": "1.2.3.4", "Port": 5}})
@@ -233,7 +233,7 @@ class EventTests(SynchronousTestCase):
     def test_largeChange(self) -> None:
         """A change that is too large for one message is split."""
         self.patch(subscribe_events, "BATCH_BYTES_MAX", 200)
-        messages = changed(5, [instance(f"n{number}") for number in range(20)], [instance("gone")])
+        messages = change_events(5, [instance(f"n{number}") for number in range(20)], [instance("gone")])
         self.assertGreater(len(messages), 3)
         flat = [
             one for message in map(summary, messages) for one in (message if isinstance(message, list) else [message])

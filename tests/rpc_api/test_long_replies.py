@@ -64,10 +64,10 @@ class LongReplyTests(SynchronousTestCase):
 
     def decoded(self, form: Any, body: bytes) -> Any:
         """The value of a body, which takes a step for every 20 KB at least. A damaged one is refused."""
-        self.assertGreater(len([*form.reading(body)]), len(body) // 20_000)
-        self.assertRaises(BadMessage, finish, form.reading(body[:-1]))
-        self.assertRaises(BadMessage, finish, form.reading(body + b"\xc0"))
-        answer = finish(form.reading(body))
+        self.assertGreater(len([*form.decode_in_steps(body)]), len(body) // 20_000)
+        self.assertRaises(BadMessage, finish, form.decode_in_steps(body[:-1]))
+        self.assertRaises(BadMessage, finish, form.decode_in_steps(body + b"\xc0"))
+        answer = finish(form.decode_in_steps(body))
         self.assertEqual((answer.index, answer.last_contact, answer.known_leader, answer.hidden), (7, 0.5, True, True))
         return answer.value
 

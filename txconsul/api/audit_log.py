@@ -1,5 +1,5 @@
 """
-Audit events: who asked the HTTP API for what, and what came of it.
+Audit events: who sent which request to the HTTP API, and its result.
 
 Each request has an event when it starts and one when its response is complete. No event has a secret: tokens are named
 by their accessor IDs, and neither bodies nor headers with tokens are in it.
@@ -20,8 +20,8 @@ from msgspec import Struct
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.request_dispatch import API, TARGET_BYTES_KEPT, TARGETS_KEPT
-from txconsul.api.request_log import HIDDEN, shown_target, without_tokens
+from txconsul.api.request_dispatch import API, CACHED_TARGET_BYTES_MAX, CACHED_TARGETS_MAX
+from txconsul.api.request_log import HIDDEN, redact_target, without_tokens
 from txconsul.api.request_target import BadQuery, Target, parse_query
 from txconsul.api.route_definition import V, datacenter
 from txconsul.codec import json
@@ -36,7 +36,7 @@ from txconsul.language.duration import SECOND
 #: The most bytes of an error's text, and of a header.
 TEXT_BYTES_MAX = 1024
 #: The most tokens whose description is cached.
-TOKENS_KEPT = 1024
+CACHED_TOKENS_MAX = 1024
 #: zlib's code for gzip's header and trailer.
 _GZIP_WINDOW = 31
 #: Consul's secrets are UUIDs.
@@ -54,9 +54,9 @@ _DISCONNECTED = b'"response":{"error":"the client has disconnected"},'
 
 class _Operation(Struct, eq=False):
     """
-    What both events of a request have, as JSON.
+    The parts that both audit events of a request share, as JSON.
 
-    @ivar auth: who asks; None while that is not known, and empty without access control.
+    @ivar auth: the identity of the token; None while that is not known, and empty without access control.
     @ivar resolving: fires when the servers have said whose token it is; None if that is not awaited.
     """
 
@@ -90,16 +90,16 @@ class AuditLog:
         self._ids = new_id()[:-12].encode()  # the rest is a number: a random one for each event would take longer
         self._count = 0
         self._second = -1
-        self._shown_second = b""
-        self._known_what = lru_cache(TARGETS_KEPT)(self._what)
+        self._formatted_second = b""
+        self._cached_request_json = lru_cache(CACHED_TARGETS_MAX)(self._request_json)
 
     # ---- for the HTTP server ----
 
-    def before(self, application: Application) -> Application:
+    def wrap_application(self, application: Application) -> Application:
         """Wrap an application, so that its requests are recorded as events."""
 
         def handle(request: Request) -> Response | Deferred[Response]:
-            operation = self._start(request)
+            operation = self._start_operation(request)
             response = application(request)
             if isinstance(response, Deferred):
                 return response.addBoth(self._on_response, operation)
@@ -107,29 +107,33 @@ class AuditLog:
 
         return handle
 
-    def refused(self, refuse: Callable[[Request, Exception], Response]) -> Callable[[Request, Exception], Response]:
+    def wrap_refusal_handler(
+        self, refuse: Callable[[Request, Exception], Response]
+    ) -> Callable[[Request, Exception], Response]:
         """Wrap the handler of refused bodies, so that their requests are recorded as events."""
-        return lambda request, reason: self.before(lambda _: refuse(request, reason))(request)  # type: ignore[return-value]
+        return lambda request, reason: self.wrap_application(lambda _: refuse(request, reason))(request)  # type: ignore[return-value]
 
-    def unreadable(
+    def wrap_unreadable_handler(
         self, refuse: Callable[[str, RequestUnreadable], Response]
     ) -> Callable[[str, RequestUnreadable], Response]:
         """Wrap the handler of unparsable requests, so that each response is recorded as one event."""
 
         def handle(client: str, error: RequestUnreadable) -> Response:
             response = refuse(client, error)
-            operation = _Operation("", _json({"remote_addr": client}), b"")
-            self._note(operation, _COMPLETE, _outcome(response))
+            operation = _Operation("", _encode({"remote_addr": client}), b"")
+            self._log_event(operation, _COMPLETE, _response_json(response))
             return response
 
         return handle
 
+    before, refused, unreadable = wrap_application, wrap_refusal_handler, wrap_unreadable_handler
+
     # ---- events ----
 
-    def _start(self, request: Request) -> _Operation:
+    def _start_operation(self, request: Request) -> _Operation:
         target, headers = request.target, request.headers
-        what = self._known_what if len(target) <= TARGET_BYTES_KEPT else self._what
-        asked = what(
+        request_json = self._cached_request_json if len(target) <= CACHED_TARGET_BYTES_MAX else self._request_json
+        fields = request_json(
             request.method,
             target,
             headers.get(b"user-agent", b"")[:TEXT_BYTES_MAX],
@@ -137,34 +141,34 @@ class AuditLog:
         )
         operation = _Operation(
             self._api.token_of(request),
-            b'{"id":"%b","remote_addr":"%b",%b' % (self._next_id(), request.client.encode(), asked),
+            b'{"id":"%b","remote_addr":"%b",%b' % (self._next_id(), request.client.encode(), fields),
         )
-        self._identify(operation)
-        self._note(operation, _START)
+        self._identify_token(operation)
+        self._log_event(operation, _START)
         return operation
 
-    def _what(self, method: bytes, target: bytes, user_agent: bytes, host: bytes) -> bytes:
-        """What a request asks for: the end of a JSON object."""
-        path, _, query = shown_target(target).encode("utf-8", "surrogateescape").partition(b"?")
+    def _request_json(self, method: bytes, target: bytes, user_agent: bytes, host: bytes) -> bytes:
+        """The fields of an audit event that describe the request, as the end of a JSON object."""
+        path, _, query = redact_target(target).encode("utf-8", "surrogateescape").partition(b"?")
         try:
             parameters = parse_query(target.partition(b"?")[2])
         except BadQuery:
             parameters = {}
         fields = {
-            "operation": _text(method),
-            "endpoint": _text(path),
-            "query": _text(query),
+            "operation": _decode(method),
+            "endpoint": _decode(path),
+            "query": _decode(query),
             "route": self._api.path_of(target),
             "datacenter": datacenter(self._api, Target(b"", parameters)),
-            "user_agent": _text(user_agent),
-            "host": _text(host),
+            "user_agent": _decode(user_agent),
+            "host": _decode(host),
         }
-        return _json({name: text for name, text in fields.items() if text})[1:]
+        return _encode({name: text for name, text in fields.items() if text})[1:]
 
-    def _identify(self, operation: _Operation) -> None:
+    def _identify_token(self, operation: _Operation) -> None:
         try:
             authorizer = self._authorizer(operation.token)
-            operation.auth = _auth(authorizer.accessor, authorizer.description)
+            operation.auth = _auth_json(authorizer.accessor, authorizer.description)
         except TokenUnresolved as error:
             operation.resolving = error.known.addBoth(self._on_resolved, operation)
         except (NotCaughtUp, NotYetWritten):
@@ -177,55 +181,57 @@ class AuditLog:
         if isinstance(result, Failure):
             operation.auth = _auth_error_json(result.getErrorMessage())
         else:
-            self._identify(operation)
+            self._identify_token(operation)
 
     def _on_response(self, response: V, operation: _Operation) -> V | Response:
-        """Note the outcome, now or when a stream has ended."""
+        """Log the C{OperationComplete} event, now or when a streamed body has ended."""
         if operation.auth is None and operation.resolving is None:
-            self._identify(operation)
+            self._identify_token(operation)
         if not isinstance(response, Response):  # the only failure is that the request was cancelled
-            self._note(operation, _COMPLETE, _DISCONNECTED)
+            self._log_event(operation, _COMPLETE, _DISCONNECTED)
             return response
-        outcome = _outcome(response)
+        outcome = _response_json(response)
         if isinstance(response.body, bytes):
-            self._note(operation, _COMPLETE, outcome)
+            self._log_event(operation, _COMPLETE, outcome)
             return response
-        body = _Body(response.body, lambda: self._note(operation, _COMPLETE, outcome))
+        body = _Body(response.body, lambda: self._log_event(operation, _COMPLETE, outcome))
         return Response(response.status, response.head, body, response.length, response.close)
 
-    def _note(self, operation: _Operation, stage: bytes, response: bytes = b"") -> None:
-        at, id = self._now(), self._next_id()
+    def _log_event(self, operation: _Operation, stage: bytes, response: bytes = b"") -> None:
+        timestamp, id = self._timestamp(), self._next_id()
         if operation.resolving is None:
-            self._emit(None, operation, stage, response, at, id)
+            self._write_event(None, operation, stage, response, timestamp, id)
         else:
-            operation.resolving.addCallback(self._emit, operation, stage, response, at, id)
+            operation.resolving.addCallback(self._write_event, operation, stage, response, timestamp, id)
 
-    def _emit(self, _: None, operation: _Operation, stage: bytes, response: bytes, at: bytes, id: bytes) -> None:
+    def _write_event(
+        self, _: None, operation: _Operation, stage: bytes, response: bytes, timestamp: bytes, id: bytes
+    ) -> None:
         auth, request, token = operation.auth or b"", operation.request, operation.token
         if auth and token:  # clients also write a token where it does not belong
             secret = token.encode("utf-8", "replace")
             if (secret in request or secret in response) and _SECRET.fullmatch(token):
                 request, response = (part.replace(secret, HIDDEN.encode()) for part in (request, response))
-        self._write(_EVENT % (at, id, at, auth, request, response, stage))
+        self._write(_EVENT % (timestamp, id, timestamp, auth, request, response, stage))
 
     def _next_id(self) -> bytes:
         self._count += 1
         return b"%b%012x" % (self._ids, self._count)
 
-    def _now(self) -> bytes:
+    def _timestamp(self) -> bytes:
         second, rest = divmod(self._wall_ns(), SECOND)
         if second != self._second:
             self._second = second
-            self._shown_second = datetime.fromtimestamp(second, UTC).strftime("%Y-%m-%dT%H:%M:%S").encode()
-        return b"%b.%06dZ" % (self._shown_second, rest // 1000)
+            self._formatted_second = datetime.fromtimestamp(second, UTC).strftime("%Y-%m-%dT%H:%M:%S").encode()
+        return b"%b.%06dZ" % (self._formatted_second, rest // 1000)
 
 
 class _Body:
-    """The body of a stream. C{ended} is called once: after its last part, or when it is closed before that."""
+    """The body of a stream. C{on_end} is called once: after its last part, or when it is closed before that."""
 
-    def __init__(self, parts: Iterator[object], ended: Callable[[], object]) -> None:
+    def __init__(self, parts: Iterator[object], on_end: Callable[[], object]) -> None:
         self._parts = parts
-        self._on_response: Callable[[], object] | None = ended
+        self._on_end: Callable[[], object] | None = on_end
 
     def __iter__(self) -> _Body:
         return self
@@ -234,49 +240,49 @@ class _Body:
         try:
             return next(self._parts)
         except StopIteration:
-            self._end()
+            self._report_end()
             raise
 
     def close(self) -> None:
         """Release the source of the remaining parts."""
-        self._end()
+        self._report_end()
         close(self._parts)
 
-    def _end(self) -> None:
-        ended, self._on_response = self._on_response, None
-        if ended is not None:
-            ended()
+    def _report_end(self) -> None:
+        on_end, self._on_end = self._on_end, None
+        if on_end is not None:
+            on_end()
 
 
-@lru_cache(TOKENS_KEPT)
-def _auth(accessor: str, description: str) -> bytes:
+@lru_cache(CACHED_TOKENS_MAX)
+def _auth_json(accessor: str, description: str) -> bytes:
     """The part of an event that identifies the request's token."""
-    return b'"auth":%b,' % _json({"accessor_id": accessor, "description": description}) if accessor else b""
+    return b'"auth":%b,' % _encode({"accessor_id": accessor, "description": description}) if accessor else b""
 
 
 def _auth_error_json(error: str) -> bytes:
-    return b'"auth":%b,' % _json({"error": error})
+    return b'"auth":%b,' % _encode({"error": error})
 
 
-def _outcome(response: Response) -> bytes:
-    """The status, and the text of an error."""
+def _response_json(response: Response) -> bytes:
+    """The part of an audit event with the response's status, and with the message of an error."""
     status, body = response.status, response.body
     if status < 400 or not body or not isinstance(body, bytes) or _ERROR_TYPE not in response.head:
         return b'"response":{"status":"%d"},' % status
     if b"Content-Encoding:" in response.head:
         body = zlib.decompressobj(_GZIP_WINDOW).decompress(body, TEXT_BYTES_MAX)
-    error = _text(without_tokens(body)[:TEXT_BYTES_MAX]).strip()  # before it is cut in the middle of a token
-    return b'"response":%b,' % _json({"status": str(status), "error": error})
+    error = _decode(without_tokens(body)[:TEXT_BYTES_MAX]).strip()  # before it is cut in the middle of a token
+    return b'"response":%b,' % _encode({"status": str(status), "error": error})
 
 
-def _text(data: bytes) -> str:
+def _decode(data: bytes) -> str:
     return data.decode("utf-8", "backslashreplace")
 
 
-def _json(value: dict[str, str]) -> bytes:
+def _encode(value: dict[str, str]) -> bytes:
     """
-    A part of an event. What cannot be printed is escaped: clients control parts of the text, and must not be able to
-    send commands to a terminal.
+    Encode a part of an audit event. Unprintable characters are escaped: clients control some of the strings, and must
+    not be able to send commands to a terminal.
     """
     data = json.encode(value)
     if data.isascii():

@@ -8,7 +8,7 @@ from typing import IO
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.api.responses import failure
+from txconsul.api.responses import error_response
 from txconsul.api.settings import HTTPSettings
 from txconsul.errors import TooLarge, TxconsulError
 from txconsul.http.request import BodyTooLarge, Request
@@ -50,7 +50,7 @@ class Spool:
 
 
 class Bodies:
-    """Decides about bodies for L{txconsul.http.server.HTTPFactory}."""
+    """Chooses the size limit and the storage of request bodies for L{txconsul.http.server.HTTPFactory}."""
 
     _log = Logger("txconsul.http")
 
@@ -68,14 +68,16 @@ class Bodies:
             return ARCHIVE_BYTES_MAX, Spool() if request.method == b"PUT" else None
         return BODY_BYTES_MAX, None
 
-    def refused(self, request: Request, reason: Exception) -> Response:
+    def refusal_response(self, request: Request, reason: Exception) -> Response:
         """The response to a request whose body was refused."""
         if isinstance(reason, TooLarge):
-            return failure(self._settings, self._too_large(request, reason))
+            return error_response(self._settings, self._too_large(request, reason))
         if isinstance(reason, TxconsulError):
-            return failure(self._settings, reason)
+            return error_response(self._settings, reason)
         self._log.failure("Failed to store a request body", Failure(reason))
-        return failure(self._settings, TxconsulError())
+        return error_response(self._settings, TxconsulError())
+
+    refused = refusal_response
 
     def _too_large(self, request: Request, reason: TooLarge) -> TooLarge:
         """The error, with the setting that raises its limit, if there is one."""

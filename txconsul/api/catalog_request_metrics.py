@@ -34,11 +34,11 @@ def count_requests(metrics: Metrics, node: str, name: str, timer: Sample) -> Cou
     """
     errors = metrics.counter(f"client.rpc.error.{name}", node=node)
 
-    def asked() -> int:
+    def request_count() -> int:
         return timer.total + timer.count
 
     if name == "catalog_service_nodes":  # Consul has a second name for these errors only
         metrics.counted(f"client.api.error.{name}", lambda: errors.total + errors.count, node=node)
-    metrics.counted(f"client.api.{name}", asked, node=node)
-    metrics.counted(f"client.api.success.{name}", lambda: asked() - errors.total - errors.count, node=node)
+    metrics.counted(f"client.api.{name}", request_count, node=node)
+    metrics.counted(f"client.api.success.{name}", lambda: request_count() - errors.total - errors.count, node=node)
     return errors

@@ -48,10 +48,10 @@ class RequestCounting:
         self._path_of = path_of
         self._thread_seconds = thread_seconds
         self._process_seconds = process_seconds
-        self._began = process_seconds()
+        self._started = process_seconds()
         self._counts: dict[tuple[str, str], _Count] = {}
 
-    def before(self, application: Application) -> Application:
+    def wrap_application(self, application: Application) -> Application:
         """Wrap an application, so that its requests are counted."""
 
         def handle(request: Request) -> Response | Deferred[Response]:
@@ -65,6 +65,8 @@ class RequestCounting:
 
         return handle
 
+    before = wrap_application
+
     def _count_of(self, request: Request) -> _Count:
         method = request.method.decode() if request.method in _METHODS else "other"
         endpoint = f"{method} {self._path_of(request.target)}"
@@ -75,9 +77,9 @@ class RequestCounting:
 
     def result(self, seconds: int, waiting: Iterable[Request]) -> RequestCounts:
         """
-        What was counted.
+        The counts since the start, with the blocking queries that are waiting now.
 
-        @param seconds: how long.
+        @param seconds: the duration of the counting.
         @param waiting: the requests that have no response yet.
         """
         for request in waiting:
@@ -85,7 +87,7 @@ class RequestCounting:
                 self._count_of(request).blocking += 1
         return RequestCounts(
             seconds=seconds,
-            cpu_time=int((self._process_seconds() - self._began) * SECOND),
+            cpu_time=int((self._process_seconds() - self._started) * SECOND),
             requests=tuple(
                 [
                     RequestCount(

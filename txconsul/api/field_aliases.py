@@ -26,7 +26,7 @@ _CHECK_SPELLINGS = {
     "h2ping_use_tls": "H2PingUseTLS",
     "plugin_options": "PluginOptions",
 }
-_STANDING_SPELLINGS = _CHECK_SPELLINGS | {"service_id": "ServiceID", "disable_redirects": "DisableRedirects"}
+_STANDALONE_SPELLINGS = _CHECK_SPELLINGS | {"service_id": "ServiceID", "disable_redirects": "DisableRedirects"}
 _SERVICE_SPELLINGS = {"enable_tag_override": "EnableTagOverride", "tagged_addresses": "TaggedAddresses"}
 _PROXY_SPELLINGS = {
     "destination_service_name": "DestinationServiceName",
@@ -62,130 +62,149 @@ _DURATIONS = frozenset({"interval", "timeout", "deregistercriticalserviceafter",
 _IGNORED = frozenset({"serviceid", "service_id"})
 
 
-def _replace_aliases(given: object, spellings: Mapping[str, str]) -> object:
+def _replace_aliases(parsed: object, spellings: Mapping[str, str]) -> object:
     """Replace alternative names in an object."""
-    if not isinstance(given, dict):
-        return given
-    usual = {name.lower() for name in given}
+    if not isinstance(parsed, dict):
+        return parsed
+    names = {name.lower() for name in parsed}
     renamed = {}
-    for name, value in given.items():
-        other = spellings.get(name.lower())
-        if other is None:
+    for name, value in parsed.items():
+        api_name = spellings.get(name.lower())
+        if api_name is None:
             renamed[name] = value
-        elif other.lower() not in usual:
-            renamed[other] = value
+        elif api_name.lower() not in names:
+            renamed[api_name] = value
     return renamed
 
 
-def _replace_check_aliases(given: object, spellings: Mapping[str, str]) -> object:
+def _replace_check_aliases(parsed: object, spellings: Mapping[str, str]) -> object:
     """Replace alternative names in a check definition. H2PING checks use TLS unless it is set to false."""
-    fields = _replace_aliases(given, spellings)
+    fields = _replace_aliases(parsed, spellings)
     if isinstance(fields, dict):
         names = {name.lower(): value for name, value in fields.items()}
         if names.get("h2ping") and "h2pingusetls" not in names:
             fields["H2PingUseTLS"] = True
-        fields = {name: _interval(value) if name.lower() == "interval" else value for name, value in fields.items()}
+        fields = {
+            name: _convert_interval(value) if name.lower() == "interval" else value for name, value in fields.items()
+        }
     return fields
 
 
-def _interval(given: object) -> object:
+def _convert_interval(parsed: object) -> object:
     """
-    A number as a string with its unit. Other durations refuse a small number, but the agent raises a short interval to
+    Convert a check interval below one second from a number to a string with its unit.
+
+    Other durations refuse a small number, but the agent raises a short interval to
     one second. Some clients rely on that.
     """
-    return f"{max(int(given), 1)}ns" if (type(given) is int or type(given) is float) and 0 < given < SECOND else given
+    return (
+        f"{max(int(parsed), 1)}ns" if (type(parsed) is int or type(parsed) is float) and 0 < parsed < SECOND else parsed
+    )
 
 
-def _check(given: object) -> object:
-    fields = _replace_check_aliases(given, _CHECK_SPELLINGS)
+def _replace_service_check_aliases(parsed: object) -> object:
+    fields = _replace_check_aliases(parsed, _CHECK_SPELLINGS)
     if isinstance(fields, dict):
         fields = {name: value for name, value in fields.items() if name.lower() not in _IGNORED}
     return fields
 
 
-def standing_check(given: object) -> object:
+def standalone_check(parsed: object) -> object:
     """Replace alternative names in the definition of a check that is registered on its own."""
-    return _replace_check_aliases(given, _STANDING_SPELLINGS)
+    return _replace_check_aliases(parsed, _STANDALONE_SPELLINGS)
 
 
-def service_definition(given: object) -> object:
+def service_definition(parsed: object) -> object:
     """Replace alternative names in a service definition."""
-    return _within(
-        _replace_aliases(given, _SERVICE_SPELLINGS),
-        {"check": _check, "checks": _each(_check), "connect": _connect, "proxy": _proxy},
+    return _convert_fields(
+        _replace_aliases(parsed, _SERVICE_SPELLINGS),
+        {
+            "check": _replace_service_check_aliases,
+            "checks": _for_each(_replace_service_check_aliases),
+            "connect": _replace_connect_aliases,
+            "proxy": _replace_proxy_aliases,
+        },
     )
 
 
-def registration(given: object) -> object:
+def registration(parsed: object) -> object:
     """Replace alternative names in a catalog registration. Only the service mesh's fields have them there."""
-    return _within(
-        given, {"service": _registered_service, "check": _registered_check, "checks": _each(_registered_check)}
+    return _convert_fields(
+        parsed,
+        {
+            "service": _replace_catalog_service_aliases,
+            "check": _clean_catalog_check,
+            "checks": _for_each(_clean_catalog_check),
+        },
     )
 
 
-def deregistration(given: object) -> object:
+def deregistration(parsed: object) -> object:
     """A catalog deregistration without C{Address}, which old clients still send and which has no effect."""
-    if not isinstance(given, dict):
-        return given
-    return {name: value for name, value in given.items() if name.lower() != "address"}
+    if not isinstance(parsed, dict):
+        return parsed
+    return {name: value for name, value in parsed.items() if name.lower() != "address"}
 
 
-def _registered_service(given: object) -> object:
-    return _within(given, {"connect": _connect, "proxy": _proxy})
+def _replace_catalog_service_aliases(parsed: object) -> object:
+    return _convert_fields(parsed, {"connect": _replace_connect_aliases, "proxy": _replace_proxy_aliases})
 
 
-def _registered_check(given: object) -> object:
-    return _within(given, {"definition": _registered_definition})
+def _clean_catalog_check(parsed: object) -> object:
+    return _convert_fields(parsed, {"definition": _clean_definition})
 
 
-def _registered_definition(given: object) -> object:
+def _clean_definition(parsed: object) -> object:
     """A check definition without unknown names and unusable durations, which Consul ignores here."""
-    if not isinstance(given, dict):
-        return given
-    known = {name: value for name, value in given.items() if name.lower() in _DEFINITION}
-    for name, value in known.items():
+    if not isinstance(parsed, dict):
+        return parsed
+    fields = {name: value for name, value in parsed.items() if name.lower() in _DEFINITION}
+    for name, value in fields.items():
         if name.lower() in _DURATIONS:
-            known[name] = _duration(value)
-    return known
+            fields[name] = _convert_duration(value)
+    return fields
 
 
-def _duration(given: object) -> object:
-    """Whole nanoseconds; a string unchanged; None for other types."""
-    if isinstance(given, float):
-        return int(given)
-    return given if isinstance(given, str | int) and not isinstance(given, bool) else None
+def _convert_duration(parsed: object) -> object:
+    """Convert a duration in JSON: a number becomes whole nanoseconds, a string stays, other types become None."""
+    if isinstance(parsed, float):
+        return int(parsed)
+    return parsed if isinstance(parsed, str | int) and not isinstance(parsed, bool) else None
 
 
-def _within(given: object, parts: Mapping[str, Callable[[object], object]]) -> object:
+def _convert_fields(parsed: object, parts: Mapping[str, Callable[[object], object]]) -> object:
     """
-    Replace alternative names in parts of an object.
+    Apply functions to some fields of a JSON object. Other values are returned unchanged.
 
     @param parts: functions by lower-case field name.
     """
-    if not isinstance(given, dict):
-        return given
-    return {name: parts[name.lower()](value) if name.lower() in parts else value for name, value in given.items()}
+    if not isinstance(parsed, dict):
+        return parsed
+    return {name: parts[name.lower()](value) if name.lower() in parts else value for name, value in parsed.items()}
 
 
-def _each(respell: Callable[[object], object]) -> Callable[[object], object]:
-    return lambda given: [respell(item) for item in given] if isinstance(given, list) else given
+def _for_each(convert: Callable[[object], object]) -> Callable[[object], object]:
+    return lambda parsed: [convert(item) for item in parsed] if isinstance(parsed, list) else parsed
 
 
-def _connect(given: object) -> object:
-    fields = _replace_aliases(given, {"sidecar_service": "SidecarService"})
+def _replace_connect_aliases(parsed: object) -> object:
+    fields = _replace_aliases(parsed, {"sidecar_service": "SidecarService"})
     if isinstance(fields, dict):
         # the only place where Consul ignores unknown names
         fields = {name: value for name, value in fields.items() if name.lower() in _CONNECT_FIELDS}
-    return _within(fields, {"sidecarservice": service_definition})
+    return _convert_fields(fields, {"sidecarservice": service_definition})
 
 
-def _proxy(given: object) -> object:
-    return _within(_replace_aliases(given, _PROXY_SPELLINGS), {"upstreams": _each(_upstream), "expose": _expose})
+def _replace_proxy_aliases(parsed: object) -> object:
+    return _convert_fields(
+        _replace_aliases(parsed, _PROXY_SPELLINGS),
+        {"upstreams": _for_each(_replace_upstream_aliases), "expose": _replace_expose_aliases},
+    )
 
 
-def _upstream(given: object) -> object:
-    return _replace_aliases(given, _UPSTREAM_SPELLINGS)
+def _replace_upstream_aliases(parsed: object) -> object:
+    return _replace_aliases(parsed, _UPSTREAM_SPELLINGS)
 
 
-def _expose(given: object) -> object:
-    return _within(given, {"paths": _each(lambda path: _replace_aliases(path, _PATH_SPELLINGS))})
+def _replace_expose_aliases(parsed: object) -> object:
+    return _convert_fields(parsed, {"paths": _for_each(lambda path: _replace_aliases(path, _PATH_SPELLINGS))})

@@ -17,12 +17,12 @@ from txconsul.api.route_definition import (
     PARTITION,
     Call,
     Route,
-    asks,
+    calls,
+    decode_path,
     options_of,
     read_body,
     reads,
     render_nothing,
-    text,
 )
 from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints import peering as methods
@@ -41,14 +41,14 @@ from txconsul.records.peering import (
     StreamStatus,
 )
 
-_UNREADABLE = "Body decoding failed"
+_BAD_BODY = "Body decoding failed"
 
 
 # ---- tokens ----
 
 
-def _generate(api: API, call: Call, request: Request) -> PeeringGenerateTokenRequest:
-    peering_request = read_body(PeeringGenerateTokenRequest, request.body, _UNREADABLE)
+def _generate_request(api: API, call: Call, request: Request) -> PeeringGenerateTokenRequest:
+    peering_request = read_body(PeeringGenerateTokenRequest, request.body, _BAD_BODY)
     if not peering_request.peer_name:
         raise BadRequest("PeerName is required in the payload when generating a new peering token.")
     return replace(peering_request, datacenter="", token="")
@@ -58,42 +58,42 @@ def _render_token(api: API, call: Call, token: object) -> Response:
     return json_value(api.settings, {"PeeringToken": token}, call.pretty)
 
 
-def _establish(api: API, call: Call, request: Request) -> PeeringEstablishRequest:
-    peering_request = read_body(PeeringEstablishRequest, request.body, _UNREADABLE)
-    for name, given in (("PeerName", peering_request.peer_name), ("PeeringToken", peering_request.peering_token)):
-        if not given:
+def _establish_request(api: API, call: Call, request: Request) -> PeeringEstablishRequest:
+    peering_request = read_body(PeeringEstablishRequest, request.body, _BAD_BODY)
+    for name, value in (("PeerName", peering_request.peer_name), ("PeeringToken", peering_request.peering_token)):
+        if not value:
             raise BadRequest(f"{name} is required in the payload when establishing a peering.")
     return replace(peering_request, datacenter="", token="")
 
 
-def _render_established(api: API, call: Call, _: object) -> Response:
+def _render_empty_object(api: API, call: Call, _: object) -> Response:
     return json_value(api.settings, {}, call.pretty)
 
 
 # ---- peerings ----
 
 
-def _all(api: API, target: Target, rest: bytes) -> PeeringQuery:
-    """Only the leader has the state of their streams."""
+def _list_request(api: API, target: Target, rest: bytes) -> PeeringQuery:
+    """The request for all peerings. It is never stale, since only the leader has the state of their streams."""
     return PeeringQuery(options=replace(options_of(api, target), allow_stale=False))
 
 
-def _one(api: API, target: Target, rest: bytes) -> PeeringQuery:
+def _read_request(api: API, target: Target, rest: bytes) -> PeeringQuery:
     if not rest:
         raise BadRequest("Must specify a name to fetch.")
-    return replace(_all(api, target, rest), name=text(rest))
+    return replace(_list_request(api, target, rest), name=decode_path(rest))
 
 
-def _delete(api: API, call: Call, request: Request) -> PeeringQuery:
+def _delete_request(api: API, call: Call, request: Request) -> PeeringQuery:
     if not call.path_suffix:
         raise BadRequest("Must specify a name to fetch.")
-    return PeeringQuery(name=text(call.path_suffix))
+    return PeeringQuery(name=decode_path(call.path_suffix))
 
 
 def _peering_json(peering: Peering) -> dict[str, object]:
     status, remote = peering.stream_status or StreamStatus(), peering.remote or RemoteInfo()
     times = {"LastHeartbeat": status.last_heartbeat, "LastReceive": status.last_receive, "LastSend": status.last_send}
-    given = {
+    optional = {
         "Partition": peering.partition,
         "DeletedAt": peering.deleted_at and format_time(peering.deleted_at),
         "Meta": peering.meta,
@@ -105,7 +105,7 @@ def _peering_json(peering: Peering) -> dict[str, object]:
     return {
         "ID": peering.id,
         "Name": peering.name,
-        **{name: value for name, value in given.items() if value},
+        **{name: value for name, value in optional.items() if value},
         "State": STATES[peering.state],
         "StreamStatus": {
             "ImportedServices": status.imported_services or None,
@@ -118,13 +118,13 @@ def _peering_json(peering: Peering) -> dict[str, object]:
     }
 
 
-def _render_all(api: API, call: Call, result: ReadResponse[Sequence[Peering]]) -> Response:
+def _render_peerings(api: API, call: Call, result: ReadResponse[Sequence[Peering]]) -> Response:
     return json_value(
         api.settings, [_peering_json(peering) for peering in result.value], call.pretty, meta_head(result)
     )
 
 
-def _render_one(api: API, call: Call, result: ReadResponse[Sequence[Peering]]) -> Response:
+def _render_peering(api: API, call: Call, result: ReadResponse[Sequence[Peering]]) -> Response:
     if not result.value:
         raise NotFound(f"Peering not found for {quote(call.prepared.name)}")
     (peering,) = result.value
@@ -132,16 +132,20 @@ def _render_one(api: API, call: Call, result: ReadResponse[Sequence[Peering]]) -
 
 
 ROUTES = [
-    Route(b"/v1/peerings", {"GET": reads(methods.list_, _all, _render_all, PARTITION)}),
-    Route(b"/v1/peering/token", {"POST": asks(methods.generate_token, _generate, _render_token, tenancy=PARTITION)}),
+    Route(b"/v1/peerings", {"GET": reads(methods.list_, _list_request, _render_peerings, PARTITION)}),
     Route(
-        b"/v1/peering/establish", {"POST": asks(methods.establish, _establish, _render_established, tenancy=PARTITION)}
+        b"/v1/peering/token",
+        {"POST": calls(methods.generate_token, _generate_request, _render_token, tenancy=PARTITION)},
+    ),
+    Route(
+        b"/v1/peering/establish",
+        {"POST": calls(methods.establish, _establish_request, _render_empty_object, tenancy=PARTITION)},
     ),
     Route(
         b"/v1/peering/",
         {
-            "GET": reads(methods.list_, _one, _render_one, PARTITION),
-            "DELETE": asks(methods.delete, _delete, render_nothing, tenancy=PARTITION),
+            "GET": reads(methods.list_, _read_request, _render_peering, PARTITION),
+            "DELETE": calls(methods.delete, _delete_request, render_nothing, tenancy=PARTITION),
         },
     ),
 ]

@@ -30,7 +30,15 @@ from txconsul.api.request_target import (
     parse_target,
     without_false,
 )
-from txconsul.api.responses import JSON, NO_META, accepts_gzip, compress, failure, misdirection, options
+from txconsul.api.responses import (
+    JSON,
+    NO_META,
+    accepts_gzip,
+    compress,
+    error_response,
+    no_route_response,
+    options_response,
+)
 from txconsul.api.route_definition import Call, Route
 from txconsul.api.settings import HTTPSettings
 from txconsul.door.long_reads import Steps
@@ -46,13 +54,13 @@ from txconsul.records.query import Context
 
 #: Request targets whose route is cached, and the longest of them. Clients repeat short targets; others must not fill
 #: the memory.
-TARGETS_KEPT = 4096
-TARGET_BYTES_KEPT = 512
+CACHED_TARGETS_MAX = 4096
+CACHED_TARGET_BYTES_MAX = 512
 #: Whole request heads whose route is cached, of those that the connections recognize.
-HEADS_KEPT = 4096
+CACHED_HEADS_MAX = 4096
 
 #: Methods with metrics of their own. Clients can invent others.
-_NAMED = frozenset({"GET", "HEAD", "PUT", "POST", "DELETE", "OPTIONS"})
+_MEASURED_METHODS = frozenset({"GET", "HEAD", "PUT", "POST", "DELETE", "OPTIONS"})
 _READING = frozenset({b"GET", b"HEAD", b"OPTIONS"})
 #: The headers that affect every path.
 _USED_HEADERS = frozenset(
@@ -114,15 +122,15 @@ class API:
             (path, method): count_requests(self._metrics, settings.node_name, name, self._timer(method, path))
             for path, (method, name) in COUNTED.items()
         }
-        self.yes = Response(200, settings.common_head + JSON, b"true")
-        self._kept = lru_cache(TARGETS_KEPT)(self._resolve)
+        self.true_response = Response(200, settings.common_head + JSON, b"true")
+        self._resolve_cached = lru_cache(CACHED_TARGETS_MAX)(self._resolve)
         self._calls: dict[bytes, Call] = {}
         self._anonymous = Context()
 
     def change_token(self, token: str) -> None:
         """Change the token for requests without one."""
         self._anonymous = Context(token=token)
-        self._kept.cache_clear()
+        self._resolve_cached.cache_clear()
         self._calls.clear()
 
     def __call__(self, request: Request) -> Response | Deferred[Response]:
@@ -136,7 +144,7 @@ class API:
         try:
             if call is None:
                 target = request.target
-                resolve = self._kept if len(target) <= TARGET_BYTES_KEPT else self._resolve
+                resolve = self._resolve_cached if len(target) <= CACHED_TARGET_BYTES_MAX else self._resolve
                 resolved = resolve(request.method, target)
                 if isinstance(resolved, Response):
                     return resolved
@@ -150,7 +158,7 @@ class API:
                 call.timer.add((self._seconds() - started) * 1000)
             return self._refuse(error, call, request)
         except Exception:
-            return self._broken(Failure(), request)
+            return self._internal_error(Failure(), request)
         if not isinstance(response, Response):
             response.addCallbacks(
                 self._on_response,
@@ -182,11 +190,11 @@ class API:
         return token or self._context(request.headers).token
 
     def _resolve(self, verb: bytes, raw: bytes) -> Call | Response:
-        """The L{Call} for a target, or a L{Response} if that never changes."""
+        """Find the route of a target and prepare its L{Call}. For C{OPTIONS}, the result is the response itself."""
         method = verb.decode("latin-1")
         raw_path, _, query = raw.partition(b"?")
         try:
-            keep_unprintable = self.settings.keep_unprintable or _names_what_exists(verb, raw_path)
+            keep_unprintable = self.settings.keep_unprintable or _changes_existing_object(verb, raw_path)
             target = parse_target(raw, keep_unprintable, self._ends_in_dotted_id(verb, raw_path))
         except Redirected as unclean:
             if unclean.path + b"/" in self._prefixes:
@@ -201,7 +209,7 @@ class API:
             raise Forbidden("Endpoint is blocked by agent configuration")
         allowed = ("OPTIONS", *route.methods)
         if method == "OPTIONS" and "*" not in route.methods:
-            return options(self.settings, allowed)
+            return options_response(self.settings, allowed)
         action = route.methods.get(method) or route.methods.get("*")
         if action is None:
             raise MethodNotAllowed(method, allowed)
@@ -225,7 +233,7 @@ class API:
 
     def _add_headers(self, call: Call, request: Request) -> Call:
         """
-        Add the headers to the call for a target.
+        Complete a call with the request's token, cache control and encoding, and cache it by the request's head.
 
         @raise BadRequest: a header asks for an Enterprise feature.
         """
@@ -239,7 +247,7 @@ class API:
                 accepts_gzip=accepts_gzip(headers.get(b"accept-encoding", b"")),
             )
         if request.seen:
-            if len(self._calls) >= HEADS_KEPT:
+            if len(self._calls) >= CACHED_HEADS_MAX:
                 del self._calls[next(iter(self._calls))]
             self._calls[request.seen] = call
         return call
@@ -249,22 +257,22 @@ class API:
         if header := headers.get(b"x-consul-token"):
             token = header.decode("latin-1")
         else:
-            token = _bearer(headers.get(b"authorization", b""))
+            token = _bearer_token(headers.get(b"authorization", b""))
         return Context(token=token) if token else self._anonymous
 
     def _timer(self, method: str, path: bytes) -> Sample:
         label = path[1:].decode().replace("/", "_")
-        return self._metrics.sample("api.http", method=method if method in _NAMED else OTHER, path=label)
+        return self._metrics.sample("api.http", method=method if method in _MEASURED_METHODS else OTHER, path=label)
 
     def _route(self, path: bytes, raw_path: bytes) -> tuple[Route | None, bytes]:
         """The route for a path, and the rest of the path after it."""
         route = self._exact.get(path)
-        if route is not None and _leads_to(route, raw_path):
+        if route is not None and _has_literal_slashes(route, raw_path):
             return route, b""
         end = path.rfind(b"/") + 1
         while end > 1:
             route = self._prefixes.get(path[:end])
-            if route is not None and _leads_to(route, raw_path):
+            if route is not None and _has_literal_slashes(route, raw_path):
                 return route, path[end:]
             end = path.rfind(b"/", 0, end - 1) + 1
         return None, b""
@@ -302,12 +310,12 @@ class API:
         error.__traceback__ = None  # its frames refer to the error, and only the garbage collector would free both
         if isinstance(error, Misdirected):
             head = self.settings.index_head if error.with_headers else b""
-            return misdirection(error, head, request.method)
+            return no_route_response(error, head, request.method)
         if call is not None and call.errors is not None:
             call.errors.add()
-        asked = call is not None and call.action.meta_on_error and not isinstance(error, BadCacheControl)
-        head = NO_META if asked else b""
-        return failure(self.settings, error, head)
+        has_meta = call is not None and call.action.meta_on_error and not isinstance(error, BadCacheControl)
+        head = NO_META if has_meta else b""
+        return error_response(self.settings, error, head)
 
     def _on_response(self, response: Response, timer: Sample, started: float) -> Response:
         timer.add((self._seconds() - started) * 1000)
@@ -319,14 +327,14 @@ class API:
             return reason  # the client has disconnected, which its connection handles
         if isinstance(reason.value, TxconsulError):
             return self._refuse(reason.value, call, request)
-        return self._broken(reason, request)
+        return self._internal_error(reason, request)
 
-    def _broken(self, reason: Failure, request: Request) -> Response:
+    def _internal_error(self, reason: Failure, request: Request) -> Response:
         self._log.failure("Request failed: method={method}", failure=reason, method=request.method)
-        return failure(self.settings, TxconsulError())
+        return error_response(self.settings, TxconsulError())
 
 
-def _names_what_exists(verb: bytes, raw_path: bytes) -> bool:
+def _changes_existing_object(verb: bytes, raw_path: bytes) -> bool:
     """
     Whether a request changes or removes an object by its name. Objects can get unprintable names from request bodies,
     and must still be removable.
@@ -334,17 +342,17 @@ def _names_what_exists(verb: bytes, raw_path: bytes) -> bool:
     return verb == b"DELETE" or (verb == b"PUT" and raw_path.startswith(b"/v1/agent/"))
 
 
-def _leads_to(route: Route, raw_path: bytes) -> bool:
+def _has_literal_slashes(route: Route, raw_path: bytes) -> bool:
     """
     Whether the slashes of the route's path are unescaped in the request. An escaped slash does not separate segments.
     """
     if b"%" not in raw_path or raw_path[:1] != b"/":
         return True
-    own = route.path.rstrip(b"/").split(b"/")
-    return [unquote_to_bytes(part) for part in raw_path.split(b"/")[: len(own)]] == own
+    segments = route.path.rstrip(b"/").split(b"/")
+    return [unquote_to_bytes(part) for part in raw_path.split(b"/")[: len(segments)]] == segments
 
 
-def _bearer(header: bytes) -> str:
+def _bearer_token(header: bytes) -> str:
     """The token in an Authorization header; empty for another scheme."""
     scheme, _, rest = header.decode("latin-1").partition(" ")
     words = rest.split()

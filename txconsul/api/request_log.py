@@ -36,24 +36,24 @@ _TOKEN_IN_PATH = re.compile(rb"(/v1/acl/(?:create|update|destroy|info|clone|list
 _PLAIN = re.compile(r"[-.-~]*")
 
 
-def shown_target(target: bytes) -> str:
+def redact_target(target: bytes) -> str:
     """
     Hide the secrets in a request's target.
 
-    >>> shown_target(b"/v1/kv/a?token=b1f4&raw")
+    >>> redact_target(b"/v1/kv/a?token=b1f4&raw")
     '/v1/kv/a?token=<hidden>&raw'
     """
     return without_tokens(_TOKEN_IN_PATH.sub(_HIDDEN, target)).decode("utf-8", "surrogateescape")
 
 
-def without_tokens(text: bytes) -> bytes:
+def without_tokens(string: bytes) -> bytes:
     """
     Hide the token in a string that may quote a part of a request's target, such as an error.
 
     >>> without_tokens(b'no key "a?token=b1f4"')
     b'no key "a?token=<hidden>'
     """
-    return _TOKEN.sub(_HIDDEN, text)
+    return _TOKEN.sub(_HIDDEN, string)
 
 
 class RequestLog:
@@ -78,13 +78,13 @@ class RequestLog:
         latency = format_duration(int((self._seconds() - started) * SECOND))
         self._log.debug(
             "Request finished: method={method} url={url} from={source} latency={latency}",
-            method=_value(request.method.decode("latin-1")),
-            url=_value(shown_target(request.target)),
-            source=_value(request.client),
-            latency=_value(latency),
+            method=_quote_if_needed(request.method.decode("latin-1")),
+            url=_quote_if_needed(redact_target(request.target)),
+            source=_quote_if_needed(request.client),
+            latency=_quote_if_needed(latency),
         )
         return response
 
 
-def _value(text: str) -> str:
-    return text if _PLAIN.fullmatch(text) else quote(text)
+def _quote_if_needed(string: str) -> str:
+    return string if _PLAIN.fullmatch(string) else quote(string)

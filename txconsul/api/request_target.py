@@ -129,12 +129,12 @@ def without_false(target: Target) -> Target:
     """
     query = dict(target.query)
     for name in sorted(_BOOLEANS & query.keys()):
-        text = target.get(name)
+        string = target.get(name)
         try:
-            if text and not parse_bool(text):
+            if string and not parse_bool(string):
                 del query[name]
         except ValueError:
-            raise BadRequest(f"{name}: expected true or false, got {text[:20]!r}") from None
+            raise BadRequest(f"{name}: expected true or false, got {string[:20]!r}") from None
     return Target(target.path, query)
 
 
@@ -147,11 +147,11 @@ def _absolute_form(raw: bytes) -> bytes:
 
 
 def _unquote(raw: bytes, error: type[TxconsulError]) -> bytes:
-    at = raw.find(b"%")
-    while at >= 0:
-        if len(raw) < at + 3 or raw[at + 1] not in _HEX or raw[at + 2] not in _HEX:
+    position = raw.find(b"%")
+    while position >= 0:
+        if len(raw) < position + 3 or raw[position + 1] not in _HEX or raw[position + 2] not in _HEX:
             raise error()
-        at = raw.find(b"%", at + 1)
+        position = raw.find(b"%", position + 1)
     return unquote_to_bytes(raw)
 
 
@@ -184,11 +184,11 @@ def parse_query(raw: bytes) -> dict[str, list[str]]:
         if b";" in part:
             raise BadQuery()
         name, _, value = part.partition(b"=")
-        parameters.setdefault(_query_text(name), []).append(_query_text(value))
+        parameters.setdefault(_decode_query_part(name), []).append(_decode_query_part(value))
     return parameters
 
 
-def _query_text(raw: bytes) -> str:
+def _decode_query_part(raw: bytes) -> str:
     raw = raw.replace(b"+", b" ")
     if b"%" in raw:
         raw = _unquote(raw, BadQuery)
@@ -207,12 +207,12 @@ class ReadDefaults(NamedTuple):
     streaming: bool = True
 
 
-def _duration(text: str, problem: str) -> int:
-    """@raise BadRequest: it is no duration. For a number without a unit, the error says what is missing."""
+def _parse_duration(string: str, problem: str) -> int:
+    """@raise BadRequest: it is not a duration. For a number without a unit, the error says what is missing."""
     try:
-        return parse_duration(text)
+        return parse_duration(string)
     except BadDuration as error:
-        raise BadRequest(f"{problem}: {error}" if text.isdigit() else problem) from None
+        raise BadRequest(f"{problem}: {error}" if string.isdigit() else problem) from None
 
 
 def read_wait(target: Target) -> tuple[int, int]:
@@ -222,11 +222,11 @@ def read_wait(target: Target) -> tuple[int, int]:
     @raise BadRequest: a parameter is malformed.
     """
     wait = index = 0
-    if text := target.get("wait"):
-        wait = _duration(text, "Invalid wait time")
-    if text := target.get("index"):
+    if string := target.get("wait"):
+        wait = _parse_duration(string, "Invalid wait time")
+    if string := target.get("index"):
         try:
-            index = parse_decimal_uint(text)
+            index = parse_decimal_uint(string)
         except ValueError:
             raise BadRequest("Invalid index") from None
     return wait, index
@@ -248,8 +248,8 @@ def read_options(target: Target, defaults: ReadDefaults) -> QueryOptions:
     cached = "cached" in query and defaults.use_cache
     has_mode = stale or consistent or cached or "leader" in query
     max_stale = 0
-    if text := target.get("max_stale"):
-        max_stale = _duration(text, f"Invalid max_stale value {quote_go(text)}")
+    if string := target.get("max_stale"):
+        max_stale = _parse_duration(string, f"Invalid max_stale value {quote_go(string)}")
         if max_stale > 0:
             stale = has_mode = True
     if discovery and not has_mode:

@@ -37,13 +37,13 @@ UI_DISABLED = (
 #: Shorter bodies are not compressed: with their headers they fit into one packet anyway.
 GZIP_BYTES_MIN = 1400
 #: The longest body that is cached for the next request of its kind. With all cached heads, they take 16 MiB at most.
-SHOWN_BYTES_MAX = 4096
+CACHED_BODY_BYTES_MAX = 4096
 #: The default of zlib, and of Go.
 GZIP_LEVEL = 6
 GZIP = b"Content-Encoding: gzip\r\n"
 #: Cached compressed bodies, and the longest of them. A body that many clients read is compressed once.
-PACKED_KEPT = 16
-PACKED_BYTES_KEPT = 1 << 17
+CACHED_GZIP_BODIES_MAX = 16
+CACHED_GZIP_BYTES_MAX = 1 << 17
 #: zlib's code for gzip's header and trailer.
 _GZIP_WINDOW = 31
 
@@ -96,10 +96,10 @@ def cache_head(cached: CacheStatus) -> bytes:
 
 def consistency_head(options: QueryOptions, result: ReadResponse[object]) -> bytes:
     """The header line with the consistency mode of a read."""
-    return b"X-Consul-Effective-Consistency: %b\r\n" % consistency(options, result).encode()
+    return b"X-Consul-Effective-Consistency: %b\r\n" % consistency_mode(options, result).encode()
 
 
-def consistency(options: QueryOptions, result: ReadResponse[object]) -> str:
+def consistency_mode(options: QueryOptions, result: ReadResponse[object]) -> str:
     """The consistency mode of a read."""
     return (
         "stale"
@@ -120,38 +120,40 @@ def json_body(settings: HTTPSettings, value: object, pretty: bool) -> bytes | It
     The JSON of a value, indented if the client or the configuration asks for it. Long JSON is an iterator of parts.
     """
     if weigh(value) <= PIECE_BYTES:
-        return body(settings, json.encode(value), pretty)
+        return format_json(settings, json.encode(value), pretty)
     chunks = pieces(value, pretty or settings.always_pretty, b"\n" if pretty else b"")
     first, second = next(chunks), next(chunks, None)
     # JSON that is made in parts may still be short
     return first if second is None else chain((first, second), chunks)
 
 
-def body(settings: HTTPSettings, data: bytes, pretty: bool) -> bytes:
-    """Short JSON in its final form."""
+def format_json(settings: HTTPSettings, data: bytes, pretty: bool) -> bytes:
+    """Indent encoded JSON if C{?pretty} or the configuration asks for it."""
     if pretty:
         return json.indent(data) + b"\n"
     return json.indent(data) if settings.always_pretty else data
 
 
 def view_response(
-    api: API, call: Call, result: ReadResponse[V], show: Callable[[V], object], head: bytes = b""
+    api: API, call: Call, result: ReadResponse[V], to_json: Callable[[V], object], head: bytes = b""
 ) -> Response:
     """
     The value of a read as JSON, which is cached with the value.
 
-    @param show: C{value -> what is rendered}. Pass the same function each time, because it is part of the cache key.
+    @param to_json: converts the value for encoding. Pass the same function each time: it is part of the cache key.
     """
     settings, pretty, view = api.settings, call.pretty, result.view
     if view is None:
         value = result.value
-        return cached_json_response(api, call, (show, value), lambda: show(value), head)
+        return cached_json_response(api, call, (to_json, value), lambda: to_json(value), head)
     head = settings.common_head + head + JSON
-    data = view.rendering((show, pretty), lambda value: json_body(settings, show(value), pretty))
+    data = view.rendering((to_json, pretty), lambda value: json_body(settings, to_json(value), pretty))
     if isinstance(data, bytes):
         return Response(200, head, data)
     if call.accepts_gzip:
-        data = view.rendering((show, pretty, GZIP), lambda value: _compress(json_body(settings, show(value), pretty)))
+        data = view.rendering(
+            (to_json, pretty, GZIP), lambda value: _compress(json_body(settings, to_json(value), pretty))
+        )
         head += GZIP
     return Response(200, head, iter(data))
 
@@ -164,48 +166,48 @@ def cached_json_response(api: API, call: Call, source: object, make: Callable[[]
         it.
     @param make: makes the value.
     """
-    known, data = call.cached_body
-    if not data or known != source:
+    cached_source, data = call.cached_body
+    if not data or cached_source != source:
         encoded = json_body(api.settings, make(), call.pretty)
         if not isinstance(encoded, bytes):
             return Response(200, api.settings.common_head + head + JSON, encoded)
         data = encoded
-        if len(data) <= SHOWN_BYTES_MAX:
+        if len(data) <= CACHED_BODY_BYTES_MAX:
             call.cached_body = (source, data)
     return Response(200, api.settings.common_head + head + JSON, data)
 
 
-def value(settings: HTTPSettings, data: bytes, head: bytes) -> Response:
+def bytes_response(settings: HTTPSettings, data: bytes, head: bytes) -> Response:
     """A response with an encoded value; C{head} has its content type."""
     return Response(200, settings.common_head + head, data)
 
 
-def plain(settings: HTTPSettings, status: int, text: str, head: bytes = b"") -> Response:
+def text_response(settings: HTTPSettings, status: int, text: str, head: bytes = b"") -> Response:
     """A response in plain text."""
     return Response(status, settings.common_head + head + PLAIN, text.encode("utf-8", "replace"))
 
 
-def empty(settings: HTTPSettings, status: int, head: bytes = b"") -> Response:
+def empty_response(settings: HTTPSettings, status: int, head: bytes = b"") -> Response:
     """A response without a body or content type."""
     return Response(status, settings.common_head + head, b"")
 
 
-def options(settings: HTTPSettings, allowed: tuple[str, ...]) -> Response:
-    """The allowed methods of a path."""
+def options_response(settings: HTTPSettings, allowed: tuple[str, ...]) -> Response:
+    """The response to C{OPTIONS}, with the allowed methods of a path."""
     return Response(200, settings.common_head + b"Allow: %b\r\n" % ",".join(allowed).encode() + JSON, b"")
 
 
-def failure(settings: HTTPSettings, error: TxconsulError, head: bytes = b"") -> Response:
+def error_response(settings: HTTPSettings, error: TxconsulError, head: bytes = b"") -> Response:
     """The response for an error."""
     if isinstance(error, MethodNotAllowed):
         head += b"Allow: %b\r\n" % ",".join(error.allowed).encode()
     text = str(error)
     if not text:
-        return empty(settings, error.status, head + PLAIN if error.status >= 500 else head)
-    return plain(settings, error.status, text, head)
+        return empty_response(settings, error.status, head + PLAIN if error.status >= 500 else head)
+    return text_response(settings, error.status, text, head)
 
 
-def misdirection(error: Misdirected, head: bytes, method: bytes) -> Response:
+def no_route_response(error: Misdirected, head: bytes, method: bytes) -> Response:
     """The response for a path without a route. As with Go's redirects, only reads get a page with a link."""
     if isinstance(error, Redirected):
         head += b"Location: %b\r\n" % error.location
@@ -245,17 +247,17 @@ def compress(response: Response) -> Response:
     elif len(body) < GZIP_BYTES_MIN:
         return response
     else:
-        data = _packed_whole(body) if len(body) <= PACKED_BYTES_KEPT else _compress(slices(body))
+        data = _compress_cached(body) if len(body) <= CACHED_GZIP_BYTES_MAX else _compress(slices(body))
     return Response(response.status, response.head + GZIP, data)
 
 
-@lru_cache(PACKED_KEPT)
-def _packed_whole(body: bytes) -> bytes:
+@lru_cache(CACHED_GZIP_BODIES_MAX)
+def _compress_cached(body: bytes) -> bytes:
     return b"".join(_compress(iter((body,))))
 
 
 def _compress(pieces: Any) -> Iterator[bytes]:
-    packer = zlib.compressobj(GZIP_LEVEL, zlib.DEFLATED, _GZIP_WINDOW)
+    compressor = zlib.compressobj(GZIP_LEVEL, zlib.DEFLATED, _GZIP_WINDOW)
     for piece in pieces:
-        yield packer.compress(piece)  # often empty, but it took time, and other connections may have their turn
-    yield packer.flush()
+        yield compressor.compress(piece)  # often empty, but it took time, and other connections may have their turn
+    yield compressor.flush()

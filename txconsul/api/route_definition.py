@@ -14,7 +14,7 @@ import msgspec
 from twisted.internet.defer import Deferred
 
 from txconsul.api.request_target import Target, cache_control, read_options, with_cache_control
-from txconsul.api.responses import JSON, filtered_head, json_value, meta_head, value
+from txconsul.api.responses import JSON, bytes_response, filtered_head, json_value, meta_head
 from txconsul.codec import json
 from txconsul.door.method_registry import AgentResponse, Method, ReadResponse
 from txconsul.errors import BadRequest
@@ -101,7 +101,7 @@ class Call(msgspec.Struct):
     What follows from a request's head: its action, the prepared record, the token, and its metrics. It is cached as
     long as the same requests come.
 
-    @ivar path_suffix: the path behind the route's own.
+    @ivar path_suffix: the path after the route's own.
     @ivar control: the Cache-Control header.
     @ivar accepts_gzip: whether the client accepts gzip.
     @ivar cached_body: the last short body, and the value that it was made from.
@@ -139,7 +139,7 @@ def of_node(api: API, target: Target, path_suffix: bytes) -> NodeSpecificRequest
     """The request of a read that names a node."""
     options = options_of(api, target)
     return NodeSpecificRequest(
-        datacenter=datacenter(api, target), node=named(path_suffix, "node name"), options=options
+        datacenter=datacenter(api, target), node=required_name(path_suffix, "node name"), options=options
     )
 
 
@@ -148,43 +148,43 @@ def of_nothing(api: API, target: Target, path_suffix: bytes) -> DCSpecificReques
     return DCSpecificRequest()
 
 
-def source(api: API, target: Target) -> QuerySource:
-    """The source of C{?near}; C{_agent} is this agent's own node."""
+def query_source(api: API, target: Target) -> QuerySource:
+    """The node of C{?near}, by whose distance results are sorted; C{_agent} is this agent's own node."""
     near = target.get("near")
     if not near:
         return NOWHERE
     return QuerySource(datacenter=datacenter(api, target), node=api.settings.node_name if near == "_agent" else near)
 
 
-def text(rest: bytes) -> str:
-    """A part of a path as text."""
-    return rest.decode("utf-8", "surrogateescape")
+def decode_path(path_suffix: bytes) -> str:
+    """Decode a part of a path. Bytes that are not UTF-8 become surrogates."""
+    return path_suffix.decode("utf-8", "surrogateescape")
 
 
-def named(rest: bytes, what: str) -> str:
+def required_name(path_suffix: bytes, what: str) -> str:
     """
-    What the path names.
+    The name or ID at the end of a path.
 
-    @param what: for the error.
-    @raise BadRequest: the path names nothing.
+    @param what: its description in the error.
+    @raise BadRequest: it is empty.
     """
-    if not rest:
+    if not path_suffix:
         raise BadRequest(f"Missing {what}")
-    return text(rest)
+    return decode_path(path_suffix)
 
 
 def read_body(
     record: type[R],
     body: bytes,
-    problem: str = "Request decode failed",
-    change: Callable[[object], object] = lambda given: given,
+    error_prefix: str = "Request decode failed",
+    change: Callable[[object], object] = lambda parsed: parsed,
     *,
     explains_namespaces: bool = False,
 ) -> R:
     """
     A request's body as a record.
 
-    @param problem: the start of the error.
+    @param error_prefix: the start of the error.
     @param change: called with the decoded JSON, before it becomes a record.
     @param explains_namespaces: whether the error has a hint if the body names a namespace.
     @raise BadRequest: the body is not valid.
@@ -194,11 +194,11 @@ def read_body(
     except json.BadJSON as error:
         is_namespace = explains_namespaces and str(error) == 'json: unknown field "Namespace"'
         hint = " - Namespaces are a Consul Enterprise feature" if is_namespace else ""
-        raise BadRequest(f"{problem}: {error}{hint}") from None
+        raise BadRequest(f"{error_prefix}: {error}{hint}") from None
 
 
-def done(api: API, outcome: V | Deferred[V], call: Call, render: Render[V]) -> Response | Deferred[Response]:
-    """Render a result, at once or when its Deferred fires."""
+def render_result(api: API, outcome: V | Deferred[V], call: Call, render: Render[V]) -> Response | Deferred[Response]:
+    """Render the result of a method, at once or when its Deferred fires."""
     if isinstance(outcome, Deferred):
         return outcome.addCallback(lambda result: render(api, call, result))
     return render(api, call, outcome)
@@ -228,20 +228,20 @@ def check_cache_control(call: Call) -> None:
     """
     Refuse a malformed Cache-Control header where a valid one has no effect.
 
-    @raise BadRequest: an age is no number.
+    @raise BadRequest: an age is not a number.
     """
     if call.control:
         cache_control(call.control)
 
 
-def prepared(api: API, call: Call, request: Request) -> Any:
-    """The record that was made from the target."""
+def prepared_record(api: API, call: Call, request: Request) -> Any:
+    """Return the request record that L{Action.prepare} made from the target, for routes that ignore the body."""
     check_cache_control(call)
     return call.prepared
 
 
 def render_value(api: API, call: Call, result: object) -> Response:
-    """A value as JSON, with the headers of its freshness."""
+    """A value as JSON, with the query metadata as headers if it is from a read."""
     if type(result) is ReadResponse:
         return json_value(api.settings, result.value, call.pretty, meta_head(result))
     if type(result) is AgentResponse:
@@ -250,17 +250,17 @@ def render_value(api: API, call: Call, result: object) -> Response:
 
 
 def render_nothing(api: API, call: Call, _: object) -> Response:
-    """An empty body."""
-    return value(api.settings, b"", JSON)
+    """A response with an empty body, whatever the method returned."""
+    return bytes_response(api.settings, b"", JSON)
 
 
 def render_true(api: API, call: Call, _: object) -> Response:
-    """C{true}, whatever the method returned."""
+    """A response with C{true}, whatever the method returned."""
     return json_value(api.settings, True, call.pretty)
 
 
 def render_id(api: API, call: Call, id: object) -> Response:
-    """The ID of a new object."""
+    """A response with the ID of a new object."""
     return json_value(api.settings, {"ID": id}, call.pretty)
 
 
@@ -274,10 +274,10 @@ def reads(
     cached: bool = False,
 ) -> Action:
     """
-    A GET that calls one method with a record made from the target.
+    The action of a GET, which calls one method with a record made from the target.
 
     @param uses_cache_control: whether the Cache-Control header has an effect.
-    @param cached: whether C{?cached} has one.
+    @param cached: whether C{?cached} uses the agent's cache.
     """
 
     def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
@@ -290,7 +290,7 @@ def reads(
     return Action(serve, prepare, tenancy, meta_on_error)
 
 
-def asks(
+def calls(
     method: Method[R, V],
     build: Build[R],
     render: Render[V] = render_value,
@@ -298,7 +298,7 @@ def asks(
     tenancy: Tenancy = BOTH,
     meta_on_error: bool = False,
 ) -> Action:
-    """A request that calls one method with a record made from target and body."""
+    """The action that calls one method with a record made from the target and the body."""
 
     def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
         return respond(api, call, method, build(api, call, request), render)

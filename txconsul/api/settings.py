@@ -46,12 +46,12 @@ class HTTPSettings:
         is_server: bool = True,
         domains: Iterable[str] = ("consul.",),
     ) -> None:
-        own = b"".join(
+        custom_headers = b"".join(
             b"%b: %b\r\n" % (_canonical(name).encode(), value.encode()) for name, value in response_headers.items()
         )
-        self.index_head = own
+        self.index_head = custom_headers
         self.common_head = (
-            own + b"X-Consul-Default-Acl-Policy: %b\r\nVary: Accept-Encoding\r\n" % default_policy.encode()
+            custom_headers + b"X-Consul-Default-Acl-Policy: %b\r\nVary: Accept-Encoding\r\n" % default_policy.encode()
         )
         if translate_wan_addrs:
             self.common_head += b"X-Consul-Translate-Addresses: true\r\n"

@@ -36,28 +36,28 @@ from txconsul.http.response import Response
 from txconsul.language.go.quote import quote
 from txconsul.records.txn import TxnOp, TxnReadRequest, TxnRequest, TxnResponse
 
-#: Operations in one transaction: Consul's bound against abuse.
+#: The most operations in one transaction, as in Consul.
 OPS_MAX = 128
 
 
 def _read_ops(api: API, body: bytes) -> tuple[TxnOp, ...]:
     try:
-        given = json.parse(body)
-        if given is None:
+        items = json.parse(body)
+        if items is None:
             return ()
-        if not isinstance(given, list):
+        if not isinstance(items, list):
             raise json.BadJSON("json: cannot unmarshal a value that is no array into a list of operations")
-        if len(given) > OPS_MAX:
-            raise TooLarge(f"Transaction contains too many operations ({len(given)} > {OPS_MAX})")
-        inputs = [read_operation(item) for item in given]
-        ops = [_convert(api, item) for item in inputs]
+        if len(items) > OPS_MAX:
+            raise TooLarge(f"Transaction contains too many operations ({len(items)} > {OPS_MAX})")
+        inputs = [read_operation(item) for item in items]
+        ops = [_convert_operation(api, item) for item in inputs]
     except json.BadJSON as error:
         raise BadRequest(f"Failed to parse body: {error}") from None
     return tuple([op for op in ops if op is not None])
 
 
-def _convert(api: API, op: OpInput) -> TxnOp | None:
-    """The operation in the form of the log; None for an empty one."""
+def _convert_operation(api: API, op: OpInput) -> TxnOp | None:
+    """Validate an operation and convert it to its form in the Raft log; None for an empty one."""
     if op.kv is not None:
         size, limit = len(op.kv.value or b""), api.settings.kv_max_value_size
         if size > limit:
@@ -69,35 +69,35 @@ def _convert(api: API, op: OpInput) -> TxnOp | None:
                 f"Invalid key name {quote(op.kv.key)}: it has a character that cannot be printed."
                 " See disable_http_unprintable_char_filter in the agent configuration."
             )
-        return TxnOp(kv=op.kv.logged())
+        return TxnOp(kv=op.kv.to_txn_op())
     if op.node is not None:
-        return TxnOp(node=op.node.logged(api.settings.datacenter))
+        return TxnOp(node=op.node.to_txn_op(api.settings.datacenter))
     if op.service is not None:
-        return TxnOp(service=op.service.logged())
+        return TxnOp(service=op.service.to_txn_op())
     if op.check is not None:
-        return TxnOp(check=op.check.logged())
+        return TxnOp(check=op.check.to_txn_op())
     return None
 
 
-def _txn(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_txn(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     ops = _read_ops(api, request.body)
-    where = datacenter(api, call.target)
+    dc = datacenter(api, call.target)
     if any(writes(op) for op in ops):
-        return respond(api, call, txn.apply, TxnRequest(datacenter=where, ops=ops), _render_applied)
+        return respond(api, call, txn.apply, TxnRequest(datacenter=dc, ops=ops), _render_write)
     options = options_of(api, call.target)
     check_cache_control(call)
     # Transactions never block, whatever the index.
-    record = TxnReadRequest(datacenter=where, ops=ops, options=msgspec.structs.replace(options, min_query_index=0))
+    record = TxnReadRequest(datacenter=dc, ops=ops, options=msgspec.structs.replace(options, min_query_index=0))
     return respond(api, call, txn.read_all, record, _render_read)
 
 
-def _with_status(response: Response, errors: Sequence[object] | None) -> Response:
+def _with_409_on_errors(response: Response, errors: Sequence[object] | None) -> Response:
     return Response(409, response.head, response.body) if errors else response
 
 
-def _render_applied(api: API, call: Call, outcome: Any) -> Response:
+def _render_write(api: API, call: Call, outcome: Any) -> Response:
     response: TxnResponse = outcome
-    return _with_status(json_value(api.settings, response, call.pretty), response.errors)
+    return _with_409_on_errors(json_value(api.settings, response, call.pretty), response.errors)
 
 
 def _render_read(api: API, call: Call, result: ReadResponse) -> Response:
@@ -107,7 +107,7 @@ def _render_read(api: API, call: Call, result: ReadResponse) -> Response:
     body = {"Results": response.results, "Errors": response.errors, **meta_fields(result)}
     known = b"true" if result.known_leader else b"false"
     head = b"X-Consul-Knownleader: %b\r\nX-Consul-Lastcontact: %d\r\n" % (known, int(result.last_contact * 1000))
-    return _with_status(json_value(api.settings, body, call.pretty, head), response.errors)
+    return _with_409_on_errors(json_value(api.settings, body, call.pretty, head), response.errors)
 
 
-ROUTES = [Route(b"/v1/txn", {"PUT": Action(_txn, tenancy=IGNORED)})]
+ROUTES = [Route(b"/v1/txn", {"PUT": Action(_serve_txn, tenancy=IGNORED)})]

@@ -45,8 +45,8 @@ class KVInput(Record, frozen=True):
     namespace: str = ""
     partition: str = ""
 
-    def logged(self) -> TxnKVOp:
-        """The operation for the log."""
+    def to_txn_op(self) -> TxnKVOp:
+        """Convert the operation to its form in the Raft log."""
         index = self.index or self.modify_index
         entry = DirEntry(key=self.key, value=self.value, flags=self.flags, session=self.session, modify_index=index)
         return TxnKVOp(verb=self.verb, dir_ent=entry)
@@ -58,9 +58,9 @@ class NodeInput(Record, frozen=True):
     verb: str = ""
     node: Node = Node()
 
-    def logged(self, datacenter: str) -> TxnNodeOp:
+    def to_txn_op(self, datacenter: str) -> TxnNodeOp:
         """
-        The operation for the log.
+        Convert the operation to its form in the Raft log.
 
         @param datacenter: for a node without a datacenter.
         """
@@ -85,9 +85,9 @@ class ServiceInput(Record, frozen=True):
     node: str = ""
     service: ServiceValue = ServiceValue()
 
-    def logged(self) -> TxnServiceOp:
-        """The operation for the log."""
-        service = _as(NodeService, self.service)
+    def to_txn_op(self) -> TxnServiceOp:
+        """Convert the operation to its form in the Raft log."""
+        service = _as_base_class(NodeService, self.service)
         service = replace(service, tagged_addresses=service.tagged_addresses or None)
         return TxnServiceOp(verb=self.verb, node=self.node, service=service)
 
@@ -105,13 +105,13 @@ class CheckInput(Record, frozen=True):
     verb: str = ""
     check: CheckValue = CheckValue()
 
-    def logged(self) -> TxnCheckOp:
-        """The operation for the log."""
-        return TxnCheckOp(verb=self.verb, check=_as(HealthCheck, self.check))
+    def to_txn_op(self) -> TxnCheckOp:
+        """Convert the operation to its form in the Raft log."""
+        return TxnCheckOp(verb=self.verb, check=_as_base_class(HealthCheck, self.check))
 
 
-def _as(record: type[R], value: R) -> R:
-    """The fields of a base class, without the index of creation, which the state sets."""
+def _as_base_class(record: type[R], value: R) -> R:
+    """Copy a record as its base class, without C{create_index}, which the state store sets."""
     fields = {name: getattr(value, name) for name in record.__struct_fields__}
     return record(**{**fields, "create_index": 0})
 
@@ -125,15 +125,15 @@ class OpInput(Record, frozen=True):
     check: CheckInput | None = None
 
 
-def read_operation(given: object) -> OpInput:
+def read_operation(parsed: object) -> OpInput:
     """
     Decode an operation from parsed JSON.
 
     @raise BadJSON: it is not valid.
     """
-    if isinstance(given, dict):
-        given = {name: _with_catalog_names(name.lower(), body) for name, body in given.items()}
-    return json.from_json(OpInput, given, strict=True)
+    if isinstance(parsed, dict):
+        parsed = {name: _with_catalog_names(name.lower(), body) for name, body in parsed.items()}
+    return json.from_json(OpInput, parsed, strict=True)
 
 
 def _with_catalog_names(kind: str, body: object) -> object:
@@ -143,17 +143,17 @@ def _with_catalog_names(kind: str, body: object) -> object:
     return registration(body) if kind in ("service", "check") else body
 
 
-def _replace_field(given: object, field: str, change: Callable[[object], object]) -> object:
-    if not isinstance(given, dict):
-        return given
-    return {name: change(value) if name.lower() == field else value for name, value in given.items()}
+def _replace_field(parsed: object, field: str, change: Callable[[object], object]) -> object:
+    if not isinstance(parsed, dict):
+        return parsed
+    return {name: change(value) if name.lower() == field else value for name, value in parsed.items()}
 
 
 def _with_durations(definition: object) -> object:
     """
     A check's definition in which C{IntervalDuration} and the like replace the fields without that suffix.
 
-    @raise BadJSON: a field without the suffix is neither text nor number.
+    @raise BadJSON: a field without the suffix is neither a string nor a number.
     """
     if not isinstance(definition, dict):
         return definition

@@ -15,7 +15,14 @@ from txconsul.api.catalog.nodes_and_services import of_gateway
 from txconsul.api.mesh.intentions import render_intentions
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
-from txconsul.api.responses import cached_json_response, empty, gzip_meta_head, json_value, meta_head, view_response
+from txconsul.api.responses import (
+    cached_json_response,
+    empty_response,
+    gzip_meta_head,
+    json_value,
+    meta_head,
+    view_response,
+)
 from txconsul.api.route_definition import (
     BOTH,
     IGNORED,
@@ -28,11 +35,11 @@ from txconsul.api.route_definition import (
     Route,
     V,
     datacenter,
-    named,
     of_datacenter,
     of_node,
     options_of,
     reads,
+    required_name,
 )
 from txconsul.codec.json_pieces import each
 from txconsul.door.method_registry import Method, ReadResponse
@@ -53,7 +60,7 @@ _VERSION = "consul-version"
 _KINDS = frozenset({"", "ingress-gateway", "api-gateway"})
 
 
-# ---- what is asked ----
+# ---- requests ----
 
 
 def _of_all_from_peer(api: API, target: Target, rest: bytes) -> DCSpecificRequest:
@@ -65,17 +72,17 @@ def _of_node(api: API, target: Target, rest: bytes) -> NodeSpecificRequest:
 
 
 def _of_topology(api: API, target: Target, rest: bytes) -> ServiceSpecificRequest:
-    options, name = options_of(api, target), named(rest, "service name")
+    options, name = options_of(api, target), required_name(rest, "service name")
     if not target.has("kind"):
         raise BadRequest("Missing service kind")
     kind = target.get("kind")
     if kind not in _KINDS:
         raise BadRequest(f"Unsupported service kind {quote(kind)}")
-    where = datacenter(api, target)
-    return ServiceSpecificRequest(datacenter=where, service_name=name, service_kind=kind, options=options)
+    dc = datacenter(api, target)
+    return ServiceSpecificRequest(datacenter=dc, service_name=name, service_kind=kind, options=options)
 
 
-# ---- what is answered ----
+# ---- responses ----
 
 
 def _render_rows(api: API, call: Call, result: ReadResponse) -> Response:
@@ -83,38 +90,40 @@ def _render_rows(api: API, call: Call, result: ReadResponse) -> Response:
 
 
 def _rows_json(rows: Sequence[Row]) -> Iterable[object]:
-    return _there(each(lambda row: row.shown(), rows))
+    return _without_none(each(lambda row: row.shown(), rows))
 
 
-def _there(rows: Iterable[object]) -> Iterable[object]:
-    """The rows without those that are gone."""
-    return [row for row in rows if row is not None] if isinstance(rows, list) else filter(_is_there, rows)
+def _without_none(rows: Iterable[object]) -> Iterable[object]:
+    """Leave out the rows whose object was deleted meanwhile."""
+    return [row for row in rows if row is not None] if isinstance(rows, list) else filter(_is_not_none, rows)
 
 
-def _is_there(row: object) -> bool:
+def _is_not_none(row: object) -> bool:
     return row is not None
 
 
 def _render_nodes(api: API, call: Call, result: ReadResponse) -> Response:
     versions = _versions(api)
 
-    def show(row: Row) -> object:
+    def node_json(row: Row) -> object:
         node = row.record
-        known = None if node is None else _with_version(node, versions)
-        return row.shown() if known is node else known
+        with_version = None if node is None else _with_version(node, versions)
+        return row.shown() if with_version is node else with_version
 
     rows = result.value
-    return cached_json_response(api, call, (rows, versions), lambda: _there(each(show, rows)), meta_head(result))
+    return cached_json_response(
+        api, call, (rows, versions), lambda: _without_none(each(node_json, rows)), meta_head(result)
+    )
 
 
 def _versions(api: API) -> dict[str, str]:
-    """Versions by address."""
+    """The Consul versions of the members, by address."""
     versions: dict[str, str] = api.door.call(ui.versions.name, DCSpecificRequest(), Context())
     return versions
 
 
 def _with_version(node: NodeInfo, versions: dict[str, str]) -> NodeInfo:
-    """A node without a version of Consul gets that of its address."""
+    """Add C{consul-version} to the metadata of a node that lacks it, from the member with its address."""
     version = versions.get(node.address)
     if version is None or _VERSION in (node.meta or {}):
         return node
@@ -123,53 +132,60 @@ def _with_version(node: NodeInfo, versions: dict[str, str]) -> NodeInfo:
 
 def _render_node(api: API, call: Call, result: ReadResponse) -> Response:
     if result.value is None:
-        return empty(api.settings, 404, gzip_meta_head(call, result))
+        return empty_response(api.settings, 404, gzip_meta_head(call, result))
     node = _with_version(result.value, _versions(api))
     return cached_json_response(api, call, node, lambda: node, meta_head(result))
 
 
 def _render_topology(api: API, call: Call, result: ReadResponse) -> Response:
-    return view_response(api, call, result, _part if result.hidden else _only, meta_head(result))
+    return view_response(
+        api, call, result, _filtered_topology_json if result.hidden else _topology_json, meta_head(result)
+    )
 
 
-def _only(values: Sequence[ServiceTopology]) -> ServiceTopology:
+def _topology_json(values: Sequence[ServiceTopology]) -> ServiceTopology:
     return values[0]
 
 
-def _render_behind(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_gateway_services(api: API, call: Call, result: ReadResponse) -> Response:
     services = behind_gateway(result.value, datacenter(api, call.target), api.settings.domains)
     return json_value(api.settings, services, call.pretty, meta_head(result))
 
 
-def _render_exported(api: API, call: Call, result: ReadResponse) -> Response:
-    """These services have only a name."""
-    there = datacenter(api, call.target)
-    listings = [ServiceListing(name=service.name, datacenter=there) for service in result.value]
+def _render_exported_services(api: API, call: Call, result: ReadResponse) -> Response:
+    """Render the services that are exported to a peer. Only their names are known."""
+    dc = datacenter(api, call.target)
+    listings = [ServiceListing(name=service.name, datacenter=dc) for service in result.value]
     return json_value(api.settings, listings, call.pretty, meta_head(result))
 
 
-def _metrics_proxy(api: API, call: Call, request: Request) -> Response:
+def _refuse_metrics_proxy(api: API, call: Call, request: Request) -> Response:
     raise NotFound("UI is not enabled")
 
 
 def _reads(method: Method[R, V], prepare: Prepare[R], render: Render[V]) -> dict[str, Action]:
-    """A read whose errors also have an index."""
+    """The GET of a UI route. Its errors also have the headers of an index, as in Consul."""
     return {"GET": reads(method, prepare, render, BOTH, True)}
 
 
-def _part(values: Sequence[ServiceTopology]) -> ServiceTopology:
-    """The one value, with a field that says that rows were left out."""
+def _filtered_topology_json(values: Sequence[ServiceTopology]) -> ServiceTopology:
+    """The topology of a service, marked as filtered by ACLs."""
     return msgspec.structs.replace(values[0], filtered_by_acls=True)
 
 
 ROUTES = [
-    Route(b"/v1/internal/ui/metrics-proxy/", {"GET": Action(_metrics_proxy, tenancy=IGNORED)}),
+    Route(b"/v1/internal/ui/metrics-proxy/", {"GET": Action(_refuse_metrics_proxy, tenancy=IGNORED)}),
     Route(b"/v1/internal/ui/nodes", _reads(ui.nodes, of_datacenter, _render_nodes)),
     Route(b"/v1/internal/ui/node/", _reads(ui.node, _of_node, _render_node)),
     Route(b"/v1/internal/ui/services", _reads(ui.services, _of_all_from_peer, _render_rows)),
-    Route(b"/v1/internal/ui/exported-services", _reads(ui.exported_services, _of_all_from_peer, _render_exported)),
+    Route(
+        b"/v1/internal/ui/exported-services", _reads(ui.exported_services, _of_all_from_peer, _render_exported_services)
+    ),
     Route(b"/v1/internal/ui/catalog-overview", {"GET": reads(ui.catalog_overview, of_datacenter, tenancy=PARTITION)}),
-    Route(b"/v1/internal/ui/gateway-services-nodes/", _reads(ui.gateway_service_dump, of_gateway, _render_behind)),
+    Route(
+        b"/v1/internal/ui/gateway-services-nodes/",
+        _reads(ui.gateway_service_dump, of_gateway, _render_gateway_services),
+    ),
     Route(b"/v1/internal/ui/gateway-intentions/", _reads(ui.gateway_intentions, of_gateway, render_intentions)),
     Route(b"/v1/internal/ui/service-topology/", _reads(ui.topology, _of_topology, _render_topology)),
 ]

@@ -19,40 +19,40 @@ from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode
 from txconsul.records.catalog.services import NodeService, ServiceAddress
 
 V = TypeVar("V")
-Show = Callable[[Iterable[V]], object]
+Converter = Callable[[Iterable[V]], object]
 
 
-def is_far(settings: HTTPSettings, datacenter: str) -> bool:
+def uses_wan_addresses(settings: HTTPSettings, datacenter: str) -> bool:
     """Whether results of this datacenter are returned with WAN addresses."""
     return settings.translate_wan_addrs and datacenter != settings.datacenter
 
 
-def showing(settings: HTTPSettings, datacenter: str, show: Show[V]) -> Show[V]:
+def translating_converter(settings: HTTPSettings, datacenter: str, to_json: Converter[V]) -> Converter[V]:
     """
-    The function that renders a list of rows of a datacenter.
+    Extend a converter of rows, so that it first translates their addresses if the datacenter needs that.
 
-    @param show: the function for rows whose addresses need no change.
+    @param to_json: the function for rows whose addresses need no change.
     @return: the same function each time, as L{view_response<txconsul.api.responses.view_response>} requires.
     """
-    return _showing_far(show) if is_far(settings, datacenter) else show
+    return _with_translation(to_json) if uses_wan_addresses(settings, datacenter) else to_json
 
 
 @cache
-def _showing_far(show: Show[V]) -> Show[V]:
-    return lambda rows: show(each(reached, rows))
+def _with_translation(to_json: Converter[V]) -> Converter[V]:
+    return lambda rows: to_json(each(with_wan_address, rows))
 
 
-def reached(row: V) -> V:
+def with_wan_address(row: V) -> V:
     """A node or an instance with its WAN address; other values unchanged."""
-    reach = _REACHED.get(type(row))
-    return row if reach is None else reach(row)
+    translate = _TRANSLATORS.get(type(row))
+    return row if translate is None else translate(row)
 
 
-def _node(node: Node) -> Node:
+def _translate_node(node: Node) -> Node:
     return replace(node, address=reached_address(node.address, node.tagged_addresses, True))
 
 
-def _service(service: NodeService) -> NodeService:
+def _translate_service(service: NodeService) -> NodeService:
     tagged = service.tagged_addresses
     if not tagged:
         return service
@@ -61,23 +61,23 @@ def _service(service: NodeService) -> NodeService:
 
 
 def _service_address(plain: str, port: int, tagged: dict[str, ServiceAddress] | None) -> tuple[str, int]:
-    texts = {tag: address.address for tag, address in (tagged or {}).items()}
-    return reached_address(plain, texts, True), reached_port(port, tagged, True)
+    addresses = {tag: address.address for tag, address in (tagged or {}).items()}
+    return reached_address(plain, addresses, True), reached_port(port, tagged, True)
 
 
-def _instance(row: ServiceNode) -> ServiceNode:
+def _translate_instance(row: ServiceNode) -> ServiceNode:
     address, port = _service_address(row.service_address, row.service_port, row.service_tagged_addresses)
-    own = reached_address(row.address, row.tagged_addresses, True)
-    return replace(row, address=own, service_address=address, service_port=port)
+    node_address = reached_address(row.address, row.tagged_addresses, True)
+    return replace(row, address=node_address, service_address=address, service_port=port)
 
 
-def _checked_instance(row: CheckServiceNode) -> CheckServiceNode:
-    return replace(row, node=reached(row.node), service=reached(row.service))
+def _translate_instance_with_checks(row: CheckServiceNode) -> CheckServiceNode:
+    return replace(row, node=with_wan_address(row.node), service=with_wan_address(row.service))
 
 
-_REACHED: dict[type, Callable[[Any], Any]] = {
-    Node: _node,
-    NodeService: _service,
-    ServiceNode: _instance,
-    CheckServiceNode: _checked_instance,
+_TRANSLATORS: dict[type, Callable[[Any], Any]] = {
+    Node: _translate_node,
+    NodeService: _translate_service,
+    ServiceNode: _translate_instance,
+    CheckServiceNode: _translate_instance_with_checks,
 }

@@ -28,9 +28,9 @@ from txconsul.dns.message import (
     Name,
     Question,
     Record,
+    format_name,
     lower_name,
     make_name,
-    show_name,
 )
 from txconsul.dns.query_names import ParsedName, Zone, address_of, parse, parse_parent
 from txconsul.dns.resource_records import (
@@ -117,67 +117,71 @@ class AnswerRecords(msgspec.Struct):
         @param name: that of the question, without the domain.
         @return: the response code.
         """
-        what = parse(name, self.kind == SRV)
+        lookup = parse(name, self.kind == SRV)
         try:
-            exists = (what is not None and await self._look_up(what)) or await self._exists_without_records(name, what)
+            exists = (lookup is not None and await self._look_up(lookup)) or await self._exists_without_records(
+                name, lookup
+            )
         except NoPathToDatacenter:
             return NXDOMAIN
         except TxconsulError as error:
-            _log.warn("DNS lookup of {name} failed: {error}", name=show_name(self.question.name), error=error)
+            _log.warn("DNS lookup of {name} failed: {error}", name=format_name(self.question.name), error=error)
             return SERVFAIL
         return NOERROR if exists else NXDOMAIN
 
-    async def _look_up(self, what: ParsedName) -> bool:
+    async def _look_up(self, lookup: ParsedName) -> bool:
         """
         Collect the records of a lookup.
 
         @return: whether its name exists.
         """
         try:
-            if what.kind in ("service", "connect", "ingress", "query"):
-                await (self._query if what.kind == "query" else self._service)(what)
-            elif what.kind == "node":
-                await self._node(what)
-            elif what.kind == "virtual":
-                await self._virtual(what)
+            if lookup.kind in ("service", "connect", "ingress", "query"):
+                await (self._add_prepared_query if lookup.kind == "query" else self._add_service)(lookup)
+            elif lookup.kind == "node":
+                await self._add_node(lookup)
+            elif lookup.kind == "virtual":
+                await self._add_virtual_address(lookup)
             else:
-                self._address(what)
+                self._add_encoded_address(lookup)
         except (_NoSuchName, NotFound):
             return False
         return True
 
-    async def _exists_without_records(self, name: Name, what: ParsedName | None) -> bool:
+    async def _exists_without_records(self, name: Name, lookup: ParsedName | None) -> bool:
         """
         Whether a name has names below it, or records of another type. Resolvers take NXDOMAIN to mean that there are
         neither (RFC 8020), and many ask for the parents of a name first (RFC 9156).
 
-        @param what: the lookup that has found nothing; None if the name stands for none.
+        @param lookup: the lookup that has found nothing; None if the name stands for none.
         """
         lookups, own_datacenter = self.lookups, self.settings.datacenter
         parent = parse_parent(name)
         if parent is not None and await lookups.has_datacenter(parent.datacenter or own_datacenter):
             return True
-        if what is None:
-            what = parse(name, True)
-            if what is None or not what.name:
+        if lookup is None:
+            lookup = parse(name, True)
+            if lookup is None or not lookup.name:
                 return False
-            return bool(await lookups.instances(what, what.datacenter or own_datacenter))
-        datacenter = what.datacenter or own_datacenter
-        if what.kind in ("node", "query"):
-            return await lookups.has_names_below(what, datacenter)
-        if what.kind != "service" or not what.tag:
+            return bool(await lookups.instances(lookup, lookup.datacenter or own_datacenter))
+        datacenter = lookup.datacenter or own_datacenter
+        if lookup.kind in ("node", "query"):
+            return await lookups.has_names_below(lookup, datacenter)
+        if lookup.kind != "service" or not lookup.tag:
             return False
-        instances = await lookups.instances(what._replace(tag=""), datacenter)
-        services = [one.service for one in (at_port(instances, what.port) if what.port else instances) if one.service]
-        if what.tag == "port" and any(service.ports for service in services):
+        instances = await lookups.instances(lookup._replace(tag=""), datacenter)
+        services = [
+            one.service for one in (at_port(instances, lookup.port) if lookup.port else instances) if one.service
+        ]
+        if lookup.tag == "port" and any(service.ports for service in services):
             return True
-        return any(tag.lower().endswith("." + what.tag) for service in services for tag in service.tags or ())
+        return any(tag.lower().endswith("." + lookup.tag) for service in services for tag in service.tags or ())
 
-    async def _node(self, what: ParsedName) -> None:
+    async def _add_node(self, lookup: ParsedName) -> None:
         kind = self.kind
         if kind not in _NODE_TYPES:
             return
-        node = await self.lookups.node(what.name, what.datacenter or self.settings.datacenter, what.peer)
+        node = await self.lookups.node(lookup.name, lookup.datacenter or self.settings.datacenter, lookup.peer)
         if node is None:
             raise _NoSuchName
         name = self.question.name
@@ -192,42 +196,43 @@ class AnswerRecords(msgspec.Struct):
         """
         The records of a node's address.
 
-        @param kind: the query type; C{name}: of the records.
+        @param kind: the query type.
+        @param name: the name of the records.
         """
         ttl = self.settings.node_ttl
-        text = node_address(self.settings, node, kind)
-        address = parse_address(text)
+        host = node_address(self.settings, node, kind)
+        address = parse_address(host)
         if address is not None:
             record = address_record(name, address, ttl, kind)
             return [] if record is None else [record]
         try:
-            target = make_name(text)
+            target = make_name(host)
         except BadName:
             return []
         if not target:
             return []
-        return [Record(name, CNAME, ttl, (target,)), *await self._alias(target, kind)]
+        return [Record(name, CNAME, ttl, (target,)), *await self._resolve_alias(target, kind)]
 
-    async def _virtual(self, what: ParsedName) -> None:
+    async def _add_virtual_address(self, lookup: ParsedName) -> None:
         # Each datacenter assigns its own virtual addresses, so the last label names a peer, not a datacenter.
-        peer = what.peer or what.place
-        text = await self.lookups.virtual_address(what.name, peer, self.settings.datacenter)
-        address = parse_address(text) if text else None
+        peer = lookup.peer or lookup.place
+        host = await self.lookups.virtual_address(lookup.name, peer, self.settings.datacenter)
+        address = parse_address(host) if host else None
         if address is not None:
-            ttl = self.context.ttl_of(what.name, self.settings.node_ttl)
-            record = address_record(self._lowered(), address, ttl, ANY)
+            ttl = self.context.ttl_of(lookup.name, self.settings.node_ttl)
+            record = address_record(self._lowercase_name(), address, ttl, ANY)
             assert record is not None
             self.answer.append(record)
 
-    def _address(self, what: ParsedName) -> None:
-        address = address_of(what.name)
+    def _add_encoded_address(self, lookup: ParsedName) -> None:
+        address = address_of(lookup.name)
         if address is None:
             raise _NoSuchName
-        record = address_record(self._lowered(), address, self.settings.node_ttl, ANY)
+        record = address_record(self._lowercase_name(), address, self.settings.node_ttl, ANY)
         assert record is not None
         (self.answer if self.kind in (record.type, ANY) else self.additional).append(record)
 
-    def _lowered(self) -> Name:
+    def _lowercase_name(self) -> Name:
         """The name of the query, in lower case except for the domain."""
         return lower_name(self.question.name[: -len(self.domain)]) + self.domain
 
@@ -239,43 +244,43 @@ class AnswerRecords(msgspec.Struct):
             self.context.rng.shuffle(instances)
             self.lookups.is_random = True
 
-    async def _service(self, what: ParsedName) -> None:
-        if not what.name:
+    async def _add_service(self, lookup: ParsedName) -> None:
+        if not lookup.name:
             raise InvalidRequest("Must provide service name")
-        datacenter = what.datacenter or self.settings.datacenter
-        instances = await self.lookups.instances(what, datacenter)
-        if what.port:
-            instances = [*at_port(instances, what.port)]
+        datacenter = lookup.datacenter or self.settings.datacenter
+        instances = await self.lookups.instances(lookup, datacenter)
+        if lookup.port:
+            instances = [*at_port(instances, lookup.port)]
         if not instances:
             raise _NoSuchName
         self.shuffle(instances)
         # a peer's datacenter may have the same name as this one
-        place = "" if what.kind == "service" and what.peer else datacenter
-        await self._instances(instances, place, self.context.ttl_of(what.name))
+        place = "" if lookup.kind == "service" and lookup.peer else datacenter
+        await self._add_instances(instances, place, self.context.ttl_of(lookup.name))
 
-    async def _query(self, what: ParsedName) -> None:
-        """The results of a prepared query, in its order."""
-        response = await self.lookups.query(what.name, what.datacenter or self.settings.datacenter)
+    async def _add_prepared_query(self, lookup: ParsedName) -> None:
+        """Add the records for the results of a prepared query, in its order."""
+        response = await self.lookups.query(lookup.name, lookup.datacenter or self.settings.datacenter)
         if not response.nodes:
             raise _NoSuchName
         if len(response.nodes) > 1:
             self.lookups.is_random = True
-        ttl = _seconds(response.dns.ttl) if response.dns.ttl else self.context.ttl_of(response.service)
-        await self._instances(response.nodes, response.datacenter, ttl)
+        ttl = _parse_ttl(response.dns.ttl) if response.dns.ttl else self.context.ttl_of(response.service)
+        await self._add_instances(response.nodes, response.datacenter, ttl)
 
-    async def _instances(self, instances: Sequence[CheckServiceNode], datacenter: str, ttl: int) -> None:
+    async def _add_instances(self, instances: Sequence[CheckServiceNode], datacenter: str, ttl: int) -> None:
         if self.kind == SRV:
-            await self._places(instances, datacenter, ttl)
+            await self._add_srv_records(instances, datacenter, ttl)
         else:
-            await self._addresses(instances, datacenter, ttl)
+            await self._add_address_records(instances, datacenter, ttl)
 
-    async def _addresses(self, instances: Sequence[CheckServiceNode], datacenter: str, ttl: int) -> None:
-        """An address record for each instance; a CNAME record only if no instance has an address."""
-        most = min(self.settings.a_record_limit or self.answers_max, self.answers_max)
+    async def _add_address_records(self, instances: Sequence[CheckServiceNode], datacenter: str, ttl: int) -> None:
+        """Add an address record for each instance; a CNAME record only if no instance has an address."""
+        limit = min(self.settings.a_record_limit or self.answers_max, self.answers_max)
         seen: set[Record] = set()
         alias: Record | None = None
         for instance in instances:
-            records, _ = await self._instance(instance, datacenter, ttl)
+            records, _ = await self._instance_records(instance, datacenter, ttl)
             if not records or records[0] in seen:
                 continue
             seen.add(records[0])
@@ -283,13 +288,13 @@ class AnswerRecords(msgspec.Struct):
                 alias = alias or records[0]
                 continue
             self.answer.extend(records)
-            if len(self.answer) >= most:
+            if len(self.answer) >= limit:
                 return
         if alias is not None and not self.answer:
-            self.answer += [alias, *await self._alias(alias.data[0], self.kind)]  # type: ignore[arg-type]
+            self.answer += [alias, *await self._resolve_alias(alias.data[0], self.kind)]  # type: ignore[arg-type]
 
-    async def _places(self, instances: Sequence[CheckServiceNode], datacenter: str, ttl: int) -> None:
-        """An SRV record for each instance."""
+    async def _add_srv_records(self, instances: Sequence[CheckServiceNode], datacenter: str, ttl: int) -> None:
+        """Add an SRV record for each instance, with its additional records."""
         seen: set[tuple[str, str, int]] = set()
         for instance in instances:
             node, service = instance.node, instance.service
@@ -302,9 +307,9 @@ class AnswerRecords(msgspec.Struct):
             if place in seen:
                 continue
             seen.add(place)
-            records, more = await self._instance(instance, datacenter, ttl)
+            records, additional = await self._instance_records(instance, datacenter, ttl)
             self.answer.extend(records)
-            self.additional.extend(more)
+            self.additional.extend(additional)
             if self.settings.node_meta_txt and node.meta:
                 try:
                     name = node_name(node, self.domain)
@@ -314,37 +319,41 @@ class AnswerRecords(msgspec.Struct):
             if len(self.answer) >= self.answers_max:
                 return
 
-    async def _instance(
+    async def _instance_records(
         self, instance: CheckServiceNode, datacenter: str, ttl: int
     ) -> tuple[list[Record], list[Record]]:
         """The answer and additional records of an instance; none if its names are not valid in DNS."""
         node, service = instance.node, instance.service
         assert node is not None and service is not None
         kind = self.kind
-        own = service_address(self.settings, service, datacenter, kind)
+        service_host = service_address(self.settings, service, datacenter, kind)
         host = node_address(self.settings, node, kind)
         address = parse_address(host)
         try:
-            if own:
-                own_address = parse_address(own)
-                if own_address is not None:
-                    name = address_name(own_address, node, self.domain) if kind == SRV else ()
-                    return self._at(instance, datacenter, ttl, own_address, name)
-                alias = make_name(own)
+            if service_host:
+                service_ip = parse_address(service_host)
+                if service_ip is not None:
+                    name = address_name(service_ip, node, self.domain) if kind == SRV else ()
+                    return self._records_for_address(instance, datacenter, ttl, service_ip, name)
+                alias = make_name(service_host)
                 if address is None or lower_name(alias) != lower_name(self.question.name):
-                    return await self._named(instance, datacenter, ttl, alias)
+                    return await self._records_for_host_name(instance, datacenter, ttl, alias)
             elif address is None:
-                return await self._named(instance, datacenter, ttl, make_name(host)) if host else ([], [])
+                return (
+                    await self._records_for_host_name(instance, datacenter, ttl, make_name(host)) if host else ([], [])
+                )
             elif host != node.address:
                 name = address_name(address, node, self.domain) if kind == SRV else ()
-                return self._at(instance, datacenter, ttl, address, name)
+                return self._records_for_address(instance, datacenter, ttl, address, name)
             assert address is not None
-            return self._at(instance, datacenter, ttl, address, node_name(node, self.domain) if kind == SRV else ())
+            return self._records_for_address(
+                instance, datacenter, ttl, address, node_name(node, self.domain) if kind == SRV else ()
+            )
         except BadName as error:
             _log.debug("not a valid DNS name: {name}", name=error)
             return [], []
 
-    def _at(
+    def _records_for_address(
         self,
         instance: CheckServiceNode,
         datacenter: str,
@@ -357,28 +366,28 @@ class AnswerRecords(msgspec.Struct):
 
         @param target: of its SRV record.
         """
-        asked = self.question
-        record = address_record(target or asked.name, address, ttl, asked.type)  # type: ignore[arg-type]
+        question = self.question
+        record = address_record(target or question.name, address, ttl, question.type)  # type: ignore[arg-type]
         if record is None:
             return [], []
-        if asked.type != SRV:
+        if question.type != SRV:
             return [record], []
         assert instance.service is not None
         port = service_port(self.settings, instance.service, datacenter)
-        return [srv_record(asked.name, ttl, instance, port, target)], [record]
+        return [srv_record(question.name, ttl, instance, port, target)], [record]
 
-    async def _named(
+    async def _records_for_host_name(
         self, instance: CheckServiceNode, datacenter: str, ttl: int, target: Name
     ) -> tuple[list[Record], list[Record]]:
         """The records of an instance with a host name. A CNAME record is not followed yet."""
-        asked = self.question
-        if asked.type != SRV:
-            return [Record(asked.name, CNAME, ttl, (target,))], []
+        question = self.question
+        if question.type != SRV:
+            return [Record(question.name, CNAME, ttl, (target,))], []
         assert instance.service is not None
         port = service_port(self.settings, instance.service, datacenter)
-        return [srv_record(asked.name, ttl, instance, port, target)], await self._alias(target, SRV)
+        return [srv_record(question.name, ttl, instance, port, target)], await self._resolve_alias(target, SRV)
 
-    async def _alias(self, target: Name, kind: int) -> list[Record]:
+    async def _resolve_alias(self, target: Name, kind: int) -> list[Record]:
         """
         The CNAME chain of a host name and the records at its end, with their own TTLs; empty if it cannot be resolved.
 
@@ -393,7 +402,7 @@ class AnswerRecords(msgspec.Struct):
             return await self.context.resolve(target, kinds)
         aliases = (*self.aliases, lower_name(self.question.name))
         if lower_name(target) in aliases or len(aliases) > ALIASES_MAX:
-            _log.error("CNAME chain is a loop or too long: last={name}", name=show_name(target))
+            _log.error("CNAME chain is a loop or too long: last={name}", name=format_name(target))
             return []
         question = Question(target, ANY if kind in _BOTH_FAMILIES else kind)
         inner = AnswerRecords(self.context, question, split[1], self.lookups, self.answers_max, aliases=aliases)
@@ -401,9 +410,9 @@ class AnswerRecords(msgspec.Struct):
         return [record for record in inner.answer if record.type == CNAME or record.type in kinds]
 
 
-def _seconds(text: str) -> int:
+def _parse_ttl(duration: str) -> int:
     """Whole seconds of a duration; 0 if it is invalid."""
     try:
-        return parse_duration(text) // SECOND
+        return parse_duration(duration) // SECOND
     except BadDuration:
         return 0

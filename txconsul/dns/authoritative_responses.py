@@ -35,9 +35,9 @@ from txconsul.dns.message import (
     Message,
     Name,
     Record,
+    format_name,
     lower_name,
     make_name,
-    show_name,
 )
 from txconsul.dns.query_names import ParsedName, is_arpa, is_reversed_network, parse, reversed_address
 from txconsul.dns.resource_records import node_name
@@ -67,40 +67,40 @@ class Reply(msgspec.Struct):
     name_exists: bool = False
 
 
-def is_complete(message: Message) -> bool:
+def has_one_question(message: Message) -> bool:
     """Whether a message has exactly one question."""
     return len(message.questions) == 1
 
 
-def begin_reply(question: Message, rcode: int = NOERROR) -> Message:
+def empty_response(query: Message, rcode: int = NOERROR) -> Message:
     """A response without records."""
-    query = question.opcode == 0
+    is_query = query.opcode == 0
     return Message(
-        id=question.id,
+        id=query.id,
         response=True,
-        opcode=question.opcode,
-        recursion_desired=query and question.recursion_desired,
-        checking_disabled=query and question.checking_disabled,
+        opcode=query.opcode,
+        recursion_desired=is_query and query.recursion_desired,
+        checking_disabled=is_query and query.checking_disabled,
         rcode=rcode,
-        questions=question.questions[:1],
+        questions=query.questions[:1],
     )
 
 
-def refusal(question: Message, rcode: int, available: bool = False) -> Message:
+def refusal(query: Message, rcode: int, recursion_available: bool = False) -> Message:
     """A response with an error code and without records."""
-    message = begin_reply(question, rcode)
-    message.recursion_available = available
-    add_edns(question, message)
+    message = empty_response(query, rcode)
+    message.recursion_available = recursion_available
+    add_edns(query, message)
     return message
 
 
-def add_edns(question: Message, message: Message, everywhere: bool = True) -> None:
+def add_edns(query: Message, message: Message, is_global: bool = True) -> None:
     """
     Add an OPT record, if the query has one.
 
-    @param everywhere: the response does not depend on the client's subnet.
+    @param is_global: the response does not depend on the client's subnet.
     """
-    edns = question.edns()
+    edns = query.edns()
     if edns is None:
         return
     options = []
@@ -108,15 +108,15 @@ def add_edns(question: Message, message: Message, everywhere: bool = True) -> No
         if code == CLIENT_SUBNET:
             if len(data) < 4:
                 raise Malformed("a client subnet is cut off")
-            globally = everywhere or message.rcode != NOERROR
-            options.append((code, data[:3] + (b"\0" if globally else data[2:3]) + data[4:]))
+            scope_is_global = is_global or message.rcode != NOERROR
+            options.append((code, data[:3] + (b"\0" if scope_is_global else data[2:3]) + data[4:]))
             break
     message.additional.append(EDNS(edns.size, tuple(options)).record(message.rcode))
 
 
 class Responder:
     """
-    Makes the responses.
+    Makes the responses for the names of the domain and for reverse lookups.
 
     @param resolve: resolves names of other domains; None without recursors.
     @param now_utc: seconds since 1970, for serial numbers.
@@ -136,63 +136,63 @@ class Responder:
 
     def lookups(self, client_address: str) -> Lookups:
         """
-        The catalog reads for a response.
+        Create the object that reads the catalog for one response.
 
         @param client_address: the address of the client.
         """
         return Lookups(self._door, self._settings, self._options, self._missing, client_address)
 
-    async def answer(self, question: Message, lookups: Lookups, answers_max: int) -> Reply:
+    async def answer(self, query: Message, lookups: Lookups, answers_max: int) -> Reply:
         """
         Make the response to a query.
 
-        @param question: a message with one question.
+        @param query: a message with one question.
         @param answers_max: more answers would not fit into the response.
         @raise Malformed: its EDNS options are invalid.
         """
-        asked = question.questions[0]
-        edns = question.edns()  # invalid EDNS is refused before any lookup
+        question = query.questions[0]
+        edns = query.edns()  # invalid EDNS is refused before any lookup
         if edns is not None and edns.options:
             lookups.client_address = edns.subnet() or lookups.client_address
-        if is_arpa(asked.name):
-            return await self._reverse(question, lookups)
-        split = self._zone.split(asked.name)
+        if is_arpa(question.name):
+            return await self._reverse_reply(query, lookups)
+        split = self._zone.split(question.name)
         if split is None:
             if self._resolve is not None:
-                return Reply(refusal(question, SERVFAIL, True), forward=True)
-            return Reply(refusal(question, REFUSED))
-        records = AnswerRecords(self._context, asked, split[1], lookups, answers_max)
-        message = self._begin(question)
+                return Reply(refusal(query, SERVFAIL, True), forward=True)
+            return Reply(refusal(query, REFUSED))
+        records = AnswerRecords(self._context, question, split[1], lookups, answers_max)
+        message = self._authoritative_response(query)
         message.answer, message.additional = records.answer, records.additional
-        everywhere = True
-        if asked.type == SOA:
-            await self._name_servers(records, message.authority)
-            records.answer.append(self._soa(asked.name))
-        elif asked.type == NS:
-            await self._name_servers(records, records.answer)
-        elif asked.type == AXFR:
+        is_global = True
+        if question.type == SOA:
+            await self._add_name_servers(records, message.authority)
+            records.answer.append(self._soa_record(question.name))
+        elif question.type == NS:
+            await self._add_name_servers(records, records.answer)
+        elif question.type == AXFR:
             message.rcode = NOTIMP
         else:
             if edns is not None and edns.options:
-                what = parse(split[0], asked.type == SRV)
-                everywhere = what is None or what.kind != "query"
+                lookup = parse(split[0], question.type == SRV)
+                is_global = lookup is None or lookup.kind != "query"
             message.rcode = await records.find(split[0])
             if message.rcode in (NOERROR, NXDOMAIN) and not records.answer:
                 # Resolvers cache negative responses only with an SOA record (RFC 2308 5).
-                message.authority.append(self._soa(asked.name))
-        add_edns(question, message, everywhere)
+                message.authority.append(self._soa_record(question.name))
+        add_edns(query, message, is_global)
         return Reply(message)
 
-    def _begin(self, question: Message) -> Message:
+    def _authoritative_response(self, query: Message) -> Message:
         """An authoritative response without records."""
-        message = begin_reply(question)
+        message = empty_response(query)
         message.authoritative = True
         message.recursion_available = self._resolve is not None
         return message
 
     # ---- the zone ----
 
-    def _soa(self, name: Name) -> Record:
+    def _soa_record(self, name: Name) -> Record:
         settings = self._settings
         split = self._zone.split(name)
         domain = self._zone.domain if split is None else lower_name(split[1])
@@ -202,8 +202,8 @@ class Responder:
         )
         return Record(domain, SOA, settings.soa_minimum, ((b"ns", *domain), (b"hostmaster", *domain), numbers))
 
-    async def _name_servers(self, records: AnswerRecords, found: list[Record]) -> None:
-        """Up to three servers, with their addresses."""
+    async def _add_name_servers(self, records: AnswerRecords, section: list[Record]) -> None:
+        """Add NS records for up to three servers to a section, and their addresses as additional records."""
         settings = self._settings
         try:
             instances = await records.lookups.instances(ParsedName("service", SERVERS), settings.datacenter)
@@ -216,38 +216,38 @@ class Responder:
             if node is None or _NOT_A_LABEL.search(node.node):
                 continue
             try:
-                full = lower_name(node_name(node, records.domain))
+                host = lower_name(node_name(node, records.domain))
             except BadName:
                 continue
-            found.append(Record(records.domain, NS, settings.node_ttl, (full,)))
-            records.additional.extend(await records.node_records(node, ANY, full))
-            if len(found) >= NAME_SERVERS_MAX:
+            section.append(Record(records.domain, NS, settings.node_ttl, (host,)))
+            records.additional.extend(await records.node_records(node, ANY, host))
+            if len(section) >= NAME_SERVERS_MAX:
                 return
 
     # ---- reverse lookups ----
 
-    async def _reverse(self, question: Message, lookups: Lookups) -> Reply:
-        asked = question.questions[0]
-        message = self._begin(question)
-        is_network = is_reversed_network(asked.name)
+    async def _reverse_reply(self, query: Message, lookups: Lookups) -> Reply:
+        question = query.questions[0]
+        message = self._authoritative_response(query)
+        is_network = is_reversed_network(question.name)
         try:
-            record = await self._pointer(asked.name, lookups)
+            record = await self._ptr_record(question.name, lookups)
         except TxconsulError as error:
-            _log.warn("DNS lookup of {name} failed: {error}", name=show_name(asked.name), error=error)
-            return Reply(refusal(question, SERVFAIL, self._resolve is not None), forward=self._resolve is not None)
-        if asked.type == SOA:
-            message.authority.append(self._soa(asked.name))
+            _log.warn("DNS lookup of {name} failed: {error}", name=format_name(question.name), error=error)
+            return Reply(refusal(query, SERVFAIL, self._resolve is not None), forward=self._resolve is not None)
+        if question.type == SOA:
+            message.authority.append(self._soa_record(question.name))
         if record is not None:
             message.answer.append(record)
         elif self._resolve is not None and not is_network:
-            return Reply(refusal(question, SERVFAIL, True), forward=True)
+            return Reply(refusal(query, SERVFAIL, True), forward=True)
         else:
             message.rcode = NOERROR if is_network else NXDOMAIN
-            message.authority.append(self._soa(asked.name))
-        add_edns(question, message)
+            message.authority.append(self._soa_record(question.name))
+        add_edns(query, message)
         return Reply(message, forward=is_network and self._resolve is not None, name_exists=is_network)
 
-    async def _pointer(self, name: Name, lookups: Lookups) -> Record | None:
+    async def _ptr_record(self, name: Name, lookups: Lookups) -> Record | None:
         """The PTR record of a name; None if no node or service has this address, or its name is not valid in DNS."""
         address = reversed_address(name)
         owner = None if address is None else await lookups.name_of(address)
@@ -255,7 +255,7 @@ class Responder:
             return None
         settings = self._settings
         try:
-            target = make_name(f"{owner.name}.{owner.kind}.{settings.datacenter}.{show_name(self._zone.domain)}")
+            target = make_name(f"{owner.name}.{owner.kind}.{settings.datacenter}.{format_name(self._zone.domain)}")
         except BadName as error:
             _log.debug("not a valid DNS name: {name}", name=error)
             return None

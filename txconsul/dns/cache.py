@@ -2,7 +2,7 @@
 A cache of encoded responses by the bytes of their queries. An entry is valid until the data from which it was made
 changes.
 
-Responses have their records in random order, which spreads the load. So the cache keeps several responses for a query,
+Responses have their records in random order, which spreads the load. So the cache holds several responses for a query,
 returns them in turn, and lets one be made again from time to time. In the long run, each instance appears as often as
 without a cache.
 """

@@ -129,7 +129,7 @@ class Lookups:
         self.is_cacheable = is_cacheable  # stays False if a read fails
         return response.value
 
-    async def _read_own_method(
+    async def _read_extension(
         self, method: Method[Request, ReadResponse[CatalogName | None]], request: Request
     ) -> CatalogName | None:
         """
@@ -147,23 +147,23 @@ class Lookups:
         self.is_cacheable = False
         raise UnknownMethod(method.name)
 
-    async def instances(self, what: ParsedName, datacenter: str) -> list[CheckServiceNode]:
+    async def instances(self, lookup: ParsedName, datacenter: str) -> list[CheckServiceNode]:
         """
         The healthy instances of a service: those without a critical check or, with C{only_passing}, with passing checks
         only.
 
-        @param what: its kind is C{service}, C{connect} for mesh-capable instances, or C{ingress} for its ingress
+        @param lookup: its kind is C{service}, C{connect} for mesh-capable instances, or C{ingress} for its ingress
             gateways.
         """
         only_passing = self._settings.only_passing
         request = ServiceSpecificRequest(
             datacenter=datacenter,
-            peer_name=what.peer if what.kind == "service" else "",
-            service_name=what.name,
-            service_tags=(what.tag,) if what.tag else (),
+            peer_name=lookup.peer if lookup.kind == "service" else "",
+            service_name=lookup.name,
+            service_tags=(lookup.tag,) if lookup.tag else (),
             must_be_passing=only_passing,
-            connect=what.kind == "connect",
-            ingress=what.kind == "ingress",
+            connect=lookup.kind == "connect",
+            ingress=lookup.kind == "ingress",
         )
         instances: list[CheckServiceNode] = await self._read(reads.health_service_nodes, request)
         if only_passing:
@@ -221,34 +221,34 @@ class Lookups:
         names = self._door.call(reads.datacenters.name, DCSpecificRequest(), Context(source="dns"))
         return name in (await names if isinstance(names, Deferred) else names)
 
-    async def has_names_below(self, what: ParsedName, datacenter: str) -> bool:
+    async def has_names_below(self, lookup: ParsedName, datacenter: str) -> bool:
         """
         Whether the name of a node or prepared query ends with a dot and this name; False if the servers cannot tell.
 
-        @param what: its kind is C{node} or C{query}.
+        @param lookup: its kind is C{node} or C{query}.
         """
-        request = NameSuffixRequest(datacenter=datacenter, kind=what.kind, suffix=what.name, peer_name=what.peer)
+        request = NameSuffixRequest(datacenter=datacenter, kind=lookup.kind, suffix=lookup.name, peer_name=lookup.peer)
         try:
-            return await self._read_own_method(dns_lookups.name_with_suffix, request) is not None
+            return await self._read_extension(dns_lookups.name_with_suffix, request) is not None
         except UnknownMethod:
             return False
 
     async def name_of(self, address: IPv4Address | IPv6Address) -> CatalogName | None:
         """The node of this datacenter with an address, else the service."""
-        datacenter, text = self._settings.datacenter, canonical_address(str(address))
+        datacenter, string = self._settings.datacenter, canonical_address(str(address))
         try:
-            return await self._read_own_method(
-                dns_lookups.reverse_lookup, ReverseLookupRequest(datacenter=datacenter, address=text)
+            return await self._read_extension(
+                dns_lookups.reverse_lookup, ReverseLookupRequest(datacenter=datacenter, address=string)
             )
         except UnknownMethod:
             pass
         # With Consul's methods, the server searches the whole catalog, but returns only what has this address.
         request = DCSpecificRequest(datacenter=datacenter)
-        for node in await self._read(reads.nodes, request, _node_filter(text)):
-            if canonical_address(node.address) == text:
+        for node in await self._read(reads.nodes, request, _node_filter(string)):
+            if canonical_address(node.address) == string:
                 return CatalogName(kind="node", name=node.node)
-        request = ServiceSpecificRequest(datacenter=datacenter, service_address=text)
-        instances = await self._read(reads.service_nodes, request, f'ServiceAddress == "{text}"')
+        request = ServiceSpecificRequest(datacenter=datacenter, service_address=string)
+        instances = await self._read(reads.service_nodes, request, f'ServiceAddress == "{string}"')
         return CatalogName(kind="service", name=instances[0].service_name) if instances else None
 
 

@@ -106,7 +106,7 @@ class EDNS(NamedTuple):
 
     def record(self, rcode: int = NOERROR) -> Record:
         """
-        Its OPT record.
+        Encode these values as an OPT record.
 
         @param rcode: of the message; the record has the upper bits, which the header lacks.
         """
@@ -138,7 +138,7 @@ class Message(msgspec.Struct):
 
     def edns(self) -> EDNS | None:
         """
-        The content of its OPT record; None without one.
+        The content of the message's OPT record; None without one.
 
         @raise Malformed: the options are invalid.
         """
@@ -152,39 +152,39 @@ class Message(msgspec.Struct):
 
 def _options(data: bytes) -> tuple[tuple[int, bytes], ...]:
     options = []
-    at = 0
-    while at < len(data):
-        if at + 4 > len(data):
+    offset = 0
+    while offset < len(data):
+        if offset + 4 > len(data):
             raise Malformed("an EDNS option is cut off")
-        code, size = _TWO.unpack_from(data, at)
-        at += 4
-        if at + size > len(data):
+        code, size = _TWO.unpack_from(data, offset)
+        offset += 4
+        if offset + size > len(data):
             raise Malformed("an EDNS option is cut off")
-        options.append((code, data[at : at + size]))
-        at += size
+        options.append((code, data[offset : offset + size]))
+        offset += size
     return tuple(options)
 
 
 # ---- names ----
 
 
-def make_name(text: str) -> Name:
+def make_name(string: str) -> Name:
     """
-    Parse dotted text, with or without a trailing dot.
+    Parse a dotted name, with or without a trailing dot.
 
     @raise BadName: it is not a valid name.
     """
-    text = text.removesuffix(".")
-    if not text:
+    string = string.removesuffix(".")
+    if not string:
         return ROOT
-    labels = tuple(text.encode("utf-8", "surrogateescape").split(b"."))
+    labels = tuple(string.encode("utf-8", "surrogateescape").split(b"."))
     if not all(1 <= len(label) <= LABEL_MAX for label in labels) or sum(map(len, labels)) + len(labels) + 1 > NAME_MAX:
-        raise BadName(text)
+        raise BadName(string)
     return labels
 
 
-def show_name(name: Name) -> str:
-    """A name as text, with a trailing dot."""
+def format_name(name: Name) -> str:
+    """A name as a dotted string, with a trailing dot."""
     return ".".join([label.decode("utf-8", "backslashreplace") for label in name]) + "."
 
 
@@ -193,9 +193,9 @@ def lower_name(name: Name) -> Name:
     return tuple([label.lower() for label in name])
 
 
-def make_text(text: bytes) -> bytes:
+def txt_data(string: bytes) -> bytes:
     """The data of a TXT record: one character string, or several if it is long."""
-    pieces = [text[at : at + STRING_MAX] for at in range(0, len(text), STRING_MAX)] or [b""]
+    pieces = [string[offset : offset + STRING_MAX] for offset in range(0, len(string), STRING_MAX)] or [b""]
     return b"".join([bytes((len(piece),)) + piece for piece in pieces])
 
 
@@ -228,18 +228,18 @@ def _decode(packet: bytes) -> Message:
     id, flags, *counts = _HEADER.unpack_from(packet)
     if counts[0] * _QUESTION_MIN + sum(counts[1:]) * _RECORD_MIN > len(packet) - _HEADER.size:
         raise Malformed("the message is too short for what it says to hold")
-    at = _HEADER.size
+    offset = _HEADER.size
     questions = []
     for _ in range(counts[0]):
-        name, at = _read_name(packet, at)
-        kind, class_ = _TWO.unpack_from(packet, at)
-        at += 4
+        name, offset = _read_name(packet, offset)
+        kind, class_ = _TWO.unpack_from(packet, offset)
+        offset += 4
         questions.append(Question(name, kind, class_))
     sections: list[list[Record]] = []
     for count in counts[1:]:
         records: list[Record] = []
         for _ in range(count):
-            record, at = _read_record(packet, at)
+            record, offset = _read_record(packet, offset)
             records.append(record)
         sections.append(records)
     return Message(
@@ -259,7 +259,7 @@ def _decode(packet: bytes) -> Message:
     )
 
 
-def _read_name(packet: bytes, at: int) -> tuple[Name, int]:
+def _read_name(packet: bytes, offset: int) -> tuple[Name, int]:
     """
     Read a name. @return: the name and its end. A pointer must lead to a position before all parts of the name that were
     read, so loops are impossible.
@@ -267,55 +267,55 @@ def _read_name(packet: bytes, at: int) -> tuple[Name, int]:
     labels: list[bytes] = []
     size = 1
     end = 0
-    low = at
+    low = offset
     while True:
-        length = packet[at]
+        length = packet[offset]
         if length > LABEL_MAX:
             if length < 0xC0:
                 raise Malformed("a label of an unknown kind")
-            target = (length & 0x3F) << 8 | packet[at + 1]
-            end = end or at + 2
+            target = (length & 0x3F) << 8 | packet[offset + 1]
+            end = end or offset + 2
             if target >= low:
                 raise Malformed("a name's pointer does not lead back")
-            at = low = target
+            offset = low = target
             continue
-        at += 1
+        offset += 1
         if not length:
-            return tuple(labels), end or at
+            return tuple(labels), end or offset
         size += length + 1
         if size > NAME_MAX:
             raise Malformed("a name is too long")
-        label = packet[at : at + length]
+        label = packet[offset : offset + length]
         if len(label) < length:
             raise Malformed("a name is cut off")
         labels.append(label)
-        at += length
+        offset += length
 
 
 #: Records that contain names: number of bytes before the names, of names, and of bytes after them.
 _WITH_NAMES = {NS: (0, 1, 0), CNAME: (0, 1, 0), PTR: (0, 1, 0), MX: (2, 1, 0), SRV: (6, 1, 0), SOA: (0, 2, 20)}
 
 
-def _read_record(packet: bytes, at: int) -> tuple[Record, int]:
-    name, at = _read_name(packet, at)
-    kind, class_, ttl, size = _FIXED.unpack_from(packet, at)
-    at += _FIXED.size
-    end = at + size
+def _read_record(packet: bytes, offset: int) -> tuple[Record, int]:
+    name, offset = _read_name(packet, offset)
+    kind, class_, ttl, size = _FIXED.unpack_from(packet, offset)
+    offset += _FIXED.size
+    end = offset + size
     if end > len(packet):
         raise Malformed("a record is cut off")
     shape = _WITH_NAMES.get(kind)
     if shape is None:
-        return Record(name, kind, ttl, (packet[at:end],), class_), end
+        return Record(name, kind, ttl, (packet[offset:end],), class_), end
     before, names, after = shape
-    parts: list[Part] = [packet[at : at + before]] if before else []
-    at += before
+    parts: list[Part] = [packet[offset : offset + before]] if before else []
+    offset += before
     for _ in range(names):
-        inner, at = _read_name(packet, at)
+        inner, offset = _read_name(packet, offset)
         parts.append(inner)
     if after:
-        parts.append(packet[at : at + after])
-        at += after
-    if at != end:
+        parts.append(packet[offset : offset + after])
+        offset += after
+    if offset != end:
         raise Malformed("a record is longer or shorter than it says")
     return Record(name, kind, ttl, tuple(parts), class_), end
 
@@ -341,31 +341,31 @@ def encode(message: Message, compress: bool = True) -> bytes:
     )
     sections = (message.answer, message.authority, message.additional)
     out = bytearray(_HEADER.pack(message.id, flags, len(message.questions), *map(len, sections)))
-    places: dict[Name, int] | None = {} if compress else None
+    offsets: dict[Name, int] | None = {} if compress else None
     for name, kind, class_ in message.questions:
-        _write_name(out, name, places, True)
+        _write_name(out, name, offsets, True)
         out += _TWO.pack(kind, class_)
     for section in sections:
         for record in section:
-            _write_record(out, record, places)
+            _write_record(out, record, offsets)
     return bytes(out)
 
 
-def _write_record(out: bytearray, record: Record, places: dict[Name, int] | None) -> None:
-    _write_name(out, record.name, places, True)
+def _write_record(out: bytearray, record: Record, offsets: dict[Name, int] | None) -> None:
+    _write_name(out, record.name, offsets, True)
     start = len(out) + _FIXED.size
     out += _FIXED.pack(record.type, record.class_, record.ttl, 0)
     for part in record.data:
         if type(part) is tuple:
             # RFC 2782 forbids a compressed target, but pointers to it are allowed.
-            _write_name(out, part, places, record.type != SRV)
+            _write_name(out, part, offsets, record.type != SRV)
         else:
             out += part  # type: ignore[arg-type]
     out[start - 2 : start] = pack("!H", len(out) - start)
 
 
-def _write_name(out: bytearray, name: Name, places: dict[Name, int] | None, compress: bool) -> None:
-    if places is None:
+def _write_name(out: bytearray, name: Name, offsets: dict[Name, int] | None, compress: bool) -> None:
+    if offsets is None:
         for label in name:
             out.append(len(label))
             out += label
@@ -373,10 +373,10 @@ def _write_name(out: bytearray, name: Name, places: dict[Name, int] | None, comp
         return
     for number in range(len(name)):
         rest = name[number:] if number else name
-        place = places.get(rest)
+        place = offsets.get(rest)
         if place is None:
             if len(out) <= _POINTER_MAX:
-                places[rest] = len(out)
+                offsets[rest] = len(out)
         elif compress:
             out += pack("!H", 0xC000 | place)
             return

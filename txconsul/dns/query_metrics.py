@@ -54,12 +54,12 @@ class QueryMetrics:
         metrics.together("dns.domain_query", forward, node=node)
         metrics.together("dns.ptr_query", [reverse], node=node)
 
-    def taken(self, packet: bytes, started: float) -> None:
+    def measure(self, packet: bytes, started: float) -> None:
         """
         Measure an answered query.
 
         @param packet: the received message.
-        @param began: when it was received, by C{seconds}.
+        @param started: when it was received, by C{seconds}.
         """
         end = packet.find(0, _HEADER_BYTES)
         sample: Sample = self._by_type.get(packet[end + 1 : end + 3], self._other)

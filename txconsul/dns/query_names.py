@@ -75,15 +75,15 @@ class Zone(NamedTuple):
 _PLACES = {"dc": "datacenter", "peer": "peer"}
 
 
-def _elsewhere(words: Sequence[str]) -> dict[str, str] | None:
+def _parse_location(labels: Sequence[str]) -> dict[str, str] | None:
     """
     The fields of L{ParsedName} for the labels after the kind: nothing, C{DC}, C{DC.dc} or C{PEER.peer}; None for
     anything else.
     """
-    if len(words) < 2:
-        return {"datacenter": words[0], "place": words[0]} if words else {}
-    if len(words) in (2, 4) and words[-1] in _PLACES and words[1] == words[-1]:
-        return {_PLACES[words[-1]]: words[-2]}
+    if len(labels) < 2:
+        return {"datacenter": labels[0], "place": labels[0]} if labels else {}
+    if len(labels) in (2, 4) and labels[-1] in _PLACES and labels[1] == labels[-1]:
+        return {_PLACES[labels[-1]]: labels[-2]}
     return None
 
 
@@ -92,20 +92,20 @@ def parse(name: Name, for_srv: bool) -> ParsedName | None:
     Parse a name; None if it is invalid.
 
     @param name: without the domain.
-    @param for_srv: for a query of SRV records, where C{.service} is optional after labels that begin with C{_}.
+    @param for_srv: for a query of SRV records, where C{.service} is optional after labels that start with C{_}.
     """
-    words = _words(name)
-    for number in range(1, len(words) - 2):
+    labels = _labels(name)
+    for number in range(1, len(labels) - 2):
         # This comes first, since a port may have the name of a kind, such as "query".
-        if words[number] == "service" and words[number + 2] == "port" and _KINDS.isdisjoint(words[number + 3 :]):
-            what = _asked("service", words[:number], words[number + 3 :])
-            if what is not None:
-                return what._replace(port=words[number + 1])
-    for number in range(len(words) - 1, -1, -1):
-        if words[number] in _KINDS:
-            return _asked(words[number], words[:number], words[number + 1 :])
-        if for_srv and words[number].startswith("_"):
-            return _asked("service", words[: number + 1], words[number + 1 :])
+        if labels[number] == "service" and labels[number + 2] == "port" and _KINDS.isdisjoint(labels[number + 3 :]):
+            lookup = _parse_lookup("service", labels[:number], labels[number + 3 :])
+            if lookup is not None:
+                return lookup._replace(port=labels[number + 1])
+    for number in range(len(labels) - 1, -1, -1):
+        if labels[number] in _KINDS:
+            return _parse_lookup(labels[number], labels[:number], labels[number + 1 :])
+        if for_srv and labels[number].startswith("_"):
+            return _parse_lookup("service", labels[: number + 1], labels[number + 1 :])
     return None
 
 
@@ -116,23 +116,23 @@ def parse_parent(name: Name) -> ParsedName | None:
     @param name: without the domain.
     @return: its datacenter or peer, with an empty name; None for other names.
     """
-    words = _words(name)
-    if words and words[0].startswith("_"):
-        del words[0]
-    kind = words.pop(0) if words and words[0] in _KINDS else ""
-    if kind in ("", "service") and "port" in words[:2] and _KINDS.isdisjoint(words[1:]):
-        del words[: words.index("port") + 1]
-    if len(words) == 1 and (words[0] in _PLACES or kind == "virtual"):  # there, the label names a peer
+    labels = _labels(name)
+    if labels and labels[0].startswith("_"):
+        del labels[0]
+    kind = labels.pop(0) if labels and labels[0] in _KINDS else ""
+    if kind in ("", "service") and "port" in labels[:2] and _KINDS.isdisjoint(labels[1:]):
+        del labels[: labels.index("port") + 1]
+    if len(labels) == 1 and (labels[0] in _PLACES or kind == "virtual"):  # there, the label names a peer
         return ParsedName(kind, "")
-    where = _elsewhere(words)
-    return None if where is None else ParsedName(kind, "", **where)
+    location = _parse_location(labels)
+    return None if location is None else ParsedName(kind, "", **location)
 
 
-def _words(name: Name) -> list[str]:
+def _labels(name: Name) -> list[str]:
     return [label.decode("utf-8", "surrogateescape").lower() for label in name]
 
 
-def _asked(kind: str, parts: list[str], rest: list[str]) -> ParsedName | None:
+def _parse_lookup(kind: str, parts: list[str], rest: list[str]) -> ParsedName | None:
     if not parts:
         return None
     if kind == "addr":
@@ -143,19 +143,19 @@ def _asked(kind: str, parts: list[str], rest: list[str]) -> ParsedName | None:
         underlined = len(parts) > 1 and parts[0].startswith("_") and parts[-1].startswith("_")
         name = ".".join(parts[:-1])[1:] if underlined else ".".join(parts)
         return ParsedName(kind, name, datacenter=rest[0] if rest else "")
-    where = _elsewhere(rest)
-    if where is None:
+    location = _parse_location(rest)
+    if location is None:
         return None
     if kind == "node":
-        return ParsedName(kind, ".".join(parts), **where)
+        return ParsedName(kind, ".".join(parts), **location)
     if kind == "service":
         if len(parts) == 2 and parts[0].startswith("_") and parts[1].startswith("_"):
             tag = parts[1][1:]
-            return ParsedName(kind, parts[0][1:], "" if tag == "tcp" else tag, **where)
+            return ParsedName(kind, parts[0][1:], "" if tag == "tcp" else tag, **location)
         if len(parts) == 3 and parts[1] == "port":
-            return ParsedName(kind, parts[2], port=parts[0], **where)
-        return ParsedName(kind, parts[-1], ".".join(parts[:-1]), **where)
-    return ParsedName(kind, parts[-1], **where)
+            return ParsedName(kind, parts[2], port=parts[0], **location)
+        return ParsedName(kind, parts[-1], ".".join(parts[:-1]), **location)
+    return ParsedName(kind, parts[-1], **location)
 
 
 def address_of(digits: str) -> Address | None:

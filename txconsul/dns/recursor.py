@@ -39,7 +39,7 @@ RECURSOR_QUERIES_MAX = 256
 _log = Logger()
 
 
-def _answers(packet: bytes, question: Question, id: int) -> Message | None:
+def _decode_response(packet: bytes, question: Question, id: int) -> Message | None:
     """Decode a response; None if it is not one to this question."""
     try:
         message = decode(packet)
@@ -47,9 +47,9 @@ def _answers(packet: bytes, question: Question, id: int) -> Message | None:
         return None
     if not message.response or message.id != id or len(message.questions) != 1:
         return None
-    got = message.questions[0]
-    same = got.type == question.type and got.class_ == question.class_
-    return message if same and lower_name(got.name) == lower_name(question.name) else None
+    echoed = message.questions[0]
+    same = echoed.type == question.type and echoed.class_ == question.class_
+    return message if same and lower_name(echoed.name) == lower_name(question.name) else None
 
 
 def _follow_chain(name: Name, answers: Sequence[Record], kinds: Sequence[int]) -> list[Record]:
@@ -68,7 +68,7 @@ class _UDPQuery(DatagramProtocol):
     """
     Waits for the response of one server; other datagrams are ignored.
 
-    @ivar over: whether the query has ended.
+    @ivar has_ended: whether the query has ended.
     """
 
     noisy = False
@@ -77,19 +77,19 @@ class _UDPQuery(DatagramProtocol):
         self._server = server
         self._question = question
         self._id = id
-        self.over = False
-        self.answer: Deferred[tuple[bytes, Message]] = Deferred()
+        self.has_ended = False
+        self.response: Deferred[tuple[bytes, Message]] = Deferred()
 
     def datagramReceived(self, datagram: bytes, addr: tuple[str, int]) -> None:
-        if addr[:2] != self._server or self.over or self.answer.called:
+        if addr[:2] != self._server or self.has_ended or self.response.called:
             return
-        message = _answers(datagram, self._question, self._id)
+        message = _decode_response(datagram, self._question, self._id)
         if message is not None:
-            self.answer.callback((datagram, message))
+            self.response.callback((datagram, message))
 
     def connectionRefused(self) -> None:
-        if not (self.over or self.answer.called):
-            self.answer.errback(ConnectionRefusedError())
+        if not (self.has_ended or self.response.called):
+            self.response.errback(ConnectionRefusedError())
 
     stopProtocol = connectionRefused
 
@@ -98,31 +98,31 @@ class _TCPQuery(Int16StringReceiver):
     """
     One query and its response over TCP.
 
-    @ivar over: whether the query has ended.
+    @ivar has_ended: whether the query has ended.
     """
 
     def __init__(self, packet: bytes, question: Question, id: int) -> None:
         self._packet = packet
         self._question = question
         self._id = id
-        self.over = False
-        self.answer: Deferred[tuple[bytes, Message]] = Deferred()
+        self.has_ended = False
+        self.response: Deferred[tuple[bytes, Message]] = Deferred()
 
     def connectionMade(self) -> None:
         self.sendString(self._packet)
 
     def stringReceived(self, string: bytes) -> None:
-        if self.over or self.answer.called:
+        if self.has_ended or self.response.called:
             return
-        message = _answers(string, self._question, self._id)
+        message = _decode_response(string, self._question, self._id)
         if message is None:
-            self.answer.errback(Malformed("the answer is to another question"))
+            self.response.errback(Malformed("the answer is to another question"))
         else:
-            self.answer.callback((string, message))
+            self.response.callback((string, message))
 
     def connectionLost(self, reason: Failure = Failure(ConnectionLost())) -> None:  # noqa: B008
-        if not (self.over or self.answer.called):
-            self.answer.errback(reason)
+        if not (self.has_ended or self.response.called):
+            self.response.errback(reason)
 
 
 class Recursor:
@@ -155,12 +155,12 @@ class Recursor:
         """
         The CNAME chain of a host name, and the records at its end; empty if it cannot be resolved.
 
-        @param kinds: the query types. They are asked for at the same time.
+        @param kinds: the query types. They are queried at the same time.
         """
-        queries = [Deferred.fromCoroutine(self._ask(Question(name, kind))) for kind in kinds]
+        queries = [Deferred.fromCoroutine(self._query_answers(Question(name, kind))) for kind in kinds]
         return _follow_chain(name, [record for query in queries for record in await query], kinds)
 
-    async def _ask(self, question: Question) -> list[Record]:
+    async def _query_answers(self, question: Question) -> list[Record]:
         """The answer section of the response, over TCP if it does not fit into a datagram."""
         packet = encode(Message(recursion_desired=True, questions=[question]))
         response = await self._forward(packet, question, True)
@@ -191,13 +191,13 @@ class Recursor:
         id = self._rng.getrandbits(16)
         packet = id.to_bytes(2, "big") + packet[2:]
         try:
-            response = await (self._by_udp if udp else self._by_tcp)(packet, question, id, server)
+            response = await (self._send_udp if udp else self._send_tcp)(packet, question, id, server)
         except Exception as error:
             _log.info("recursor {host}:{port} failed: {error!r}", host=server[0], port=server[1], error=error)
             return None
         return response if response[1].rcode in (NOERROR, NXDOMAIN) else None
 
-    async def _by_udp(
+    async def _send_udp(
         self, packet: bytes, question: Question, id: int, server: tuple[str, int]
     ) -> tuple[bytes, Message]:
         protocol = _UDPQuery(server, question, id)
@@ -206,14 +206,14 @@ class Recursor:
         try:
             assert protocol.transport is not None
             protocol.transport.connect(*server)
-            if not protocol.answer.called:
+            if not protocol.response.called:
                 protocol.transport.write(packet, None)
-            return await protocol.answer.addTimeout(self._timeout, self._network.clock)
+            return await protocol.response.addTimeout(self._timeout, self._network.clock)
         finally:
-            protocol.over = True
+            protocol.has_ended = True
             port.stopListening()
 
-    async def _by_tcp(
+    async def _send_tcp(
         self, packet: bytes, question: Question, id: int, server: tuple[str, int]
     ) -> tuple[bytes, Message]:
         protocol = _TCPQuery(packet, question, id)
@@ -224,8 +224,8 @@ class Recursor:
         connected: Deferred[object] = self._network.connect(f"tcp:{host}:{server[1]}", factory)
         await connected.addTimeout(self._timeout, clock)
         try:
-            return await protocol.answer.addTimeout(self._timeout, clock)
+            return await protocol.response.addTimeout(self._timeout, clock)
         finally:
-            protocol.over = True
+            protocol.has_ended = True
             if protocol.transport is not None:
                 protocol.transport.loseConnection()

@@ -12,7 +12,7 @@ from struct import Struct
 
 from msgspec.structs import replace
 
-from txconsul.dns.message import AAAA, ANY, NS, SRV, TXT, A, BadName, Name, Record, make_name, make_text
+from txconsul.dns.message import AAAA, ANY, NS, SRV, TXT, A, BadName, Name, Record, make_name, txt_data
 from txconsul.dns.settings import DNSSettings
 from txconsul.endpoints.catalog.translate_addresses import reached_address, reached_port
 from txconsul.language.host_port import PORT_MAX
@@ -33,12 +33,12 @@ _NODE_MAINTENANCE, _SERVICE_MAINTENANCE = "_node_maintenance", "_service_mainten
 _ANY_ADDRESS = frozenset({SRV, ANY, NS, TXT})
 
 
-def parse_address(text: str) -> Address | None:
+def parse_address(string: str) -> Address | None:
     """Parse an address; None for a host name. IPv4-mapped addresses become IPv4."""
-    if "%" in text:
+    if "%" in string:
         return None
     try:
-        address = ip_address(text)
+        address = ip_address(string)
     except ValueError:
         return None
     if isinstance(address, IPv6Address):
@@ -46,15 +46,15 @@ def parse_address(text: str) -> Address | None:
     return address
 
 
-def _elsewhere(settings: DNSSettings, datacenter: str) -> bool:
+def _uses_wan(settings: DNSSettings, datacenter: str) -> bool:
     """Whether to use the WAN addresses of a datacenter."""
     return settings.translate_wan_addrs and datacenter != settings.datacenter
 
 
 def node_address(settings: DNSSettings, node: Node, kind: int) -> str:
     """The address of a node for a query type."""
-    far = _elsewhere(settings, node.datacenter)
-    return reached_address(node.address, node.tagged_addresses, far, kind != AAAA, kind != A)
+    wan = _uses_wan(settings, node.datacenter)
+    return reached_address(node.address, node.tagged_addresses, wan, kind != AAAA, kind != A)
 
 
 def service_address(settings: DNSSettings, service: NodeService, datacenter: str, kind: int) -> str:
@@ -62,13 +62,13 @@ def service_address(settings: DNSSettings, service: NodeService, datacenter: str
     tagged = service.tagged_addresses
     if not tagged:
         return service.address
-    texts = {tag: address.address for tag, address in tagged.items()}
-    return reached_address(service.address, texts, _elsewhere(settings, datacenter), kind != AAAA, kind != A)
+    addresses = {tag: address.address for tag, address in tagged.items()}
+    return reached_address(service.address, addresses, _uses_wan(settings, datacenter), kind != AAAA, kind != A)
 
 
 def service_port(settings: DNSSettings, service: NodeService, datacenter: str) -> int:
     """The port of an instance, which can differ for other datacenters."""
-    return reached_port(service.port, service.tagged_addresses, _elsewhere(settings, datacenter))
+    return reached_port(service.port, service.tagged_addresses, _uses_wan(settings, datacenter))
 
 
 def at_port(instances: Iterable[CheckServiceNode], name: str) -> Iterator[CheckServiceNode]:
@@ -119,10 +119,10 @@ def _is_maintenance(check_id: str) -> bool:
 
 def address_record(name: Name, address: Address, ttl: int, kind: int) -> Record | None:
     """The record of an address; None if it does not match the query type."""
-    own = A if isinstance(address, IPv4Address) else AAAA
-    if kind != own and kind not in _ANY_ADDRESS:
+    record_type = A if isinstance(address, IPv4Address) else AAAA
+    if kind != record_type and kind not in _ANY_ADDRESS:
         return None
-    return Record(name, own, ttl, (address.packed,))
+    return Record(name, record_type, ttl, (address.packed,))
 
 
 def srv_record(name: Name, ttl: int, instance: CheckServiceNode, port: int, target: Name) -> Record:
@@ -136,17 +136,17 @@ def node_name(node: Node, domain: Name) -> Name:
 
     @raise BadName: the node's name is not valid in DNS.
     """
-    where = (*make_name(node.peer_name), b"peer") if node.peer_name else make_name(node.datacenter)
-    return _checked((*make_name(node.node), b"node", *where, *domain))
+    location = (*make_name(node.peer_name), b"peer") if node.peer_name else make_name(node.datacenter)
+    return _check_length((*make_name(node.node), b"node", *location, *domain))
 
 
 def address_name(address: Address, node: Node, domain: Name) -> Name:
     """The C{addr} name of an address, with the node's datacenter unless it is of a cluster peer."""
-    where = () if node.peer_name else make_name(node.datacenter)
-    return _checked((address.packed.hex().encode(), b"addr", *where, *domain))
+    location = () if node.peer_name else make_name(node.datacenter)
+    return _check_length((address.packed.hex().encode(), b"addr", *location, *domain))
 
 
-def _checked(name: Name) -> Name:
+def _check_length(name: Name) -> Name:
     if sum(map(len, name)) + len(name) >= 255:
         raise BadName(b".".join(name))
     return name
@@ -155,8 +155,8 @@ def _checked(name: Name) -> Name:
 def metadata_records(name: Name, node: Node, ttl: int) -> Iterator[Record]:
     """TXT records with a node's metadata."""
     for key, value in (node.meta or {}).items():
-        text = value if key.lower().startswith(_BARE) else _attribute(key, value)
-        yield Record(name, TXT, ttl, (make_text(text.encode("utf-8", "surrogateescape")),))
+        string = value if key.lower().startswith(_BARE) else _attribute(key, value)
+        yield Record(name, TXT, ttl, (txt_data(string.encode("utf-8", "surrogateescape")),))
 
 
 def _attribute(key: str, value: str) -> str:

@@ -21,7 +21,7 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.dns.authoritative_responses import Reply, Responder, is_complete, refusal
+from txconsul.dns.authoritative_responses import Reply, Responder, has_one_question, refusal
 from txconsul.dns.cache import AnswerCache
 from txconsul.dns.catalog_lookups import IDoor, Lookups
 from txconsul.dns.message import (
@@ -40,7 +40,7 @@ from txconsul.dns.message import (
 from txconsul.dns.query_metrics import QueryMetrics
 from txconsul.dns.recursor import Recursor
 from txconsul.dns.settings import DNSSettings
-from txconsul.dns.truncation import answers_worth_making, encode_for_tcp, encode_for_udp
+from txconsul.dns.truncation import answers_to_collect, encode_for_tcp, encode_for_udp
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
 
@@ -49,7 +49,7 @@ CONNECTIONS_MAX = 1024
 #: Seconds until an idle TCP connection is closed (RFC 7766 6.2.3 asks for "a few seconds").
 IDLE_SECONDS = 10.0
 #: With a smaller C{max_stale}, responses are not cached, since the age of cached ones is not checked.
-MAX_STALE_KEPT_SECONDS = 3600.0
+MAX_STALE_FOR_CACHING_SECONDS = 3600.0
 
 _QR = 0x80
 
@@ -88,28 +88,28 @@ class DNSServer:
         self._rng = rng
         self._secret_rng = secret_rng
         self._now_utc = now_utc
-        self.udp_answers = AnswerCache()
-        self.tcp_answers = AnswerCache()
+        self.udp_cache = AnswerCache()
+        self.tcp_cache = AnswerCache()
         self.streams = _TCPFactory(self, network.clock)
         self._configure(settings)
 
     def change(self, settings: DNSSettings) -> None:
         """Use other settings, except for the domains, and clear the cache."""
-        now = self._settings
-        self._configure(msgspec.structs.replace(settings, domain=now.domain, alternative=now.alternative))
+        current = self._settings
+        self._configure(msgspec.structs.replace(settings, domain=current.domain, alternative=current.alternative))
         self.forget()
 
     def forget(self) -> None:
         """Clear the cache."""
-        self.udp_answers.clear()
-        self.tcp_answers.clear()
+        self.udp_cache.clear()
+        self.tcp_cache.clear()
 
     def _configure(self, settings: DNSSettings) -> None:
         self._settings = settings
         self._recursor = Recursor(self._network, settings, self._secret_rng) if settings.recursors else None
         resolve = None if self._recursor is None else self._recursor.resolve
         self._responder = Responder(self._door, settings, self._rng, self._now_utc, resolve)
-        self._caches = settings.allow_stale and settings.max_stale >= MAX_STALE_KEPT_SECONDS
+        self._caches = settings.allow_stale and settings.max_stale >= MAX_STALE_FOR_CACHING_SECONDS
 
     def datagrams(self) -> DatagramProtocol:
         """A protocol for UDP; each address needs its own."""
@@ -131,21 +131,21 @@ class DNSServer:
         try:
             question = decode(packet)
         except Malformed as error:
-            self._malformed(packet, error, send)
+            self._refuse_malformed(packet, error, send)
             return
         if question.response:
             return
-        if question.opcode or not is_complete(question):
+        if question.opcode or not has_one_question(question):
             question.additional = []
             send(encode(refusal(question, NOTIMP if question.opcode else FORMERR)))
             return
         started = self.times.seconds()
         lookups = self._responder.lookups(client_address)
-        done = Deferred.fromCoroutine(self._answer(packet, question, udp, lookups))
-        at_once = done.called
-        done.addCallbacks(
-            self._answered,
-            self._failed,
+        deferred = Deferred.fromCoroutine(self._answer(packet, question, udp, lookups))
+        at_once = deferred.called
+        deferred.addCallbacks(
+            self._send_and_cache,
+            self._on_failure,
             callbackArgs=(packet, question, udp, lookups, at_once, started, send),
             errbackArgs=(packet, question, send),
         )
@@ -157,7 +157,7 @@ class DNSServer:
         if edns is not None and edns.version:
             return encode(refusal(question, BADVERS)), None
         size = None if edns is None else edns.size
-        reply = await self._responder.answer(question, lookups, answers_worth_making(udp, size))
+        reply = await self._responder.answer(question, lookups, answers_to_collect(udp, size))
         if reply.forward and self._recursor is not None:
             forwarded = await self._recursor.forward(packet, question.questions[0], udp)
             if forwarded is not None and not (reply.name_exists and read_rcode(forwarded) == NXDOMAIN):
@@ -170,7 +170,7 @@ class DNSServer:
             encoded = encode_for_tcp(reply.message, compress, settings.enable_truncate)
         return encoded, reply
 
-    def _answered(
+    def _send_and_cache(
         self,
         result: tuple[bytes, Reply | None],
         packet: bytes,
@@ -183,7 +183,7 @@ class DNSServer:
     ) -> None:
         encoded, reply = result
         send(encoded)
-        self.times.taken(packet, started)
+        self.times.measure(packet, started)
         if lookups.is_stale:
             self.times.stale.add()
         # A slow lookup may be outdated already, and responses of recursors are not ours to cache. Queries with EDNS
@@ -193,19 +193,21 @@ class DNSServer:
         edns = question.edns()
         if edns is not None and edns.options:
             return
-        answers = self.udp_answers if udp else self.tcp_answers
-        answers.put(packet[2:], encoded[2:], lookups.is_random, lambda gone: self._door.watch(lookups.reads, gone))
+        cache = self.udp_cache if udp else self.tcp_cache
+        cache.put(
+            packet[2:], encoded[2:], lookups.is_random, lambda invalidate: self._door.watch(lookups.reads, invalidate)
+        )
 
-    def _malformed(self, packet: bytes, error: Malformed, send: Send) -> None:
+    def _refuse_malformed(self, packet: bytes, error: Malformed, send: Send) -> None:
         id = read_id(packet)
         if id is None or packet[2] & _QR:
             return
         _log.debug("malformed DNS query: {error}", error=error)
         send(encode(Message(id=id, response=True, rcode=FORMERR)))
 
-    def _failed(self, failure: Failure, packet: bytes, question: Message, send: Send) -> None:
+    def _on_failure(self, failure: Failure, packet: bytes, question: Message, send: Send) -> None:
         if failure.check(Malformed):
-            self._malformed(packet, failure.value, send)  # type: ignore[arg-type]
+            self._refuse_malformed(packet, failure.value, send)  # type: ignore[arg-type]
             return
         _log.failure("unhandled error while answering a DNS query", failure)
         question.additional = []
@@ -219,16 +221,16 @@ class _UDPProtocol(DatagramProtocol):
 
     def __init__(self, server: DNSServer) -> None:
         self._server = server
-        self._kept = server.udp_answers.get
+        self._get_cached = server.udp_cache.get
         self._seconds = server.times.seconds
-        self._taken = server.times.taken
+        self._measure = server.times.measure
 
     def datagramReceived(self, datagram: bytes, addr: tuple[str, int]) -> None:
         started = self._seconds()
-        kept = self._kept(datagram[2:])
-        if kept is not None:
-            self.transport.write(datagram[:2] + kept, addr)  # type: ignore[union-attr]
-            self._taken(datagram, started)
+        cached = self._get_cached(datagram[2:])
+        if cached is not None:
+            self.transport.write(datagram[:2] + cached, addr)  # type: ignore[union-attr]
+            self._measure(datagram, started)
             return
         self._server.answer(datagram, True, lambda answer: self._send(answer, addr), addr[0])
 
@@ -273,10 +275,10 @@ class _TCPProtocol(Int16StringReceiver, TimeoutMixin):
         self.resetTimeout()
         server = self._factory.server
         started = server.times.seconds()
-        kept = server.tcp_answers.get(string[2:])
-        if kept is not None:
-            self.sendString(string[:2] + kept)
-            server.times.taken(string, started)
+        cached = server.tcp_cache.get(string[2:])
+        if cached is not None:
+            self.sendString(string[:2] + cached)
+            server.times.measure(string, started)
         else:
             server.answer(string, False, self._send, self._client_address)
 

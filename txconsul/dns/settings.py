@@ -14,7 +14,7 @@ from txconsul.dns.query_names import Zone
 
 class DNSSettings(msgspec.Struct, frozen=True, kw_only=True):
     """
-    @ivar domain: dotted text, like C{alternative}, which may be empty.
+    @ivar domain: a dotted name, like C{alternative}, which may be empty.
     @ivar node_name: of the agent's own node.
     @ivar node_ttl: seconds.
     @ivar service_ttl: seconds by service name; a C{*} at the end matches any rest.
@@ -55,10 +55,10 @@ class DNSSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     def zone(self) -> Zone:
         """The domains of this server."""
-        return Zone(_lower(self.domain), _lower(self.alternative))
+        return Zone(_lowercase_name(self.domain), _lowercase_name(self.alternative))
 
 
-def _lower(domain: str) -> Name:
+def _lowercase_name(domain: str) -> Name:
     return make_name(domain.lower())
 
 
@@ -72,7 +72,7 @@ class ServiceTTLs:
 
     def __call__(self, service: str, default: int = 0) -> int:
         """
-        Seconds.
+        The TTL of a service in seconds.
 
         @param default: for a service that no name matches.
         """

@@ -39,8 +39,8 @@ def udp_size(size: int | None) -> int:
     return min(max(size or 0, SMALL_UDP_BYTES), UDP_BYTES_MAX)
 
 
-def answers_worth_making(udp: bool, size: int | None) -> int:
-    """The number of answers to make: one more than can fit."""
+def answers_to_collect(udp: bool, size: int | None) -> int:
+    """The most answer records to collect: one more than can fit, so that truncation is noticed."""
     return 1 + (udp_size(size) // _RECORD_BYTES_MIN if udp else TCP_ANSWERS_MAX)
 
 
@@ -61,9 +61,9 @@ class _Trimmer:
         """Keep the first answers, with their additional records."""
         message = self._message
         message.answer = self._all[:count]
-        message.additional = self._needed() + self._opt
+        message.additional = self._needed_glue() + self._opt
 
-    def _needed(self) -> list[Record]:
+    def _needed_glue(self) -> list[Record]:
         records: list[Record] = []
         seen: set[Name] = set()
         for record in self._message.answer:
@@ -114,42 +114,42 @@ def encode_for_udp(message: Message, compress: bool, size: int | None, answer_li
     @param truncate: set the TC flag if records were removed.
     """
     bytes_max = udp_size(size)
-    measured = compress
+    measure_compressed = compress
     count = len(message.answer)
     chain = sum([record.type == CNAME for record in message.answer])
     limit = min(SMALL_UDP_ANSWERS_MAX, answer_limit) + chain
     trimmer = _Trimmer(message, compress)
     if bytes_max == SMALL_UDP_BYTES and count > limit:
         trimmer.keep(limit)
-        measured = compress and chain > 0
-    encoded = encode(message, measured)
+        measure_compressed = compress and chain > 0
+    encoded = encode(message, measure_compressed)
     room = bytes_max - _UDP_HEADER
     if len(message.answer) > 1 and len(encoded) > room:
         message.authority = []
-        trimmer = _Trimmer(message, measured)
+        trimmer = _Trimmer(message, measure_compressed)
         trimmer.fit(room, bytes_max)
-        encoded = encode(message, measured)
+        encoded = encode(message, measure_compressed)
     message.truncated = len(message.answer) < count and (truncate or 0 < len(message.answer) <= chain)
-    if measured is not compress or message.truncated:
+    if measure_compressed is not compress or message.truncated:
         encoded = encode(message, compress)
-    return encoded if len(encoded) <= bytes_max else _forced(message, compress, bytes_max)
+    return encoded if len(encoded) <= bytes_max else _encode_oversized(message, compress, bytes_max)
 
 
 def encode_for_tcp(message: Message, compress: bool, truncate: bool) -> bytes:
     """Encode a response for TCP, without the length before it; see L{encode_for_udp}."""
     count = len(message.answer)
-    most = TCP_SRV_ANSWERS_MAX if message.questions and message.questions[0].type == SRV else TCP_ANSWERS_MAX
-    del message.answer[most:]
+    limit = TCP_SRV_ANSWERS_MAX if message.questions and message.questions[0].type == SRV else TCP_ANSWERS_MAX
+    del message.answer[limit:]
     encoded = encode(message, compress)
     if len(message.answer) > 1 and len(encoded) > TCP_BYTES_MAX:
         message.authority = []
         _Trimmer(message, compress).fit(TCP_BYTES_MAX, TCP_BYTES_MAX)
         message.truncated = truncate and len(message.answer) < count
         encoded = encode(message, compress)
-    return encoded if len(encoded) <= TCP_BYTES_MAX else _forced(message, compress, TCP_BYTES_MAX)
+    return encoded if len(encoded) <= TCP_BYTES_MAX else _encode_oversized(message, compress, TCP_BYTES_MAX)
 
 
-def _forced(message: Message, compress: bool, bytes_max: int) -> bytes:
+def _encode_oversized(message: Message, compress: bool, bytes_max: int) -> bytes:
     """
     Encode a message whose single answer does not fit: remove additional records, then all records, with the TC flag.
     """

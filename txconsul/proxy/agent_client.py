@@ -42,7 +42,7 @@ class AgentClient:
             settings = replace(settings, ca_file="", ca_path="", client_cert="", client_key="")
         self._connection = Connection(settings, {}, REQUEST_SECONDS, 0, network)
 
-    async def ask(self, method: str, path: str, params: Params | None = None, body: object = None) -> Any:
+    async def request(self, method: str, path: str, params: Params | None = None, body: object = None) -> Any:
         """
         Send a request.
 
@@ -59,13 +59,13 @@ class AgentClient:
         except ValueError as error:
             raise Unavailable(f"{path}: the agent's response is not JSON: {error}") from None
 
-    async def follow(self, watched: Mapping[str, object] | Plan, changed: Callable[[Any], object]) -> None:
+    async def follow(self, watch: Mapping[str, object] | Plan, on_change: Callable[[Any], object]) -> None:
         """
-        Call C{changed} with the present data, and again after every change, until cancelled.
+        Call C{on_change} with the present data, and again after every change, until cancelled.
 
-        @param watched: a plan, or the parameters of one; see L{txconsul.watches.plan.parse}.
+        @param watch: a plan, or the parameters of one; see L{txconsul.watches.plan.parse}.
         """
-        plan = watched if isinstance(watched, Plan) else parse(watched)
+        plan = watch if isinstance(watch, Plan) else parse(watch)
         progress = Progress(plan)
         while True:
             try:
@@ -79,11 +79,11 @@ class AgentClient:
                 await self._connection.sleep(seconds)
             else:
                 if change is not None:
-                    changed(change.data)
+                    on_change(change.data)
 
     async def _send(self, method: str, path: str, params: Params, body: bytes, seconds: float) -> Response:
         """@raise Unavailable: there was no response."""
         try:
             return await self._connection.request(method, path, params, body, allowed=_ANY_STATUS, timeout=seconds)
         except Unreachable as error:
-            raise Unavailable(f"the agent does not answer: {error}") from None
+            raise Unavailable(f"the agent does not respond: {error}") from None

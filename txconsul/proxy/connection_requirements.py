@@ -48,7 +48,7 @@ class Requirements:
         self._entries[plan.type] = entry or {}
 
     @property
-    def known(self) -> bool:
+    def has_mesh_and_intentions(self) -> bool:
         """Whether the entries that every listener needs have arrived."""
         return _MESH in self._entries and _INTENTIONS in self._entries
 
@@ -70,29 +70,31 @@ class Requirements:
         name = "Incoming" if direction == INBOUND else "Outgoing"
         tls = (self._entries[_MESH].get("TLS") or {}).get(name) or {}
         return TLSLimits(
-            _version(tls.get("TLSMinVersion")),
-            _version(tls.get("TLSMaxVersion")),
+            _tls_version(tls.get("TLSMinVersion")),
+            _tls_version(tls.get("TLSMaxVersion")),
             tuple(map(cipher_name, tls.get("CipherSuites") or ())),
         )
 
-    def why_refused(self, direction: str) -> str:
+    def refusal_reason(self, direction: str) -> str:
         """Why all connections in one direction are refused; empty if they are not."""
-        common, own = self._entries.get(_GLOBAL, {}), self._entries.get(_SERVICE, {})
-        protocol = str(own.get("Protocol") or settings(common.get("Config")).get("protocol") or "tcp").lower()
+        common, service_defaults = self._entries.get(_GLOBAL, {}), self._entries.get(_SERVICE, {})
+        protocol = str(
+            service_defaults.get("Protocol") or settings(common.get("Config")).get("protocol") or "tcp"
+        ).lower()
         extensions = tuple(
             EnvoyExtension(
                 name=extension["Name"], required=extension.get("Required", False), arguments=extension.get("Arguments")
             )
-            for entry in (common, own)
+            for entry in (common, service_defaults)
             for extension in entry.get("EnvoyExtensions") or ()
         )
-        why = why_closed(ConnectProxyConfig(envoy_extensions=extensions), direction, protocol)
+        reason = why_closed(ConnectProxyConfig(envoy_extensions=extensions), direction, protocol)
         sanitize = (self._entries[_MESH].get("HTTP") or {}).get("SanitizeXForwardedClientCert")
-        if not why and sanitize and direction == INBOUND and protocol in HTTP_LIKE:
+        if not reason and sanitize and direction == INBOUND and protocol in HTTP_LIKE:
             return "SanitizeXForwardedClientCert of the mesh entry is not supported"
-        return why
+        return reason
 
-    def wants_token(self, source: SpiffeID) -> bool:
+    def requires_jwt(self, source: SpiffeID) -> bool:
         """Whether the intention for a source requires a JSON web token."""
         if not isinstance(source, ServiceID) or source.namespace != DEFAULT:
             return False
@@ -103,5 +105,5 @@ class Requirements:
         return False
 
 
-def _version(name: str | None) -> object:
+def _tls_version(name: str | None) -> object:
     return None if name in (None, "", "TLS_AUTO") else TLS_VERSIONS[name]

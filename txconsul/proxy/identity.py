@@ -24,7 +24,7 @@ from txconsul.xds.unsupported_listeners import INBOUND, OUTBOUND
 
 class MeshIdentity(Service):
     """
-    Follows the certificates and the connection requirements on the agent while it runs.
+    Watches the certificates and the connection requirements on the agent while it runs.
 
     @ivar ready: fires when the certificate and the requirements are available.
     @ivar incoming: for listeners; only set once ready.
@@ -34,63 +34,63 @@ class MeshIdentity(Service):
     _log = Logger("txconsul.proxy")
     incoming: RenewableOptions
 
-    def __init__(self, agent: AgentClient, service: str, changed: Callable[[], object] = lambda: None) -> None:
+    def __init__(self, agent: AgentClient, service: str, on_change: Callable[[], object] = lambda: None) -> None:
         """
         @param service: the service of the certificate.
-        @param changed: called when the requirements have changed.
+        @param on_change: called when the requirements have changed.
         """
-        self._changed = changed
+        self._on_change = on_change
         self.ready: Deferred[None] = Deferred()
         self.outgoing = OutgoingTLS()
         self.requirements = Requirements(service)
         self._agent = agent
         self._service = service
-        self._shown: tuple[bytes, bytes] | None = None
-        self._trusted = b""
-        self._following: list[Deferred[None]] = []
+        self._leaf: tuple[bytes, bytes] | None = None
+        self._roots = b""
+        self._watches: list[Deferred[None]] = []
 
     def startService(self) -> None:
         super().startService()
-        followed: list[tuple[Mapping[str, object] | Plan, Callable[[Any], object]]] = [
+        watches: list[tuple[Mapping[str, object] | Plan, Callable[[Any], object]]] = [
             ({"type": "connect_roots"}, self._roots_changed),
             ({"type": "connect_leaf", "service": self._service}, self._leaf_changed),
             *((plan, partial(self._requirement_changed, plan)) for plan in self.requirements.plans()),
         ]
-        for watched, changed in followed:
-            following = Deferred.fromCoroutine(self._agent.follow(watched, changed))
-            self._following.append(following.addErrback(self._ended))
+        for watch, on_change in watches:
+            deferred = Deferred.fromCoroutine(self._agent.follow(watch, on_change))
+            self._watches.append(deferred.addErrback(self._on_watch_failure))
 
     def stopService(self) -> None:
         super().stopService()
-        following, self._following = self._following, []
-        for query in following:
+        watches, self._watches = self._watches, []
+        for query in watches:
             query.cancel()
 
-    def _ended(self, reason: Failure) -> None:
+    def _on_watch_failure(self, reason: Failure) -> None:
         if not reason.check(CancelledError):
             self._log.failure(
                 "Stopped following the certificates of {service} after an error", reason, service=self._service
             )
 
     def _roots_changed(self, data: Mapping[str, Iterable[Mapping[str, str]] | None]) -> None:
-        self._trusted = "\n".join(root["RootCert"] for root in data["Roots"] or ()).encode()
+        self._roots = "\n".join(root["RootCert"] for root in data["Roots"] or ()).encode()
         self._renew()
 
     def _leaf_changed(self, data: Mapping[str, str]) -> None:
-        self._shown = (data["CertPEM"].encode(), data["PrivateKeyPEM"].encode())
+        self._leaf = (data["CertPEM"].encode(), data["PrivateKeyPEM"].encode())
         self._renew()
 
     def _requirement_changed(self, plan: Plan, entry: object) -> None:
         self.requirements.update(plan, entry)
-        self._changed()  # before the listeners open
+        self._on_change()  # before the listeners open
         self._renew()
 
     def _renew(self) -> None:
         """Use the new certificates for new connections."""
-        if self._shown is None or not self._trusted or not self.requirements.known:
+        if self._leaf is None or not self._roots or not self.requirements.has_mesh_and_intentions:
             return
         try:
-            identity = pair(*self._shown)._replace(trusted=certificates(self._trusted))
+            identity = pair(*self._leaf)._replace(trusted=certificates(self._roots))
         except TLSUnusable as error:
             self._log.error("The agent sent invalid certificates: {error}", error=error)
             return
@@ -104,7 +104,7 @@ class MeshIdentity(Service):
             self.ready.callback(None)
 
 
-def stranger(transport: Any) -> tuple[SpiffeID, str]:
+def peer_identity(transport: Any) -> tuple[SpiffeID, str]:
     """
     The identity of the other side of a connection, from its verified certificate.
 
@@ -112,5 +112,5 @@ def stranger(transport: Any) -> tuple[SpiffeID, str]:
     @raise InvalidRequest: it has no identity in the mesh.
     """
     certificate = transport.getPeerCertificate().to_cryptography()
-    uris, number = uris_of(certificate), certificate.serial_number
-    return parse_spiffe_id(uris[0] if uris else ""), hex_text(number.to_bytes((number.bit_length() + 7) // 8, "big"))
+    uris, serial = uris_of(certificate), certificate.serial_number
+    return parse_spiffe_id(uris[0] if uris else ""), hex_text(serial.to_bytes((serial.bit_length() + 7) // 8, "big"))

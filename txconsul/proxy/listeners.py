@@ -18,7 +18,7 @@ from txconsul.errors import PermissionDenied, Unavailable
 from txconsul.net.dialing import Target, TLSOptions, dial
 from txconsul.net.tls.contexts import wrap
 from txconsul.proxy.agent_client import AgentClient
-from txconsul.proxy.identity import MeshIdentity, stranger
+from txconsul.proxy.identity import MeshIdentity, peer_identity
 from txconsul.proxy.metrics import Traffic
 from txconsul.proxy.relay import AcceptedRelay, AcceptedTLSRelay, RelayProtocol
 from txconsul.proxy.settings import Public, Upstream
@@ -26,15 +26,15 @@ from txconsul.xds.unsupported_listeners import INBOUND, OUTBOUND
 
 
 async def _connect(agent: AgentClient, target: Target, seconds: float) -> RelayProtocol:
-    side: RelayProtocol = await dial(agent.network, target, Factory.forProtocol(RelayProtocol), seconds)
-    return side
+    relay: RelayProtocol = await dial(agent.network, target, Factory.forProtocol(RelayProtocol), seconds)
+    return relay
 
 
 def _check_direction(identity: MeshIdentity, direction: str) -> None:
     """@raise PermissionDenied: the proxy does not support a requirement for connections in this direction."""
-    why = identity.requirements.why_refused(direction)
-    if why:
-        raise PermissionDenied(f"no {direction.lower()} connection is let through: {why}")
+    reason = identity.requirements.refusal_reason(direction)
+    if reason:
+        raise PermissionDenied(f"{direction.lower()} connections are refused: {reason}")
 
 
 class Inbound:
@@ -48,34 +48,38 @@ class Inbound:
         self._identity = identity
         self._service = service
         self._public = public
-        self._led_on: set[object] = set()
+        self._forwarded: set[object] = set()
 
     def factory(self) -> IProtocolFactory:
         """Create the protocol factory for the port."""
         clock, seconds = self._agent.network.clock, self._public.handshake_seconds
         inner = Factory.forProtocol(
             lambda: AcceptedTLSRelay(  # type: ignore[arg-type]
-                "inbound", self._traffic, self._reach, lambda end: clock.callLater(seconds, end), self._led_on.discard
+                "inbound",
+                self._traffic,
+                self._connect_onward,
+                lambda end: clock.callLater(seconds, end),
+                self._forwarded.discard,
             )
         )
         inner.noisy = False
         return wrap(self._identity.incoming, inner, clock)
 
-    async def _reach(self, transport: object) -> RelayProtocol:
-        client, number = stranger(transport)
-        body = {"Target": self._service, "ClientCertURI": str(client), "ClientCertSerial": number}
-        response = await self._agent.ask("POST", "/v1/agent/connect/authorize", body=body)
+    async def _connect_onward(self, transport: object) -> RelayProtocol:
+        client, serial = peer_identity(transport)
+        body = {"Target": self._service, "ClientCertURI": str(client), "ClientCertSerial": serial}
+        response = await self._agent.request("POST", "/v1/agent/connect/authorize", body=body)
         if not response["Authorized"]:
             raise PermissionDenied(f"{client} may not come in: {response['Reason']}")
-        if self._identity.requirements.wants_token(client):
+        if self._identity.requirements.requires_jwt(client):
             raise PermissionDenied(
                 f"{client} may not come in: its intention asks for a token (JWT), which the built-in proxy cannot check"
             )
         _check_direction(self._identity, INBOUND)
-        most = self._public.connections_max
-        if most and len(self._led_on) >= most:
-            raise Unavailable(f"{client} may not come in: {most} connections are open (max_inbound_connections)")
-        self._led_on.add(transport)
+        limit = self._public.connections_max
+        if limit and len(self._forwarded) >= limit:
+            raise Unavailable(f"{client} may not come in: {limit} connections are open (max_inbound_connections)")
+        self._forwarded.add(transport)
         return await _connect(self._agent, Target(*self._public.program), self._public.local_seconds)
 
 
@@ -83,12 +87,12 @@ class Instance(NamedTuple):
     """
     An instance of a service.
 
-    @ivar who: its required identity.
+    @ivar identity: the one that its certificate must have.
     """
 
     host: str
     port: int
-    who: ServiceID
+    identity: ServiceID
 
 
 class Outbound:
@@ -106,43 +110,43 @@ class Outbound:
     def factory(self) -> IProtocolFactory:
         """Create the protocol factory for the port."""
         name = f"upstream {self._upstream}"
-        factory = Factory.forProtocol(lambda: AcceptedRelay(name, self._traffic, self._reach))  # type: ignore[arg-type]
+        factory = Factory.forProtocol(lambda: AcceptedRelay(name, self._traffic, self._connect_onward))  # type: ignore[arg-type]
         factory.noisy = False
         return factory
 
-    async def _reach(self, transport: object) -> RelayProtocol:
+    async def _connect_onward(self, transport: object) -> RelayProtocol:
         _check_direction(self._identity, OUTBOUND)
-        instances = await self._instances()
+        instances = await self._healthy_instances()
         if not instances:
             raise Unavailable("no healthy instances found")
         instance = self._rng.choice(instances)
         secure = TLSOptions(self._identity.outgoing, server_name=None)
-        side = await _connect(self._agent, Target(instance.host, instance.port, secure), self._upstream.seconds)
-        client, _ = stranger(side.transport)
-        if client.path().lower() != instance.who.path().lower():  # the TLS handshake has verified the trust domain
-            side.transport.abortConnection()
+        relay = await _connect(self._agent, Target(instance.host, instance.port, secure), self._upstream.seconds)
+        client, _ = peer_identity(relay.transport)
+        if client.path().lower() != instance.identity.path().lower():  # the TLS handshake has verified the trust domain
+            relay.transport.abortConnection()
             raise PermissionDenied(
-                f"{client} answers at {instance.host}:{instance.port} instead of {instance.who.path()}"
+                f"{client} answers at {instance.host}:{instance.port} instead of {instance.identity.path()}"
             )
-        return side
+        return relay
 
-    async def _instances(self) -> list[Instance]:
-        """The healthy instances."""
+    async def _healthy_instances(self) -> list[Instance]:
+        """Read the healthy instances of the upstream from the agent."""
         upstream = self._upstream
         params = {"stale": "", **({"dc": upstream.datacenter} if upstream.datacenter else {})}
         if upstream.is_query:
-            response = await self._agent.ask(
+            response = await self._agent.request(
                 "GET", api_path("/v1/query", upstream.name, "execute"), {**params, "connect": "true"}
             )
-            return [*filter(None, map(_instance, response["Nodes"] or ()))]
-        response = await self._agent.ask(
+            return [*filter(None, map(_parse_instance, response["Nodes"] or ()))]
+        response = await self._agent.request(
             "GET", api_path("/v1/health/connect", upstream.name), {**params, "passing": "1"}
         )
-        return [*filter(None, map(_instance, response or ()))]
+        return [*filter(None, map(_parse_instance, response or ()))]
 
 
-def _instance(row: Any) -> Instance | None:
-    """Convert a row; None for a gateway, which does not represent a single service."""
+def _parse_instance(row: Any) -> Instance | None:
+    """Convert a row of the health API; None for a gateway, which does not represent a single service."""
     node, service = row["Node"], row["Service"]
     native = (service.get("Connect") or {}).get("Native")
     name = service["Service"] if native else (service.get("Proxy") or {}).get("DestinationServiceName")

@@ -66,34 +66,34 @@ class Proxy(MultiService):
         self._failing: set[_Port] = set()
         self._files = files
         self._limits: dict[str, ConnectionLimit] = {}
-        self._settling = DeferredLock()
+        self._listeners_lock = DeferredLock()
         self._alarm = Alarm(agent.network.clock, self._update_listeners)
         self._defaults_alarm = Alarm(agent.network.clock, self._stop_waiting_for_defaults)
         self._awaits_defaults = True
         #: The latest valid registration, and its problems, which were logged.
         self._registration: Mapping[str, object] | None = None
         self._problems: list[str] = []
-        self._following: Deferred[None] | None = None
+        self._watch: Deferred[None] | None = None
 
     def startService(self) -> None:
         super().startService()
         if self._settings is not None:
             self._change(self._settings)
             return
-        following = self._agent.follow({"type": "agent_service", "service_id": self._id}, self._registration_changed)
-        self._following = Deferred.fromCoroutine(following)
-        self._following.addErrback(self._ended)
+        watch = self._agent.follow({"type": "agent_service", "service_id": self._id}, self._registration_changed)
+        self._watch = Deferred.fromCoroutine(watch)
+        self._watch.addErrback(self._on_watch_failure)
 
     def stopService(self) -> Deferred[None]:
         """See L{MultiService}. Open connections end with the process."""
         self._alarm.cancel()
         self._defaults_alarm.cancel()
-        if self._following is not None:
-            self._following.cancel()
-        stopped: Deferred[object] = super().stopService()
-        return stopped.addCallback(lambda _: self._update_listeners())
+        if self._watch is not None:
+            self._watch.cancel()
+        deferred: Deferred[object] = super().stopService()
+        return deferred.addCallback(lambda _: self._update_listeners())
 
-    def _ended(self, reason: Failure) -> None:
+    def _on_watch_failure(self, reason: Failure) -> None:
         if not reason.check(CancelledError):
             self._log.failure("Stopped following the registration of {id} after an error", reason, id=self._id)
 
@@ -128,10 +128,10 @@ class Proxy(MultiService):
 
     def _change(self, settings: Settings) -> None:
         """Use these settings from now on, except for C{telemetry}. Open connections are not affected."""
-        before, self._settings = self._settings, settings
+        previous, self._settings = self._settings, settings
         if self._metrics is None:
-            self._metrics = self._measure(settings)
-        if self._identity is None or before is None or before.service != settings.service:
+            self._metrics = self._create_metrics(settings)
+        if self._identity is None or previous is None or previous.service != settings.service:
             if self._identity is not None:
                 self._identity.disownServiceParent()
             identity = self._identity = MeshIdentity(self._agent, settings.service, self._requirements_changed)
@@ -141,7 +141,7 @@ class Proxy(MultiService):
             identity.setServiceParent(self)
         self._update_listeners()
 
-    def _measure(self, settings: Settings) -> Metrics:
+    def _create_metrics(self, settings: Settings) -> Metrics:
         """Create the metrics, and send them if the registration says where, for as long as the proxy runs."""
         if settings.telemetry:
             from txconsul.proxy.telemetry import proxy_telemetry
@@ -157,25 +157,27 @@ class Proxy(MultiService):
 
     def _update_listeners(self) -> Deferred[None]:
         """Open the listeners that are needed, and close all others."""
-        settled = self._settling.run(lambda: Deferred.fromCoroutine(self._listen()))
-        return settled.addErrback(lambda reason: self._log.failure("The proxy cannot listen", reason))
+        deferred = self._listeners_lock.run(lambda: Deferred.fromCoroutine(self._listen()))
+        return deferred.addErrback(lambda reason: self._log.failure("The proxy cannot listen", reason))
 
     async def _listen(self) -> None:
-        wanted = self._needed_listeners()
+        needed = self._needed_listeners()
         reported, self._failing = self._failing, set()
-        for port in [port for port in self._ports if port not in wanted]:
+        for port in [port for port in self._ports if port not in needed]:
             self._log.info("No longer listening for {name}", name=port[1])
             await maybeDeferred(self._ports.pop(port).stopListening)
-        for port, listener in wanted.items():
+        for port, listener in needed.items():
             name = port[1]
-            place = f"tcp:{name.port}:interface=" + name.address.replace(":", r"\:")
-            limit = self._limits.setdefault(place, ConnectionLimit(f"port {name.port}", self._agent.network.clock))
+            description = f"tcp:{name.port}:interface=" + name.address.replace(":", r"\:")
+            limit = self._limits.setdefault(
+                description, ConnectionLimit(f"port {name.port}", self._agent.network.clock)
+            )
             # each accepted connection has an outgoing one
-            limit.maximum = max(connections_allowed(self._files) // (2 * len(wanted)), 1)
+            limit.maximum = max(connections_allowed(self._files) // (2 * len(needed)), 1)
             if port in self._ports:
                 continue
             try:
-                self._ports[port] = await self._agent.network.listen(place, limit.apply_to(listener.factory()))
+                self._ports[port] = await self._agent.network.listen(description, limit.apply_to(listener.factory()))
             except (CannotListenError, ValueError) as error:
                 if port not in reported:
                     self._log.error("{error}; retrying every {seconds} s", error=error, seconds=RETRY_SECONDS)
@@ -193,7 +195,7 @@ class Proxy(MultiService):
             return {}
         assert self._metrics is not None
         metrics, service = self._metrics, settings.service
-        wanted: dict[_Port, Inbound | Outbound] = {
+        needed: dict[_Port, Inbound | Outbound] = {
             (identity, upstream): Outbound(
                 self._agent, identity, _upstream_traffic(metrics, service, upstream), upstream, self._rng
             )
@@ -201,8 +203,8 @@ class Proxy(MultiService):
         }
         if settings.public is not None and identity.requirements.has_defaults:
             traffic = Traffic(metrics, "inbound", dst=service)
-            wanted[identity, settings.public] = Inbound(self._agent, identity, traffic, service, settings.public)
-        return wanted
+            needed[identity, settings.public] = Inbound(self._agent, identity, traffic, service, settings.public)
+        return needed
 
 
 def _upstream_traffic(metrics: Metrics, service: str, upstream: Upstream) -> Traffic:

@@ -35,27 +35,27 @@ class Registration(Service):
         self._service = service
         self._public = public
         self._id = "-".join(part for part in (service, "proxy", suffix) if part)
-        self._beating = LoopingCall(lambda: Deferred.fromCoroutine(self._heartbeat()))
-        self._beating.clock = agent.network.clock
+        self._heartbeats = LoopingCall(lambda: Deferred.fromCoroutine(self._heartbeat()))
+        self._heartbeats.clock = agent.network.clock
 
     @property
-    def _check(self) -> str:
+    def _check_id(self) -> str:
         return f"{self._id}-ttl"
 
     def startService(self) -> None:
         super().startService()
-        self._beating.start(BEAT_SECONDS)
+        self._heartbeats.start(BEAT_SECONDS)
 
     def stopService(self) -> Deferred[None]:
         """See L{Service}. Deregisters the proxy."""
         super().stopService()
-        self._beating.stop()
+        self._heartbeats.stop()
         return Deferred.fromCoroutine(self._deregister())
 
     async def _heartbeat(self) -> None:
         """Update the TTL check. If the agent does not know it, register the proxy again."""
         try:
-            await self._agent.ask("PUT", api_path("/v1/agent/check/pass", self._check))
+            await self._agent.request("PUT", api_path("/v1/agent/check/pass", self._check_id))
         except Unavailable:
             await self._register()
 
@@ -68,7 +68,7 @@ class Registration(Service):
             "Port": self._public.port,
             "Proxy": {"DestinationServiceName": self._service},
             "Check": {
-                "CheckID": self._check,
+                "CheckID": self._check_id,
                 "Name": "proxy heartbeat",
                 "TTL": f"{TTL_SECONDS}s",
                 "Notes": "The built-in proxy says that it is alive.",
@@ -76,7 +76,7 @@ class Registration(Service):
             },
         }
         try:
-            await self._agent.ask("PUT", "/v1/agent/service/register", body=registration)
+            await self._agent.request("PUT", "/v1/agent/service/register", body=registration)
         except Unavailable as error:
             self._log.warn("Cannot register {id}: {error}", id=self._id, error=error)
         else:
@@ -84,6 +84,6 @@ class Registration(Service):
 
     async def _deregister(self) -> None:
         try:
-            await self._agent.ask("PUT", api_path("/v1/agent/service/deregister", self._id))
+            await self._agent.request("PUT", api_path("/v1/agent/service/deregister", self._id))
         except Unavailable as error:
             self._log.warn("Cannot deregister {id}: {error}", id=self._id, error=error)

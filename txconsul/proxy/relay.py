@@ -30,7 +30,7 @@ class RelayProtocol(Protocol):
 
     def __init__(self) -> None:
         self._other: RelayProtocol | None = None
-        self._early: list[bytes] = []
+        self._buffered: list[bytes] = []
         self._lost = False
 
     def join(self, other: RelayProtocol) -> None:
@@ -40,15 +40,15 @@ class RelayProtocol(Protocol):
             if not side._lost:
                 side.transport.registerProducer(another.transport, True)
         for side in (self, other):
-            early, side._early = side._early, []
-            for data in early:
+            buffered, side._buffered = side._buffered, []
+            for data in buffered:
                 side.dataReceived(data)
             if side._lost:
-                side._leave()
+                side._close_other()
 
     def dataReceived(self, data: bytes) -> None:
         if self._other is None:
-            self._early.append(data)
+            self._buffered.append(data)
         elif not self._other._lost:
             self.counter.count += len(data)
             self._other.transport.write(data)
@@ -57,9 +57,9 @@ class RelayProtocol(Protocol):
         """See L{Protocol}. The other connection still sends its pending bytes."""
         self._lost = True
         if self._other is not None:
-            self._leave()
+            self._close_other()
 
-    def _leave(self) -> None:
+    def _close_other(self) -> None:
         other, self._other = self._other, None
         if other is not None and not other._lost:
             other._other = None
@@ -75,30 +75,30 @@ class AcceptedRelay(RelayProtocol):
     """
     An accepted connection, which will be joined with an outgoing one.
 
-    @param reach: called with this side's transport; returns the other connection. An exception closes this one.
+    @param connect: called with this side's transport; returns the other connection. An exception closes this one.
     """
 
     _log = Logger("txconsul.proxy")
 
-    def __init__(self, name: object, traffic: Traffic, reach: Connect) -> None:
+    def __init__(self, name: object, traffic: Traffic, connect: Connect) -> None:
         """@param name: the purpose, for the log."""
         super().__init__()
         self._name = name
         self._traffic = traffic
-        self._reach = reach
-        self._reaching: Deferred[RelayProtocol] | None = None
+        self._connect = connect
+        self._connecting: Deferred[RelayProtocol] | None = None
         self._counted = False
 
     def connectionMade(self) -> None:
-        self._begin()
+        self._start_connecting()
 
-    def _begin(self) -> None:
+    def _start_connecting(self) -> None:
         self.transport.pauseProducing()
-        self._reaching = Deferred.fromCoroutine(self._reach(self.transport))
-        self._reaching.addCallbacks(self._reached, self._not_reached)
+        self._connecting = Deferred.fromCoroutine(self._connect(self.transport))
+        self._connecting.addCallbacks(self._on_connected, self._on_connect_failure)
 
-    def _reached(self, other: RelayProtocol) -> None:
-        self._reaching = None
+    def _on_connected(self, other: RelayProtocol) -> None:
+        self._connecting = None
         self.counter, other.counter = self._traffic.received, self._traffic.sent
         if not self._lost:
             self._traffic.connections.value += 1
@@ -107,8 +107,8 @@ class AcceptedRelay(RelayProtocol):
         if not self._lost:
             self.transport.resumeProducing()
 
-    def _not_reached(self, reason: Failure) -> None:
-        self._reaching = None
+    def _on_connect_failure(self, reason: Failure) -> None:
+        self._connecting = None
         if reason.check(CancelledError):
             return
         if reason.check(TxconsulError):
@@ -121,43 +121,43 @@ class AcceptedRelay(RelayProtocol):
         super().connectionLost(reason)
         if self._counted:
             self._traffic.connections.value -= 1
-        if self._reaching is not None:
-            self._reaching.cancel()
+        if self._connecting is not None:
+            self._connecting.cancel()
 
 
 @implementer(IHandshakeListener)
 class AcceptedTLSRelay(AcceptedRelay):
     """
-    The same with TLS: the handshake comes first.
+    An accepted connection with TLS. The outgoing one is opened after the handshake.
 
-    @param late: schedules a function for the end of the handshake timeout, and returns a cancellable object.
-    @param ended: called with the transport when the connection is lost.
+    @param start_timeout: schedules a function for the end of the handshake timeout, and returns a cancellable object.
+    @param on_lost: called with the transport when the connection is lost.
     """
 
     def __init__(
         self,
         name: object,
         traffic: Traffic,
-        reach: Connect,
-        late: Callable[[Callable[[], object]], IDelayedCall],
-        ended: Callable[[object], object],
+        connect: Connect,
+        start_timeout: Callable[[Callable[[], object]], IDelayedCall],
+        on_lost: Callable[[object], object],
     ) -> None:
-        super().__init__(name, traffic, reach)
-        self._late = late
-        self._ended = ended
+        super().__init__(name, traffic, connect)
+        self._start_timeout = start_timeout
+        self._on_lost = on_lost
 
     def connectionMade(self) -> None:
-        self._timer = self._late(lambda: self.transport.abortConnection())
+        self._timer = self._start_timeout(lambda: self.transport.abortConnection())
 
     def handshakeCompleted(self) -> None:
         self._timer.cancel()
-        self._begin()
+        self._start_connecting()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         if self._timer.active():
             self._timer.cancel()
-            why = tls_error(reason, self.transport)
-            if why is not None:  # TCP health checks disconnect without a handshake
-                self._log.error("{name}: {why}", name=self._name, why=why)
+            error = tls_error(reason, self.transport)
+            if error is not None:  # TCP health checks disconnect without a handshake
+                self._log.error("{name}: {error}", name=self._name, error=error)
         super().connectionLost(reason)
-        self._ended(self.transport)
+        self._on_lost(self.transport)

@@ -78,7 +78,7 @@ class Settings(Record, frozen=True):
     telemetry: object = None
 
 
-def read_upstream(text: str) -> Upstream:
+def read_upstream(string: str) -> Upstream:
     """
     Parse an upstream from the command line: C{name:port}, C{name:address:port}, C{name.query:port}.
 
@@ -87,19 +87,19 @@ def read_upstream(text: str) -> Upstream:
     >>> read_upstream("db:127.0.0.2:8181").port
     8181
     """
-    name, colon, place = text.partition(":")
+    name, colon, place = string.partition(":")
     if not colon:
-        raise InvalidRequest(f"upstream {text!r} is not of the form NAME:PORT or NAME:ADDRESS:PORT")
+        raise InvalidRequest(f"upstream {string!r} is not of the form NAME:PORT or NAME:ADDRESS:PORT")
     address, _, port = place.rpartition(":")
     name, _, kind = name.partition(".")
     if kind not in ("", "service", "query"):
-        raise InvalidRequest(f"upstream {text!r}: a name ends in nothing, .service or .query, not .{kind}")
+        raise InvalidRequest(f"upstream {string!r}: a name ends in nothing, .service or .query, not .{kind}")
     try:
         number = parse_int(port)
     except ValueError:
         number = 0
     if not name or not 0 < number <= PORT_MAX:
-        raise InvalidRequest(f"upstream {text!r} has no {'port' if name else 'name'}")
+        raise InvalidRequest(f"upstream {string!r} has no {'port' if name else 'name'}")
     return Upstream(name=name, port=number, address=address.strip("[]") or "127.0.0.1", is_query=kind == "query")
 
 
@@ -125,12 +125,12 @@ def read_service(
     elif config.get(OWN_LISTENER):
         problems.append(f"{OWN_LISTENER} is not supported: no incoming connections")
     elif service.get("Port"):
-        public = _public(service, config, problems)
-    upstreams = [*_upstreams(proxy.get("Upstreams") or (), problems)]
+        public = _read_public_listener(service, config, problems)
+    upstreams = [*_read_upstreams(proxy.get("Upstreams") or (), problems)]
     return Settings(proxy["DestinationServiceName"], public, tuple(upstreams), config.get("telemetry")), problems
 
 
-def _public(service: Mapping[str, Any], config: dict[str, object], problems: list[str]) -> Public | None:
+def _read_public_listener(service: Mapping[str, Any], config: dict[str, object], problems: list[str]) -> Public | None:
     """The listener for the mesh; None if its port is invalid."""
     proxy = service["Proxy"]
     common = proxy_settings(config)
@@ -152,16 +152,16 @@ def _public(service: Mapping[str, Any], config: dict[str, object], problems: lis
     )
 
 
-def _upstreams(rows: Iterable[Mapping[str, Any]], problems: list[str]) -> Iterable[Upstream]:
+def _read_upstreams(rows: Iterable[Mapping[str, Any]], problems: list[str]) -> Iterable[Upstream]:
     for row in rows:
         name = row.get("DestinationName", "")
-        missing = {
+        conditions = {
             "local_bind_socket_path is not supported": row.get("LocalBindSocketPath"),
             "services of cluster peers are not supported": row.get("DestinationPeer"),
             "local_bind_port is missing": not row.get("LocalBindPort"),
             "local_bind_port is out of range": not 0 <= (row.get("LocalBindPort") or 0) <= PORT_MAX,
         }
-        problem = next((text for text, there in missing.items() if there), "")
+        problem = next((message for message, applies in conditions.items() if applies), "")
         if problem:
             problems.append(f"upstream {name}: {problem}")
             continue

@@ -39,29 +39,29 @@ _FIXED = {
 }
 
 
-def _settings(service: str, given: object) -> TelemetrySettings:
+def _settings(service: str, block: object) -> TelemetrySettings:
     """@raise InvalidRequest: a value has a wrong type."""
     try:
         values = {
             "metrics_prefix": f"consul.proxy.{service}",
             **_DEFAULTS,
-            **msgspec.convert(given, dict[str, object]),
+            **msgspec.convert(block, dict[str, object]),
         }
         return msgspec.convert({**values, **_FIXED}, TelemetrySettings, strict=False)
     except msgspec.ValidationError as error:
         raise InvalidRequest(f"telemetry: {error}") from None
 
 
-def proxy_telemetry(service: str, given: object, network: INetwork, now_utc: Callable[[], float]) -> Telemetry:
+def proxy_telemetry(service: str, block: object, network: INetwork, now_utc: Callable[[], float]) -> Telemetry:
     """
     Create the metrics of a proxy, and the service that sends them.
 
     @param service: the service that the proxy represents. Its name is part of the default prefix.
-    @param given: the block C{telemetry} of the registration.
+    @param block: the block C{telemetry} of the registration.
     @param now_utc: returns seconds since 1970.
     @raise InvalidRequest: a value has a wrong type.
     """
-    settings = _settings(service, given)
+    settings = _settings(service, block)
     metrics = metrics_for(settings, gethostname(), now_utc())
     telemetry = Telemetry(metrics, network.clock, now_utc, sinks=sinks_for(settings, network))
     metrics.gauges(lambda: runtime_gauges(telemetry))

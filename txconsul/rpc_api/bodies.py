@@ -38,10 +38,10 @@ Wire = TypeVar("Wire", bound=Record)
 #: An empty map.
 EMPTY = b"\x80"
 
-_TEXT = Shape(Kind.SCALAR, str, False)
+_STRING = Shape(Kind.SCALAR, str, False)
 #: Cached bodies for each direction, and the maximum size of each: some megabytes in all.
-_REMEMBERED = 1024
-_REMEMBERED_BYTES_MAX = 2048
+_CACHED_BODIES_MAX = 1024
+_CACHED_BYTES_MAX = 2048
 
 
 class RequestForm:
@@ -60,55 +60,59 @@ class RequestForm:
         inward: Callable[[Wire], Request] | None = None,
     ) -> None:
         self.record: type[Record] = record
-        self._outward: Callable[[Any], Record] | None = outward
-        self._inward: Callable[[Any], Record] | None = inward
+        self._to_wire: Callable[[Any], Record] | None = outward
+        self._from_wire: Callable[[Any], Record] | None = inward
 
     @cached_property
     def _has_options(self) -> bool:
         return any(field.wire == "Options" for field in fields_of(self.record))
 
     @cached_property
-    def _map(self) -> Callable[..., dict[str, object]]:
+    def _encode_fields(self) -> Callable[..., dict[str, object]]:
         fields = {field.wire: (field.shape, f"r.{field.attribute}") for field in fields_of(self.record)}
         if self._has_options:
             del fields["Options"]
             fields |= {field.wire: (field.shape, f"r.options.{field.attribute}") for field in fields_of(QueryOptions)}
         if self._has_options or "Token" in fields:
-            fields["Token"] = (_TEXT, "t")
+            fields["Token"] = (_STRING, "t")
         return compiled_map(fields, "r, t")
 
     @cached_property
-    def _read(self) -> Callable[[object], Record]:
+    def _decoder(self) -> Callable[[object], Record]:
         return from_wire(self.record)
 
     def encode(self, request: Record, token: str) -> bytes:
         """@param token: the token's secret id, which replaces one in the request."""
-        body = request if self._outward is None else self._outward(request)
-        return pack(self._map(body, token or getattr(body, "token", "")))
+        body = request if self._to_wire is None else self._to_wire(request)
+        return pack(self._encode_fields(body, token or getattr(body, "token", "")))
 
     def decode(self, body: bytes) -> tuple[Record, str]:
         """
         @return: the request, and its token.
         @raise BadMessage: the body is not a map, or a value does not have the declared type.
         """
-        return _request(self, body) if self._has_options and len(body) <= _REMEMBERED_BYTES_MAX else self.read(body)
+        return (
+            _decode_request_cached(self, body)
+            if self._has_options and len(body) <= _CACHED_BYTES_MAX
+            else self.read(body)
+        )
 
     def read(self, body: bytes) -> tuple[Record, str]:
         """Decode a body without the cache."""
-        fields = _fields(unpack(body))
-        request = self._read(fields)
+        fields = _require_map(unpack(body))
+        request = self._decoder(fields)
         if self._has_options:
             options = _read_options(fields)
             if options != DEFAULT:
                 request = msgspec.structs.replace(request, options=options)
-        if self._inward is not None:
-            request = self._inward(request)
+        if self._from_wire is not None:
+            request = self._from_wire(request)
         token = fields.get(b"Token") or b""
         return request, token.decode("utf-8", "surrogateescape") if type(token) is bytes else ""
 
 
-@lru_cache(_REMEMBERED)
-def _request(form: RequestForm, body: bytes) -> tuple[Record, str]:
+@lru_cache(_CACHED_BODIES_MAX)
+def _decode_request_cached(form: RequestForm, body: bytes) -> tuple[Record, str]:
     return form.read(body)
 
 
@@ -139,7 +143,7 @@ class ReplyForm(Protocol):
 class LongReplyForm(ReplyForm, Protocol):
     """The encoding of replies that may be long."""
 
-    def reading(self, body: bytes) -> Steps:
+    def decode_in_steps(self, body: bytes) -> Steps:
         """As L{ReplyForm.decode}, in steps."""
 
 
@@ -154,11 +158,11 @@ class EmptyReply:
         self._value = value
 
     def encode(self, response: object, request: Record) -> bytes:
-        """An empty map."""
+        """Encode an empty map, whatever the response."""
         return EMPTY
 
     def decode(self, body: bytes, request: Record) -> object:
-        """The content is ignored."""
+        """Return the constant response, whatever the body."""
         return self._value
 
 
@@ -172,20 +176,20 @@ class ValueReply:
 
     @param outward: C{(value, request) -> plain values}.
     @param inward: C{(plain value, request) -> value}, strings as bytes; it raises L{BadMessage}.
-    @param answers: the endpoint returns the value in a L{ReadResponse}.
+    @param is_read: the endpoint returns the value in a L{ReadResponse}.
     """
 
-    def __init__(self, outward: ConvertValue, inward: ConvertValue, answers: bool = False) -> None:
-        self._outward, self._inward, self._answers = outward, inward, answers
+    def __init__(self, outward: ConvertValue, inward: ConvertValue, is_read: bool = False) -> None:
+        self._to_wire, self._from_wire, self._is_read = outward, inward, is_read
 
     def encode(self, response: object, request: Record) -> bytes:
-        """Only the value."""
-        return pack(self._outward(response.value if type(response) is ReadResponse else response, request))
+        """Encode the value, without the metadata of a read."""
+        return pack(self._to_wire(response.value if type(response) is ReadResponse else response, request))
 
     def decode(self, body: bytes, request: Record) -> object:
-        """The value, with an unknown index."""
-        value = self._inward(unpack(body), request)
-        return ReadResponse(1, value) if self._answers else value
+        """Decode the value. A read gets the index 1, since the body has none."""
+        value = self._from_wire(unpack(body), request)
+        return ReadResponse(1, value) if self._is_read else value
 
 
 class RecordReply:
@@ -199,47 +203,47 @@ class RecordReply:
         self._record = record
 
     @cached_property
-    def _knows(self) -> bool:
+    def _has_metadata(self) -> bool:
         return {field.attribute for field in fields_of(self._record)} >= {"index", "last_contact", "known_leader"}
 
     @cached_property
-    def _hides(self) -> bool:
+    def _has_filtered_flag(self) -> bool:
         return any(field.attribute == "results_filtered_by_acls" for field in fields_of(self._record))
 
     @cached_property
-    def _read(self) -> Callable[[object], Record]:
+    def _decoder(self) -> Callable[[object], Record]:
         return from_wire(self._record)
 
     def encode(self, response: Record | ReadResponse[Record], request: Record) -> Body:
-        """Only the record."""
+        """Encode the record. The metadata of a read is copied to its fields, if it has such fields."""
         if not isinstance(response, ReadResponse):
             return encode_record(response)
         value = response.value
-        if self._knows:
+        if self._has_metadata:
             value = msgspec.structs.replace(
                 value,
                 index=response.index,
                 last_contact=int(response.last_contact * SECOND),
                 known_leader=response.known_leader,
             )
-            if response.hidden and self._hides:
+            if response.hidden and self._has_filtered_flag:
                 value = msgspec.structs.replace(value, results_filtered_by_acls=True)
         return encode_record(value)
 
     def decode(self, body: bytes, request: Record) -> Any:
-        """The record, or a L{ReadResponse} if it has metadata."""
-        return self._with_metadata(self._read(unpack(body)))
+        """Decode the record, as a L{ReadResponse} if it has metadata."""
+        return self._with_metadata(self._decoder(unpack(body)))
 
-    def reading(self, body: bytes) -> Steps:
+    def decode_in_steps(self, body: bytes) -> Steps:
         reader = StepReader(body)
         value = yield from reader.value(Shape(Kind.RECORD, self._record, False))
         reader.end()
         return self._with_metadata(value)
 
     def _with_metadata(self, value: Any) -> Any:
-        if not self._knows:
+        if not self._has_metadata:
             return value
-        hidden = self._hides and value.results_filtered_by_acls
+        hidden = self._has_filtered_flag and value.results_filtered_by_acls
         return ReadResponse(value.index, value, value.last_contact / SECOND, value.known_leader, hidden=hidden)
 
 
@@ -255,7 +259,7 @@ _META: dict[str, object] = {
 }
 _TRUE, _FALSE = pack(True), pack(False)
 #: Placeholder for a value that is sent in pieces. No other value here contains these bytes.
-_PLACE = b"\xc1value\xc1"
+_PLACEHOLDER = b"\xc1value\xc1"
 
 
 def _unchanged(value: object) -> object:
@@ -270,7 +274,7 @@ class IndexedReply:
     @param shape: of the value on the wire.
     @param outward: converts the endpoint's value to that shape.
     @param inward: the opposite conversion.
-    @param beside: other fields, with constant values.
+    @param constants: other fields, with constant values.
     @param by_items: both values are lists, or both are maps, and C{inward} can convert their items in several parts.
     """
 
@@ -280,14 +284,14 @@ class IndexedReply:
         shape: Shape,
         outward: Callable[[Any], object] = _unchanged,
         inward: Callable[[Any], object] = _unchanged,
-        beside: Mapping[str, object] | None = None,
+        constants: Mapping[str, object] | None = None,
         by_items: bool = False,
     ) -> None:
         self._field = field.encode()
         self._shape = shape
         self._by_items = by_items
-        self._outward, self._inward = outward, inward
-        constant = {**_META, **(beside or {})}
+        self._to_wire, self._from_wire = outward, inward
+        constant = {**_META, **(constants or {})}
         places = {field: b"%(value)b", "Index": b"%(index)b", "KnownLeader": b"%(known)b", "LastContact": b"%(last)b"}
         places |= dict.fromkeys(("ResultsFilteredByACLs", "FilteredByACLs"), b"%(hidden)b")
         keys = sorted({*constant, field})
@@ -298,23 +302,23 @@ class IndexedReply:
         self._layout = b"".join(parts)
 
     @cached_property
-    def _write(self) -> Callable[[object], object]:
+    def _encoder(self) -> Callable[[object], object]:
         return encoder(self._shape._replace(optional=True))
 
     @cached_property
-    def _read(self) -> Callable[[object], object]:
+    def _decoder(self) -> Callable[[object], object]:
         return decoder(self._shape)
 
     def encode(self, response: ReadResponse, request: Record) -> Body:
         """Encode the map. If the value is cached, its bytes are cached, too."""
         view = response.view
-        value = self._written(response.value) if view is None else view.rendering(self, self._written)
+        value = self._encode_value(response.value) if view is None else view.rendering(self, self._encode_value)
         if isinstance(value, bytes):
-            return self._around(response, value)
-        before, _, after = self._around(response, _PLACE).partition(_PLACE)
+            return self._encode_map(response, value)
+        before, _, after = self._encode_map(response, _PLACEHOLDER).partition(_PLACEHOLDER)
         return chain((before,), value, (after,))
 
-    def _around(self, response: ReadResponse, value: bytes) -> bytes:
+    def _encode_map(self, response: ReadResponse, value: bytes) -> bytes:
         return self._layout % {
             b"value": value,
             b"index": pack(response.index),
@@ -323,46 +327,46 @@ class IndexedReply:
             b"hidden": _TRUE if response.hidden else _FALSE,
         }
 
-    def _written(self, value: object) -> Body:
-        value = self._outward(value)
-        return pack(self._write(value)) if weigh(value) <= PIECE_BYTES else pieces(self._shape, value)
+    def _encode_value(self, value: object) -> Body:
+        value = self._to_wire(value)
+        return pack(self._encoder(value)) if weigh(value) <= PIECE_BYTES else pieces(self._shape, value)
 
     def decode(self, body: bytes, request: Record) -> ReadResponse:
         """Decode the response with its metadata."""
-        return _indexed(self, body) if len(body) <= _REMEMBERED_BYTES_MAX else self.read(body)
+        return _decode_reply_cached(self, body) if len(body) <= _CACHED_BYTES_MAX else self.read(body)
 
     def read(self, body: bytes) -> ReadResponse:
         """Decode a body without the cache."""
-        fields = _fields(unpack(body))
-        return self._made(self._inward(self._read(fields.get(self._field))), fields)
+        fields = _require_map(unpack(body))
+        return self._read_response(self._from_wire(self._decoder(fields.get(self._field))), fields)
 
-    def reading(self, body: bytes) -> Steps:
+    def decode_in_steps(self, body: bytes) -> Steps:
         reader = StepReader(body)
-        fields, decoded = yield from reader.fields({self._field: self._reading_value})
+        fields, decoded = yield from reader.fields({self._field: self._decode_value})
         reader.end()
-        return self._made(decoded[self._field] if decoded else self._inward(self._read(None)), fields)
+        return self._read_response(decoded[self._field] if decoded else self._from_wire(self._decoder(None)), fields)
 
-    def _reading_value(self, reader: StepReader) -> Steps:
+    def _decode_value(self, reader: StepReader) -> Steps:
         if self._by_items:
-            return (yield from reader.items(self._shape, self._inward))
-        return self._inward((yield from reader.value(self._shape)))
+            return (yield from reader.items(self._shape, self._from_wire))
+        return self._from_wire((yield from reader.value(self._shape)))
 
-    def _made(self, value: object, fields: dict[bytes, object]) -> ReadResponse:
-        contact = _number(fields.get(b"LastContact")) / SECOND
+    def _read_response(self, value: object, fields: dict[bytes, object]) -> ReadResponse:
+        contact = _int_or_zero(fields.get(b"LastContact")) / SECOND
         known, hidden = (fields.get(name) is True for name in (b"KnownLeader", b"ResultsFilteredByACLs"))
-        return ReadResponse(_number(fields.get(b"Index")), value, contact, known, hidden=hidden)
+        return ReadResponse(_int_or_zero(fields.get(b"Index")), value, contact, known, hidden=hidden)
 
 
-@lru_cache(_REMEMBERED)
-def _indexed(form: IndexedReply, body: bytes) -> ReadResponse:
+@lru_cache(_CACHED_BODIES_MAX)
+def _decode_reply_cached(form: IndexedReply, body: bytes) -> ReadResponse:
     return form.read(body)
 
 
-def _number(value: object) -> int:
+def _int_or_zero(value: object) -> int:
     return value if type(value) is int else 0
 
 
-def _fields(value: object) -> dict[bytes, object]:
+def _require_map(value: object) -> dict[bytes, object]:
     """@raise BadMessage: the value is not a map."""
     if type(value) is not dict:
         raise BadMessage(f"expected a map, found {type(value).__name__}")

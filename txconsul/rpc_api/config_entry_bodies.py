@@ -44,7 +44,7 @@ class _Change(RequestForm):
         return request, request.token
 
 
-def _known(response: ReadResponse[object]) -> dict[str, object]:
+def _metadata_fields(response: ReadResponse[object]) -> dict[str, object]:
     """Return the metadata of a response."""
     return {
         "Backend": 0,
@@ -57,13 +57,13 @@ def _known(response: ReadResponse[object]) -> dict[str, object]:
     }
 
 
-def _answer(value: object, metadata: object) -> ReadResponse:
-    known = metadata if type(metadata) is dict else {}
-    index, contact = known.get(b"Index"), known.get(b"LastContact")
+def _read_response(value: object, metadata: object) -> ReadResponse:
+    fields = metadata if type(metadata) is dict else {}
+    index, contact = fields.get(b"Index"), fields.get(b"LastContact")
     if type(index) is not int or type(contact) is not int:
-        raise BadMessage("expected the metadata of an answer")
-    hidden = known.get(b"ResultsFilteredByACLs") is True
-    return ReadResponse(index, value, contact / SECOND, known.get(b"KnownLeader") is True, hidden=hidden)
+        raise BadMessage("expected the metadata of a response")
+    hidden = fields.get(b"ResultsFilteredByACLs") is True
+    return ReadResponse(index, value, contact / SECOND, fields.get(b"KnownLeader") is True, hidden=hidden)
 
 
 def _reader(body: bytes) -> StepReader:
@@ -79,23 +79,23 @@ def _reader(body: bytes) -> StepReader:
 
 
 class _Entry:
-    """One entry, or none."""
+    """The encoding of a reply with one config entry, or none."""
 
     def encode(self, response: ReadResponse[ConfigEntry | None], request: Record) -> bytes:
         entry = response.value
-        encoded = pack("") if entry is None else pack(entry.KIND) + _packed(entry, entry.KIND)
-        return pack(encoded + pack(_known(response)))
+        encoded = pack("") if entry is None else pack(entry.KIND) + _pack_entry(entry, entry.KIND)
+        return pack(encoded + pack(_metadata_fields(response)))
 
     def decode(self, body: bytes, request: Record) -> ReadResponse:
         reader = _reader(body)
         kind = reader.plain()
         entry = None if kind == b"" else read_entry(kind, reader.plain())
-        return _answer(entry, reader.plain())
+        return _read_response(entry, reader.plain())
 
 
-def _in_string(parts: Iterable[bytes], count: int) -> Body:
+def _pack_string(parts: Iterable[bytes], count: int) -> Body:
     """
-    One string of some parts.
+    Encode the concatenation of these parts as one msgpack string.
 
     @param count: the number of entries among them. With many, the result is an iterator.
     """
@@ -117,7 +117,7 @@ def _string_pieces(parts: Iterable[bytes]) -> Iterator[bytes]:
         yield from ready
 
 
-def _packed(entry: ConfigEntry, kind: str) -> bytes:
+def _pack_entry(entry: ConfigEntry, kind: str) -> bytes:
     return packing(kind)(write_entry(entry))
 
 
@@ -125,26 +125,26 @@ class _Entries:
     """All entries of one kind. Another server cannot read a list with several kinds, as in Consul."""
 
     def encode(self, response: ReadResponse[list[ConfigEntry]], request: Record) -> Body:
-        return _in_string(self._parts(response), len(response.value))
+        return _pack_string(self._parts(response), len(response.value))
 
     def _parts(self, response: ReadResponse) -> Iterator[bytes]:
         entries: list[ConfigEntry] = response.value
         kinds = {entry.KIND for entry in entries}
         kind = kinds.pop() if len(kinds) == 1 else ""
-        fields = {"Entries": None, "Kind": kind, **_known(response)}
+        fields = {"Entries": None, "Kind": kind, **_metadata_fields(response)}
         yield pack(len(entries)) + pack(kind) + map_header(len(fields))
         for name, value in sorted(fields.items()):
             if name == "Entries":
                 yield pack(name) + list_header(len(entries))
-                yield from (_packed(entry, kind) for entry in entries)
+                yield from (_pack_entry(entry, kind) for entry in entries)
             else:
                 yield pack(name) + pack(value)
 
     def decode(self, body: bytes, request: Record) -> ReadResponse:
-        response: ReadResponse = finish(self.reading(body))
+        response: ReadResponse = finish(self.decode_in_steps(body))
         return response
 
-    def reading(self, body: bytes) -> Steps:
+    def decode_in_steps(self, body: bytes) -> Steps:
         reader = _reader(body)
         _, kind = reader.plain(), reader.plain()
 
@@ -156,7 +156,7 @@ class _Entries:
             return entries
 
         fields, decoded = yield from reader.fields({b"Entries": read_entries})
-        return _answer(decoded.get(b"Entries", []), fields)
+        return _read_response(decoded.get(b"Entries", []), fields)
 
 
 class _AllEntries:
@@ -164,14 +164,14 @@ class _AllEntries:
 
     def encode(self, response: ReadResponse[list[ConfigEntry]], request: Record) -> Body:
         count = len(response.value)
-        entries = (pack(entry.KIND) + _packed(entry, entry.KIND) for entry in response.value)
-        return _in_string(chain([pack(count)], entries, [pack(_known(response))]), count)
+        entries = (pack(entry.KIND) + _pack_entry(entry, entry.KIND) for entry in response.value)
+        return _pack_string(chain([pack(count)], entries, [pack(_metadata_fields(response))]), count)
 
     def decode(self, body: bytes, request: Record) -> ReadResponse:
-        response: ReadResponse = finish(self.reading(body))
+        response: ReadResponse = finish(self.decode_in_steps(body))
         return response
 
-    def reading(self, body: bytes) -> Steps:
+    def decode_in_steps(self, body: bytes) -> Steps:
         reader = _reader(body)
         count = reader.plain()
         if type(count) is not int:
@@ -180,10 +180,10 @@ class _AllEntries:
         for _ in range(count):
             entries.append(read_entry(reader.plain(), reader.plain()))
             yield
-        return _answer(entries, reader.plain())
+        return _read_response(entries, reader.plain())
 
 
-class _Resolved:
+class _ServiceConfig:
     """The resolved configuration of a service: a record that is encoded twice."""
 
     _form = RecordReply(ServiceConfigResponse)
@@ -203,4 +203,4 @@ CHANGE = _Change(ConfigEntryRequest)
 ENTRY = _Entry()
 ENTRIES = _Entries()
 ALL_ENTRIES = _AllEntries()
-RESOLVED = _Resolved()
+RESOLVED = _ServiceConfig()

@@ -52,11 +52,11 @@ class RPCEndpoint:
         context = Relayed(token=token, source=source, method=method, body=body)
         response = self._door.call(row.name, request, context)
         if type(response) is Deferred:
-            return response.addCallback(_written, row, request)
-        return _written(response, row, request)
+            return response.addCallback(_encode_reply, row, request)
+        return _encode_reply(response, row, request)
 
 
-def _written(response: object, row: Method, request: Record) -> Body:
+def _encode_reply(response: object, row: Method, request: Record) -> Body:
     if type(response) is not RawReply:
         return row.reply.encode(response, request)
     body = response.body

@@ -102,9 +102,9 @@ class Forwarder:
         self._router = router
         self._peer_of = peer_of
         self._leader_address = leader_address
-        self._streamed: dict[str, Callable[[Peer, SnapshotRequest, str], Deferred[Any]]] = {}
+        self._snapshot_calls: dict[str, Callable[[Peer, SnapshotRequest, str], Deferred[Any]]] = {}
         if snapshots is not None:
-            self._streamed = {snapshot.save.name: snapshots.save, snapshot.restore.name: snapshots.restore}
+            self._snapshot_calls = {snapshot.save.name: snapshots.save, snapshot.restore.name: snapshots.restore}
         self._hold_timeout = hold_timeout
         self._default_query_time = default_query_time
         self._max_query_time = max_query_time
@@ -112,29 +112,29 @@ class Forwarder:
         self._do_long = do_long
         metrics = metrics or Metrics()
         self._failures = metrics.counter("client.rpc.failed")
-        self._distant = metrics.counters("rpc.cross-dc", "datacenter")
+        self._cross_dc_calls = metrics.counters("rpc.cross-dc", "datacenter")
 
     def send(self, where: Destination, method: str, request: Any, context: Context) -> Deferred[Any]:
         """
         See L{RequestForwarder<txconsul.door.retries.RequestForwarder>}. A request that came by RPC is forwarded
         unchanged, and its reply is returned as an L{RawReply}.
         """
-        server = self._choose(where, request, context)
+        server = self._choose_server(where, request, context)
         peer = self._peer_of(server)
         row = ASKED.get(method)
         if row is None:
-            streamed = self._streamed.get(method)
-            if streamed is None:
+            snapshot_call = self._snapshot_calls.get(method)
+            if snapshot_call is None:
                 raise NoLeader()  # only the leader itself can serve it
-            return streamed(peer, request, context.token).addErrback(self._failed, server)
+            return snapshot_call(peer, request, context.token).addErrback(self._on_failure, server)
         if type(context) is Relayed:
             name, body = context.method, context.body
         else:
             name, body = row.wire_name, row.request.encode(request, context.token)
         response: Deferred[Any] = self._calls.call(peer, name, body, self._timeout(request))
         response.addCallbacks(
-            _relayed if type(context) is Relayed else self._answered,
-            self._failed,
+            _raw_reply if type(context) is Relayed else self._decode_reply,
+            self._on_failure,
             callbackArgs=(row, request),
             errbackArgs=(server,),
         )
@@ -152,25 +152,25 @@ class Forwarder:
         row = ASKED[method]
         body = row.request.encode(request, token)
         response = self._calls.call(self._peer_of(server), row.wire_name, body, self.call_timeout)
-        return response.addCallback(self._answered, row, request)
+        return response.addCallback(self._decode_reply, row, request)
 
-    def _answered(self, body: bytes, row: Method, request: Record) -> object:
+    def _decode_reply(self, body: bytes, row: Method, request: Record) -> object:
         """Decode a reply. This returns a Deferred if it takes long."""
         form = row.reply
         if self._do_long is not None and len(body) > LONG_BYTES and isinstance(form, LongReplyForm):
-            return self._do_long(_reading(form, body, row))
+            return self._do_long(_decode_in_steps(form, body, row))
         try:
             return form.decode(body, request)
         except BadMessage as error:
-            raise _misbehaved(row, error) from None
+            raise _unreadable_reply(row, error) from None
 
-    def _choose(self, where: Destination, request: Any, context: Context) -> Server:
+    def _choose_server(self, where: Destination, request: Any, context: Context) -> Server:
         router = self._router
         if where is Destination.SERVER:
             return router.local()
         if where is Destination.DATACENTER:
             server = router.distant(request.datacenter)
-            self._distant.add(request.datacenter)
+            self._cross_dc_calls.add(request.datacenter)
             return server
         address = self._leader_address()
         if not address:
@@ -187,36 +187,36 @@ class Forwarder:
         longest = blocking_seconds(options, self._default_query_time, self._max_query_time)
         return longest + self._hold_timeout if longest else self.call_timeout
 
-    def _failed(self, failure: Failure, server: Server) -> NoReturn:
-        """A server that does not respond moves to the end of the list."""
+    def _on_failure(self, failure: Failure, server: Server) -> NoReturn:
+        """Raise a call's error with Consul's prefix. A server that does not respond moves to the end of the list."""
         error = failure.value
         self._failures.add()
         if isinstance(error, RemoteError):
-            refused = refusal(HOP + str(error))
-            if isinstance(refused, NoLeader | RetryElsewhere | CallLost):
+            translated = refusal(HOP + str(error))
+            if isinstance(translated, NoLeader | RetryElsewhere | CallLost):
                 self._router.failed(server)
-            raise refused from None
+            raise translated from None
         if isinstance(error, Unreachable | CallLost | CallTimedOut):
             self._router.failed(server)
-            text = str(error)
-            head = _NO_CONNECTION if isinstance(error, Unreachable) else HOP
-            raise type(error)(text if text.startswith(head) else head + text) from None
+            message = str(error)
+            prefix = _NO_CONNECTION if isinstance(error, Unreachable) else HOP
+            raise type(error)(message if message.startswith(prefix) else prefix + message) from None
         failure.raiseException()
 
 
-def _misbehaved(row: Method, error: Exception) -> PeerMisbehaved:
+def _unreadable_reply(row: Method, error: Exception) -> PeerMisbehaved:
     return PeerMisbehaved(f"a reply to {row.wire_name} cannot be read: {error}")
 
 
-def _reading(form: LongReplyForm, body: bytes, row: Method) -> Generator[None, None, object]:
+def _decode_in_steps(form: LongReplyForm, body: bytes, row: Method) -> Generator[None, None, object]:
     try:
-        return (yield from form.reading(body))
+        return (yield from form.decode_in_steps(body))
     except (BadMessage, RecursionError) as error:  # a record may contain one of its own class
-        raise _misbehaved(row, error) from None
+        raise _unreadable_reply(row, error) from None
 
 
 def _without_filtered_flag(response: object) -> object:
-    """The anonymous token never learns that results were filtered, even if the server is one that reports it."""
+    """Remove the flag that results were filtered by ACLs, which the anonymous token must not see."""
     if type(response) is not ReadResponse or not response.hidden:
         return response
     value = response.value
@@ -225,7 +225,7 @@ def _without_filtered_flag(response: object) -> object:
     return replace(response, value=value, hidden=False)
 
 
-def _relayed(body: bytes, row: Method, request: Record) -> RawReply:
+def _raw_reply(body: bytes, row: Method, request: Record) -> RawReply:
     return RawReply(body)
 
 

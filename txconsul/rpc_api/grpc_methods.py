@@ -62,8 +62,8 @@ def _message(name: str, **fields: object) -> bytes:
     return _MESSAGES[name](**fields).SerializeToString()
 
 
-def _peerings(peerings: list[Peering]) -> bytes:
-    """Responses with one and with several peerings have the same encoding."""
+def _encode_peerings(peerings: list[Peering]) -> bytes:
+    """Encode peerings. The responses of C{PeeringRead} and C{PeeringList} have the same encoding."""
     return _message("Encoded", Items=[coder(Peering).encode(peering) for peering in peerings])
 
 
@@ -71,8 +71,8 @@ _write_exported = writer(_MESSAGES["ResolvedExportedService"], ResolvedExportedS
 
 _PEERING = "/hashicorp.consul.internal.peering.PeeringService/"
 _ROWS = {
-    f"{_PEERING}PeeringList": _Row(peering_methods.list_, PeeringQuery, _peerings),
-    f"{_PEERING}PeeringRead": _Row(peering_methods.list_, PeeringQuery, _peerings),
+    f"{_PEERING}PeeringList": _Row(peering_methods.list_, PeeringQuery, _encode_peerings),
+    f"{_PEERING}PeeringRead": _Row(peering_methods.list_, PeeringQuery, _encode_peerings),
     f"{_PEERING}PeeringDelete": _Row(peering_methods.delete, PeeringQuery, lambda _: b""),
     f"{_PEERING}GenerateToken": _Row(
         peering_methods.generate_token, PeeringGenerateTokenRequest, lambda token: _message("Text", Text=token)
@@ -81,7 +81,7 @@ _ROWS = {
     "/hashicorp.consul.internal.configentry.ConfigEntryService/GetResolvedExportedServices": _Row(
         config_entries.exported_services,
         DCSpecificRequest,
-        lambda found: _message("Resolved", Services=[_write_exported(service) for service in found]),
+        lambda services: _message("Resolved", Services=[_write_exported(service) for service in services]),
     ),
 }
 _READERS = {row.request: Coder(_MESSAGES[row.request.__name__], row.request) for row in _ROWS.values()}
@@ -89,7 +89,7 @@ _READERS = {row.request: Coder(_MESSAGES[row.request.__name__], row.request) for
 
 class GRPCMethods:
     """
-    These methods on one server.
+    The gRPC methods for peerings and exported services on one server.
 
     @param door: handles the requests.
     """
@@ -110,11 +110,11 @@ class GRPCMethods:
             request = replace(request, options=_options(stream.metadata))
         context = Context(token=stream.metadata.get("x-consul-token", ""), source="gRPC")
         response = maybeDeferred(self._door.call, row.method.name, request, context)
-        return UnaryAnswer(stream, response.addCallback(self._encoded, row, stream))
+        return UnaryAnswer(stream, response.addCallback(self._encode_response, row, stream))
 
-    def _encoded(self, response: object, row: _Row, stream: Stream) -> bytes:
+    def _encode_response(self, response: object, row: _Row, stream: Stream) -> bytes:
         if isinstance(response, ReadResponse):
-            stream.headers += _known(response)
+            stream.headers += _metadata_headers(response)
             response = response.value
         return row.write(response)
 
@@ -131,7 +131,7 @@ def _options(metadata: dict[str, str]) -> QueryOptions:
         raise BadRequest(str(error)) from None
 
 
-def _known(response: ReadResponse) -> list[tuple[str, str]]:
+def _metadata_headers(response: ReadResponse) -> list[tuple[str, str]]:
     """Return the metadata of a response as headers."""
     return [
         ("index", str(response.index)),
@@ -148,24 +148,24 @@ class UnaryAnswer:
     def __init__(self, stream: Stream, response: Deferred[bytes]) -> None:
         """@param response: cancelled when the call ends."""
         self._stream = stream
-        self._answer = response
+        self._response = response
         self._message: bytes | None = None
-        self._is_told = False
-        response.addCallbacks(self._answered, self._failed)
+        self._is_sent = False
+        response.addCallbacks(self._on_response, self._on_failure)
 
-    def _answered(self, message: bytes) -> None:
+    def _on_response(self, message: bytes) -> None:
         self._message = message
         self._stream.wake()
 
-    def _failed(self, reason: Failure) -> None:
+    def _on_failure(self, reason: Failure) -> None:
         self._stream.fail(reason.value or Unavailable())
 
     def next(self) -> bytes | None:
-        if self._is_told:
+        if self._is_sent:
             self._stream.end_after_messages()
         message, self._message = self._message, None
-        self._is_told = message is not None
+        self._is_sent = message is not None
         return message
 
     def stop(self) -> None:
-        self._answer.cancel()
+        self._response.cancel()

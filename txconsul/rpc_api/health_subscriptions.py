@@ -25,7 +25,14 @@ from txconsul.interfaces import ICaller
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.query import Context, QueryOptions
-from txconsul.rpc_api.subscribe_events import TOPICS, changed, decode_request, end_of_snapshot, new_snapshot, registered
+from txconsul.rpc_api.subscribe_events import (
+    TOPICS,
+    change_events,
+    decode_request,
+    end_of_snapshot,
+    new_snapshot,
+    register_event,
+)
 
 #: The supported topics by number, and whether each is about service mesh instances.
 _HEALTH = {
@@ -34,7 +41,7 @@ _HEALTH = {
 }
 
 Rows = Mapping[tuple[str, str], CheckServiceNode]
-Question = tuple[ServiceSpecificRequest, str]
+SubscriptionKey = tuple[ServiceSpecificRequest, str]
 
 
 class Reset(Aborted):
@@ -52,11 +59,11 @@ class HealthSubscriptions:
 
     def __init__(self, door: ICaller) -> None:
         self._door = door
-        self._followed: dict[Question, _Followed] = {}
+        self._watched: dict[SubscriptionKey, _WatchedService] = {}
 
     def __len__(self) -> int:
         """The number of services with subscribers."""
-        return len(self._followed)
+        return len(self._watched)
 
     @property
     def methods(self) -> dict[str, Serve]:
@@ -69,32 +76,32 @@ class HealthSubscriptions:
         @raise BadRequest: the request is malformed, or its topic is not supported.
         """
         try:
-            wanted = decode_request(body)
+            message = decode_request(body)
         except BadMessage as error:
             raise BadRequest(str(error)) from None
-        if wanted.Topic not in _HEALTH:
-            known = TOPICS.values_by_number.get(wanted.Topic)
-            raise BadRequest(f"topic {known.name if known else wanted.Topic} is not served")
-        subject = wanted.NamedSubject if wanted.HasField("NamedSubject") else wanted
+        if message.Topic not in _HEALTH:
+            topic = TOPICS.values_by_number.get(message.Topic)
+            raise BadRequest(f"topic {topic.name if topic else message.Topic} is not served")
+        subject = message.NamedSubject if message.HasField("NamedSubject") else message
         if not subject.Key:
             raise BadRequest("the name of a service is missing")
         request = ServiceSpecificRequest(
-            datacenter=wanted.Datacenter,
+            datacenter=message.Datacenter,
             service_name=subject.Key,
             peer_name=subject.PeerName,
-            connect=_HEALTH[wanted.Topic],
+            connect=_HEALTH[message.Topic],
         )
-        question = (request, wanted.Token)
-        followed = self._followed.get(question)
-        if followed is not None:
-            return _Subscriber(followed, stream, wanted.Index)
-        followed = self._followed[question] = _Followed(self._door, question, self._followed)
-        subscriber = _Subscriber(followed, stream, wanted.Index)
-        followed.ask()
+        key = (request, message.Token)
+        watched = self._watched.get(key)
+        if watched is not None:
+            return _Subscriber(watched, stream, message.Index)
+        watched = self._watched[key] = _WatchedService(self._door, key, self._watched)
+        subscriber = _Subscriber(watched, stream, message.Index)
+        watched.watch()
         return subscriber
 
 
-class _Followed:
+class _WatchedService:
     """
     One service and its subscribers.
 
@@ -102,13 +109,15 @@ class _Followed:
     @ivar index: the index of these instances.
     """
 
-    def __init__(self, door: ICaller, question: Question, among: dict[Question, _Followed]) -> None:
+    def __init__(
+        self, door: ICaller, key: SubscriptionKey, all_watched: dict[SubscriptionKey, _WatchedService]
+    ) -> None:
         self.rows: Rows | None = None
         self.index = 0
         self.subscribers: set[_Subscriber] = set()
         self._door = door
-        self._question = question
-        self._among = among
+        self._subscription = key
+        self._all_watched = all_watched
         self._waiting: Deferred[ReadResponse] | None = None
         #: The last computed difference, with the earlier rows: most subscribers need the same.
         self._difference: tuple[Rows | None, list[bytes]] = (None, [])
@@ -116,69 +125,69 @@ class _Followed:
     def leave(self, subscriber: _Subscriber) -> None:
         """Remove a subscriber."""
         self.subscribers.discard(subscriber)
-        if not self.subscribers and self._among.get(self._question) is self:
-            del self._among[self._question]
+        if not self.subscribers and self._all_watched.get(self._subscription) is self:
+            del self._all_watched[self._subscription]
             if self._waiting is not None:
                 self._waiting.cancel()
 
-    def since(self, rows: Rows) -> list[bytes]:
+    def events_since(self, rows: Rows) -> list[bytes]:
         """Return the events from these instances to the current ones."""
         if self._difference[0] is not rows:
-            now = self.rows or {}
-            there = [row for key, row in now.items() if rows.get(key) != row]
-            gone = [row for key, row in rows.items() if key not in now]
-            self._difference = (rows, changed(self.index, there, gone))
+            current = self.rows or {}
+            updated = [row for key, row in current.items() if rows.get(key) != row]
+            removed = [row for key, row in rows.items() if key not in current]
+            self._difference = (rows, change_events(self.index, updated, removed))
         return self._difference[1]
 
-    def ask(self) -> None:
+    def watch(self) -> None:
         """Query the service, and repeat this for each change."""
-        request, token = self._question
+        request, token = self._subscription
         while self._waiting is None:
             options = QueryOptions(allow_stale=True, min_query_index=self.index)
-            question = msgspec.structs.replace(request, options=options)
+            query = msgspec.structs.replace(request, options=options)
             try:
                 response = self._door.call(
-                    catalog.health_service_nodes.name, question, Context(token=token, source="subscription")
+                    catalog.health_service_nodes.name, query, Context(token=token, source="subscription")
                 )
             except Exception as error:
                 self._fail(error)
                 return
             if isinstance(response, Deferred):
                 self._waiting = response
-                response.addCallbacks(self._answered, self._failed)
+                response.addCallbacks(self._on_response, self._on_failure)
             elif response.index == self.index:  # the query returned without waiting
                 self._fail(Unavailable("the server stops"))
                 return
-            elif not self._take(response):
+            elif not self._update(response):
                 return
 
-    def _answered(self, response: ReadResponse[Iterable[CheckServiceNode]]) -> None:
+    def _on_response(self, response: ReadResponse[Iterable[CheckServiceNode]]) -> None:
         self._waiting = None
-        if self._take(response):
-            self.ask()
+        if self._update(response):
+            self.watch()
 
-    def _take(self, response: ReadResponse[Iterable[CheckServiceNode]]) -> bool:
+    def _update(self, response: ReadResponse[Iterable[CheckServiceNode]]) -> bool:
         """Handle a response. Return false if this service has no more subscribers."""
         if response.index < self.index:
             self._fail(Reset())
             return False
-        rows = {_key(row): row for row in response.value}
+        rows = {_instance_key(row): row for row in response.value}
         self.index = response.index
         if rows != self.rows:
             self.rows = rows
             self._difference = (None, [])
             for subscriber in list(self.subscribers):
                 subscriber.stream.wake()
-        return self._among.get(self._question) is self
+        return self._all_watched.get(self._subscription) is self
 
-    def _failed(self, reason: Failure) -> None:
+    def _on_failure(self, reason: Failure) -> None:
         self._waiting = None
         self._fail(reason.value or Unavailable())
 
     def _fail(self, error: BaseException) -> None:
         """End all subscriptions. The clients will subscribe again, here or at another server."""
-        if self._among.get(self._question) is self:
-            del self._among[self._question]
+        if self._all_watched.get(self._subscription) is self:
+            del self._all_watched[self._subscription]
         for subscriber in list(self.subscribers):
             subscriber.stream.fail(error)
 
@@ -190,43 +199,43 @@ class _Subscriber:
     @param index: the index of the client's data; 0 if it has none.
     """
 
-    def __init__(self, followed: _Followed, stream: Stream, index: int) -> None:
+    def __init__(self, watched: _WatchedService, stream: Stream, index: int) -> None:
         self.stream = stream
-        self._followed = followed
+        self._watched = watched
         self._index = index
         self._sent: Rows | None = None
         self._messages: Iterator[bytes] = iter(())
-        followed.subscribers.add(self)
+        watched.subscribers.add(self)
 
     def next(self) -> bytes | None:
         message = next(self._messages, None)
-        rows = self._followed.rows
+        rows = self._watched.rows
         if message is None and rows is not None and self._sent is not rows:
-            self._messages = self._news(rows)
+            self._messages = self._next_events(rows)
             self._sent = rows
             message = next(self._messages, None)
         return message
 
     def stop(self) -> None:
-        self._followed.leave(self)
+        self._watched.leave(self)
 
-    def _news(self, rows: Rows) -> Iterator[bytes]:
+    def _next_events(self, rows: Rows) -> Iterator[bytes]:
         if self._sent is not None:
-            return iter(self._followed.since(self._sent))
-        if self._index == self._followed.index:
+            return iter(self._watched.events_since(self._sent))
+        if self._index == self._watched.index:
             return iter(())
-        return _snapshot(rows, self._followed.index, anew=self._index > 0)
+        return _snapshot(rows, self._watched.index, reset=self._index > 0)
 
 
-def _snapshot(rows: Rows, index: int, anew: bool) -> Iterator[bytes]:
-    if anew:
+def _snapshot(rows: Rows, index: int, reset: bool) -> Iterator[bytes]:
+    if reset:
         yield new_snapshot()
     for row in rows.values():
-        yield registered(index, row)
+        yield register_event(index, row)
     yield end_of_snapshot(index)
 
 
-def _key(row: CheckServiceNode) -> tuple[str, str]:
+def _instance_key(row: CheckServiceNode) -> tuple[str, str]:
     assert row.node is not None
     assert row.service is not None
     return row.node.node, row.service.id

@@ -1,5 +1,5 @@
 """
-The table of RPC methods: how requests and replies of the door's methods stand in a message.
+The table of RPC methods: how the requests and replies of each method are encoded.
 
 Most rows follow from the declaration of the method, which names its reply. Here are only those whose request or reply
 has a form of its own, and those with another name on the wire. Methods without a row are not served to others.
@@ -44,7 +44,7 @@ from txconsul.rpc_api.bodies import RecordReply, ReplyForm, RequestForm
 @dataclass(frozen=True, slots=True)
 class Method:
     """
-    One method.
+    The name and the encoding of one RPC method.
 
     @ivar name: the name of the endpoint's method.
     @ivar wire: the name in Consul's protocol; empty if it is the same.
@@ -71,7 +71,7 @@ class Named(Protocol):
     def name(self) -> str: ...
 
 
-_VALUES: dict[type, ReplyForm] = {str: replies.TEXT, bool: replies.DONE, NoneType: replies.NOTHING}
+_VALUES: dict[type, ReplyForm] = {str: replies.STRING, bool: replies.DONE, NoneType: replies.NOTHING}
 
 
 @cache
@@ -93,7 +93,7 @@ def _row(
     return Method(method.name, request or _request_form(ENDPOINTS[method.name].request), reply, wire, served)
 
 
-def _declared() -> Iterator[Method]:
+def _rows_from_declarations() -> Iterator[Method]:
     for method in ENDPOINTS.values():
         if method.reply is not None:
             yield _row(method, _reply_form(method.reply))
@@ -101,14 +101,14 @@ def _declared() -> Iterator[Method]:
 
 #: Every row.
 METHODS = (
-    *_declared(),
+    *_rows_from_declarations(),
     _row(queries.authorize, replies.records(ACLAuthorizationResponse)),
-    _row(catalog.datacenters, replies.TEXTS, requests.DATACENTERS),
+    _row(catalog.datacenters, replies.STRINGS, requests.DATACENTERS),
     _row(catalog.services, replies.SERVICES),
     _row(catalog.services, replies.SERVICE_NAMES, wire="Catalog.ServiceList"),
     _row(catalog.node_services, replies.NODE_SERVICES),
     _row(catalog.node_services, replies.NODE_SERVICE_LIST, wire="Catalog.NodeServiceList"),
-    _row(gateways.virtual_ip_for_service, replies.ANSWERED_TEXT),
+    _row(gateways.virtual_ip_for_service, replies.READ_STRING),
     _row(config_entries.apply, replies.DONE, config_entry_bodies.CHANGE),
     _row(config_entries.delete, RecordReply(ConfigEntryDeleteResponse), config_entry_bodies.CHANGE),
     _row(config_entries.get, config_entry_bodies.ENTRY),
@@ -138,7 +138,7 @@ METHODS = (
     _row(cluster.remove_by_id, replies.NO_FIELDS),
     _row(cluster.usage, replies.USAGE),
     _row(sessions.apply, replies.SESSION_WRITTEN),
-    _row(status.peers, replies.TEXTS),
+    _row(status.peers, replies.STRINGS),
     _row(status.ping, replies.NOTHING, requests.NOBODY),
     _row(status.raft_stats, RecordReply(RaftStats), requests.NOBODY),
     _row(txn.read_all, replies.TxnRead()),
@@ -155,7 +155,7 @@ def _by_wire(rows: Iterable[Method]) -> dict[str, Method]:
 
 
 def _by_name(rows: Iterable[Method]) -> dict[str, Method]:
-    """Of several rows of one name, the first is used to call others."""
+    """Index the rows by method name. Of several with one name, the first is used to call other servers."""
     by_name: dict[str, Method] = {}
     for row in rows:
         by_name.setdefault(row.name, row)

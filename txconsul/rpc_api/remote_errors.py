@@ -33,7 +33,7 @@ from txconsul.errors import (
 HOP = "rpc error making call: "
 
 #: Parts of error texts, and their class. The first match counts.
-_MEANINGS: tuple[tuple[str, type[TxconsulError]], ...] = (
+_ERROR_CLASSES: tuple[tuple[str, type[TxconsulError]], ...] = (
     (PermissionDenied.text, PermissionDenied),
     ("ACL not found", PermissionDenied),  # about the token itself, which has no permissions
     (NoLeader.text, NoLeader),
@@ -59,15 +59,15 @@ _MEANINGS: tuple[tuple[str, type[TxconsulError]], ...] = (
 _LOST = ("stream closed", "session shutdown")
 
 
-def refusal(text: str) -> TxconsulError:
+def refusal(message: str) -> TxconsulError:
     """
     Return the exception for a server's error text.
 
     @return: an error of the class that this server would raise, with the unchanged text.
     """
-    for words, meaning in _MEANINGS:
-        if words in text:
-            return meaning(text)
-    if text.endswith(f": {CallLost.text}") or any(words in text for words in _LOST):
-        return CallLost(text)
-    return InvalidRequest(text)
+    for part, error_class in _ERROR_CLASSES:
+        if part in message:
+            return error_class(message)
+    if message.endswith(f": {CallLost.text}") or any(part in message for part in _LOST):
+        return CallLost(message)
+    return InvalidRequest(message)

@@ -39,32 +39,32 @@ V = TypeVar("V")
 # ---- plain values ----
 
 
-def _text(value: object) -> str:
-    """@raise BadMessage: it is no text."""
+def _string(value: object) -> str:
+    """@raise BadMessage: it is not a string."""
     if type(value) is not bytes:
         raise BadMessage(f"expected a string, found {type(value).__name__}")
     return value.decode("utf-8", "surrogateescape")
 
 
-def _list(value: object) -> list[object]:
-    """@raise BadMessage: it is no list, and not nil."""
+def _require_list(value: object) -> list[object]:
+    """@raise BadMessage: it is neither a list nor nil."""
     if value is not None and type(value) is not list:
         raise BadMessage(f"expected a list, found {type(value).__name__}")
     return value or []
 
 
-def _map(value: object) -> dict[bytes, object]:
-    """@raise BadMessage: it is no map, and not nil."""
+def _require_map(value: object) -> dict[bytes, object]:
+    """@raise BadMessage: it is neither a map nor nil."""
     if value is not None and type(value) is not dict:
         raise BadMessage(f"expected a map, found {type(value).__name__}")
     return value or {}
 
 
-def _texts(value: object) -> list[str]:
-    return [_text(item) for item in _list(value)]
+def _strings(value: object) -> list[str]:
+    return [_string(item) for item in _require_list(value)]
 
 
-def _as_it_is(value: object, request: object = None) -> object:
+def _unchanged(value: object, request: object = None) -> object:
     return value
 
 
@@ -80,73 +80,73 @@ def _map_of(shape: Shape) -> Shape:
     return Shape(Kind.MAP, shape, False)
 
 
-def _present(rows: Iterable[V | None]) -> list[V]:
+def _without_nil(rows: Iterable[V | None]) -> list[V]:
     """The rows that are not nil."""
     return [row for row in rows if row is not None]
 
 
 def records(record: type[Record]) -> ValueReply:
-    """A list of records without metadata."""
+    """The encoding of a reply that is a list of records, without query metadata."""
     shape = _list_of(record)
     return ValueReply(
-        lambda value, request: encoder(shape)(value), lambda value, request: _present(decoder(shape)(value))
+        lambda value, request: encoder(shape)(value), lambda value, request: _without_nil(decoder(shape)(value))
     )
 
 
 NOTHING = EmptyReply()
-#: The same where the HTTP API shows it.
+#: An empty reply that the HTTP API returns as C{{}}.
 NO_FIELDS = EmptyReply({})
-#: A value that there never is.
+#: A reply that is always nil.
 NIL = ValueReply(lambda value, request: None, lambda value, request: None)
-TEXT = ValueReply(_as_it_is, lambda value, request: _text(value))
-TEXTS = ValueReply(_as_it_is, lambda value, request: _texts(value))
-ANSWERED_TEXT = ValueReply(_as_it_is, lambda value, request: _text(value), answers=True)
+STRING = ValueReply(_unchanged, lambda value, request: _string(value))
+STRINGS = ValueReply(_unchanged, lambda value, request: _strings(value))
+READ_STRING = ValueReply(_unchanged, lambda value, request: _string(value), is_read=True)
 
-#: Whether it was done.
-DONE = ValueReply(_as_it_is, lambda value, request: value is True)
-#: Changes of keys with a result. As in Consul, the reply to others is false although they were carried out.
+#: Whether a write was applied.
+DONE = ValueReply(_unchanged, lambda value, request: value is True)
+#: Conditional writes of keys. As in Consul, the reply to other writes is false although they were applied.
 _CONDITIONAL = frozenset({"cas", "delete-cas", "lock", "unlock"})
 CHANGED = ValueReply(
     lambda value, request: value is True and request.op in _CONDITIONAL,
     lambda value, request: value is True if request.op in _CONDITIONAL else None,
 )
-#: Settings that are written whatever they were: likewise.
+#: The reply to a write of the autopilot configuration. As in Consul, it is false without check-and-set.
 SETTINGS_WRITTEN = ValueReply(
     lambda value, request: request.cas and value is True, lambda value, request: value is True or not request.cas
 )
 #: The ID of a session that was created.
 SESSION_WRITTEN = ValueReply(
     lambda value, request: value if request.op == "create" else "",
-    lambda value, request: _text(value) if request.op == "create" else request.session.id,
+    lambda value, request: _string(value) if request.op == "create" else request.session.id,
 )
 
 
-# ---- values and what is known of them ----
+# ---- values with query metadata ----
 
 
-def rows(field: str, record: type[Record], none_is_nil: bool = False, **beside: object) -> IndexedReply:
+def rows(field: str, record: type[Record], none_is_nil: bool = False, **constants: object) -> IndexedReply:
     """
-    A list of records.
+    The encoding of a reply with a list of records and the query metadata.
 
     @param none_is_nil: encode an empty list as nil, as Consul does in some replies.
     """
-    outward = (lambda rows: rows or None) if none_is_nil else _as_it_is
-    return IndexedReply(field, _list_of(record), outward, _present, beside, by_items=True)
+    outward = (lambda rows: rows or None) if none_is_nil else _unchanged
+    return IndexedReply(field, _list_of(record), outward, _without_nil, constants, by_items=True)
 
 
 def row(field: str, record: type[Record]) -> IndexedReply:
-    """A record, or nil where there is none."""
+    """The encoding of a reply with the query metadata and a record, or nil if there is none."""
     return IndexedReply(field, _optional(record))
 
 
-def _row_in_list(field: str, record: type[Record], **beside: object) -> IndexedReply:
-    """A list with one record, or nil where there is none."""
+def _row_in_list(field: str, record: type[Record], **constants: object) -> IndexedReply:
+    """The encoding of a reply with the query metadata and a list of one record, or nil if there is none."""
     return IndexedReply(
         field,
         _list_of(record),
         lambda row: None if row is None else (row,),
         lambda rows: rows[0] if rows else None,
-        beside,
+        constants,
     )
 
 
@@ -162,7 +162,7 @@ SERVICE_NAMES = IndexedReply(
     "Services",
     _list_of(ServiceName),
     lambda services: [ServiceName(name=name) for name in sorted(services)],
-    lambda names: {service.name: [] for service in _present(names)},
+    lambda names: {service.name: [] for service in _without_nil(names)},
 )
 CHAIN = IndexedReply(
     "Chain", Shape(Kind.RECORD, CompiledDiscoveryChain, False), lambda chains: chains[0], lambda chain: [chain]
@@ -176,23 +176,23 @@ NODE_SERVICES = IndexedReply(
 )
 
 
-def _node_list_out(value: tuple[Node, dict[str, NodeService]] | None) -> NodeServiceList:
+def _node_list_to_wire(value: tuple[Node, dict[str, NodeService]] | None) -> NodeServiceList:
     return NodeServiceList() if value is None else NodeServiceList(node=value[0], services=tuple(value[1].values()))
 
 
-def _node_list_in(body: NodeServiceList | None) -> tuple[Node, dict[str, NodeService]] | None:
+def _node_list_from_wire(body: NodeServiceList | None) -> tuple[Node, dict[str, NodeService]] | None:
     if body is None or body.node is None:
         return None
     return body.node, {service.id: service for service in body.services or ()}
 
 
-NODE_SERVICE_LIST = IndexedReply("NodeServices", _optional(NodeServiceList), _node_list_out, _node_list_in)
+NODE_SERVICE_LIST = IndexedReply("NodeServices", _optional(NodeServiceList), _node_list_to_wire, _node_list_from_wire)
 
 NODE_DUMP = IndexedReply(
     "Dump",
     _list_of(NodeInfo),
-    lambda rows: _present([row.record for row in rows]),
-    lambda infos: node_rows(_present(infos)),
+    lambda rows: _without_nil([row.record for row in rows]),
+    lambda infos: node_rows(_without_nil(infos)),
     {"ImportedDump": None},
     by_items=True,
 )
@@ -203,15 +203,15 @@ class _UIServices(RecordReply):
     """All instances that another server returned, as rows of the UI."""
 
     def decode(self, body: bytes, request: Record) -> ReadResponse:
-        response: ReadResponse = finish(self.reading(body))
+        response: ReadResponse = finish(self.decode_in_steps(body))
         return response
 
-    def reading(self, body: bytes) -> Steps:
+    def decode_in_steps(self, body: bytes) -> Steps:
         """The instances are added up as they are decoded, so that they are never all in memory."""
         summaries = ServiceRows()
 
         def add_up(instances: Iterable[CheckServiceNode | None]) -> tuple[()]:
-            summaries.add(_present(instances))
+            summaries.add(_without_nil(instances))
             return ()
 
         reader = StepReader(body)
@@ -219,7 +219,7 @@ class _UIServices(RecordReply):
             {b"Nodes": lambda reader: reader.items(_list_of(CheckServiceNode), add_up)}
         )
         reader.end()
-        response = self._with_metadata(self._read(fields))
+        response = self._with_metadata(self._decoder(fields))
         return replace(response, value=(yield from summaries.rows(response.value.gateways or ())))
 
 
@@ -227,16 +227,16 @@ SERVICE_DUMP = RecordReply(InstanceDump)
 UI_SERVICES = _UIServices(InstanceDump)
 
 _NEIGHBOURS = Shape(Kind.RECORD, ServiceNeighbours, False)
-_BESIDE_TOPOLOGY = {"FilteredByACLs": False}
+_TOPOLOGY_CONSTANTS = {"FilteredByACLs": False}
 
-SERVICE_TOPOLOGY = IndexedReply("ServiceTopology", _NEIGHBOURS, beside=_BESIDE_TOPOLOGY)
-UI_TOPOLOGY = IndexedReply("ServiceTopology", _NEIGHBOURS, inward=topologies, beside=_BESIDE_TOPOLOGY)
+SERVICE_TOPOLOGY = IndexedReply("ServiceTopology", _NEIGHBOURS, constants=_TOPOLOGY_CONSTANTS)
+UI_TOPOLOGY = IndexedReply("ServiceTopology", _NEIGHBOURS, inward=topologies, constants=_TOPOLOGY_CONSTANTS)
 
 INTENTIONS = rows("Intentions", Intention, DataOrigin="")
 #: The list of all intentions also says that they are config entries.
 ALL_INTENTIONS = rows("Intentions", Intention, DataOrigin="config")
 INTENTION_MATCHES = IndexedReply(
-    "Matches", Shape(Kind.LIST, _list_of(Intention), False), inward=lambda matches: [*map(_present, matches)]
+    "Matches", Shape(Kind.LIST, _list_of(Intention), False), inward=lambda matches: [*map(_without_nil, matches)]
 )
 
 FEDERATION_STATE = row("State", FederationState)
@@ -244,12 +244,12 @@ FEDERATION_STATES = rows("States", FederationState)
 MESH_GATEWAYS = IndexedReply(
     "DatacenterNodes",
     _map_of(_list_of(CheckServiceNode)),
-    inward=lambda gateways: {datacenter: _present(instances) for datacenter, instances in gateways.items()},
+    inward=lambda gateways: {datacenter: _without_nil(instances) for datacenter, instances in gateways.items()},
 )
 EXPORTED_SERVICES = rows("Services", ResolvedExportedService)
 
 
-def _server_out(server: AutopilotServer) -> dict[str, object]:
+def _server_to_wire(server: AutopilotServer) -> dict[str, object]:
     return {
         "Health": {"Healthy": server.healthy, "StableSince": server.stable_since},
         "Server": {
@@ -272,21 +272,25 @@ def _server_out(server: AutopilotServer) -> dict[str, object]:
 _read_server = Later(from_wire, AutopilotServer)
 
 
-def _server_in(value: object) -> AutopilotServer:
-    """A server whose facts stand in several maps."""
-    fields = _map(value)
-    parts = {**_map(fields.get(b"Health")), **_map(fields.get(b"Stats")), **_map(fields.get(b"Server"))}
+def _server_from_wire(value: object) -> AutopilotServer:
+    """Decode a server of autopilot's state, whose fields are spread over several maps."""
+    fields = _require_map(value)
+    parts = {
+        **_require_map(fields.get(b"Health")),
+        **_require_map(fields.get(b"Stats")),
+        **_require_map(fields.get(b"Server")),
+    }
     server: AutopilotServer = _read_server({**parts, b"Status": fields.get(b"State")})
     return server
 
 
-def _autopilot_out(state: AutopilotState, request: Record) -> dict[str, object]:
+def _autopilot_to_wire(state: AutopilotState, request: Record) -> dict[str, object]:
     return {
         "Ext": None,
         "FailureTolerance": state.failure_tolerance,
         "Healthy": state.healthy,
         "Leader": state.leader,
-        "Servers": {id: _server_out(server) for id, server in state.servers.items()},
+        "Servers": {id: _server_to_wire(server) for id, server in state.servers.items()},
         "Voters": state.voters,
     }
 
@@ -294,15 +298,15 @@ def _autopilot_out(state: AutopilotState, request: Record) -> dict[str, object]:
 _read_autopilot = Later(from_wire, AutopilotState)
 
 
-def _autopilot_in(value: object, request: Record) -> AutopilotState:
-    fields = _map(value)
+def _autopilot_from_wire(value: object, request: Record) -> AutopilotState:
+    fields = _require_map(value)
     state: AutopilotState = _read_autopilot({**fields, b"Servers": None})
-    servers = {_text(id): _server_in(server) for id, server in _map(fields.get(b"Servers")).items()}
-    # Enterprise's servers alone know of more than that
+    servers = {_string(id): _server_from_wire(server) for id, server in _require_map(fields.get(b"Servers")).items()}
+    # only Consul Enterprise has a higher optimistic tolerance
     return replace(state, servers=servers, optimistic_failure_tolerance=state.failure_tolerance)
 
 
-AUTOPILOT_STATE = ValueReply(_autopilot_out, _autopilot_in)
+AUTOPILOT_STATE = ValueReply(_autopilot_to_wire, _autopilot_from_wire)
 
 
 #: How much is registered, by datacenter.
@@ -310,12 +314,12 @@ USAGE = IndexedReply("Usage", _map_of(Shape(Kind.RECORD, ServiceUsage, False)), 
 
 
 class TxnRead:
-    """Transactions that read: what they found, whether they were carried out, and what is known of that."""
+    """The encoding of the reply to a read-only transaction. The endpoint's value is C{(response, whether it ran)}."""
 
     _whole = RecordReply(TxnReadResponse)
 
     def encode(self, result: ReadResponse[tuple[TxnResponse, bool]], request: Record) -> Body:
-        """Of operations that could not be taken, nothing is known."""
+        """Encode the results and errors. A transaction that was refused before it ran has no query metadata."""
         response, carried_out = result.value
         value = TxnReadResponse(errors=response.errors, results=response.results)
         if not carried_out:
@@ -326,10 +330,10 @@ class TxnRead:
     def decode(self, body: bytes, request: Record) -> object:
         return self._result(self._whole.decode(body, request))
 
-    def reading(self, body: bytes) -> Steps:
-        return self._result((yield from self._whole.reading(body)))
+    def decode_in_steps(self, body: bytes) -> Steps:
+        return self._result((yield from self._whole.decode_in_steps(body)))
 
     def _result(self, result: ReadResponse) -> ReadResponse:
-        """A response always has an index, unless nothing was read."""
+        """Convert a decoded reply to the endpoint's result. An index of 0 means that the transaction did not run."""
         response = TxnResponse(errors=result.value.errors, results=result.value.results)
         return replace(result, index=result.index or 1, value=(response, result.index > 0))

@@ -28,12 +28,14 @@ from txconsul.records.mesh.virtual_ip import AssignServiceManualVIPsRequest
 from txconsul.rpc_api.bodies import RequestForm
 
 
-def _service_out(request: ServiceSpecificRequest) -> ServiceSpecificBody:
-    wanted = ONLY_PASSING if request.must_be_passing else EXCLUDE_CRITICAL if request.exclude_critical else INCLUDE_ALL
+def _service_to_wire(request: ServiceSpecificRequest) -> ServiceSpecificBody:
+    health_filter = (
+        ONLY_PASSING if request.must_be_passing else EXCLUDE_CRITICAL if request.exclude_critical else INCLUDE_ALL
+    )
     return ServiceSpecificBody(
         connect=request.connect,
         datacenter=request.datacenter,
-        health_filter_type=wanted,
+        health_filter_type=health_filter,
         ingress=request.ingress,
         merge_central_config=request.merge_central_config,
         node_meta_filters=request.node_meta_filters,
@@ -48,7 +50,7 @@ def _service_out(request: ServiceSpecificRequest) -> ServiceSpecificBody:
     )
 
 
-def _service_in(body: ServiceSpecificBody) -> ServiceSpecificRequest:
+def _service_from_wire(body: ServiceSpecificBody) -> ServiceSpecificRequest:
     tags: tuple[str, ...] = ()
     if body.tag_filter:
         tags = (body.service_tag,) if body.service_tag else body.service_tags or ()
@@ -70,7 +72,7 @@ def _service_in(body: ServiceSpecificBody) -> ServiceSpecificRequest:
     )
 
 
-def _destination_out(request: ServiceSpecificRequest) -> IntentionQueryRequest:
+def _destination_to_wire(request: ServiceSpecificRequest) -> IntentionQueryRequest:
     entry = IntentionMatchEntry(name=request.service_name)
     return IntentionQueryRequest(
         datacenter=request.datacenter,
@@ -79,35 +81,35 @@ def _destination_out(request: ServiceSpecificRequest) -> IntentionQueryRequest:
     )
 
 
-def _destination_in(body: IntentionQueryRequest) -> ServiceSpecificRequest:
+def _destination_from_wire(body: IntentionQueryRequest) -> ServiceSpecificRequest:
     entries = body.match.entries if body.match is not None else ()
     name = entries[0].name if entries else ""
     return ServiceSpecificRequest(datacenter=body.datacenter, service_name=name, options=body.options)
 
 
-def _converted(record: type[Record], other: Record) -> Record:
-    """Another record, with the fields that both have."""
+def _copy_as(record: type[Record], other: Record) -> Record:
+    """Create a record of one class from the fields that it shares with another record."""
     return record(**{name: getattr(other, name) for name in record.__struct_fields__ if hasattr(other, name)})
 
 
 def _same_fields(body: type[Record], request: type[Record]) -> RequestForm:
-    return RequestForm(body, partial(_converted, body), partial(_converted, request))
+    return RequestForm(body, partial(_copy_as, body), partial(_copy_as, request))
 
 
-def _state_out(request: FederationStateOf) -> FederationStateQuery:
+def _state_to_wire(request: FederationStateOf) -> FederationStateQuery:
     return FederationStateQuery(datacenter=request.name, target_datacenter=request.datacenter, options=request.options)
 
 
-def _state_in(body: FederationStateQuery) -> FederationStateOf:
+def _state_from_wire(body: FederationStateQuery) -> FederationStateOf:
     return FederationStateOf(datacenter=body.target_datacenter, name=body.datacenter, options=body.options)
 
 
-#: Records of the door that stand in a body as another record. All others stand there as they are.
+#: The requests that are sent as another record. All others are sent as they are.
 FORMS = {
     AssignServiceManualVIPsRequest: _same_fields(AssignServiceManualVIPsBody, AssignServiceManualVIPsRequest),
-    FederationStateOf: RequestForm(FederationStateQuery, _state_out, _state_in),
+    FederationStateOf: RequestForm(FederationStateQuery, _state_to_wire, _state_from_wire),
     OperatorUsageRequest: _same_fields(UsageBody, OperatorUsageRequest),
-    ServiceSpecificRequest: RequestForm(ServiceSpecificBody, _service_out, _service_in),
+    ServiceSpecificRequest: RequestForm(ServiceSpecificBody, _service_to_wire, _service_from_wire),
 }
 NOBODY = RequestForm(EmptyBody, lambda request: EmptyBody(), lambda body: DCSpecificRequest())
 DATACENTERS = RequestForm(
@@ -115,7 +117,7 @@ DATACENTERS = RequestForm(
     lambda request: DatacentersBody(options=request.options),
     lambda body: DCSpecificRequest(options=body.options),
 )
-#: Of what a cluster peer sent, or was given.
+#: Requests for the services that are imported from or exported to a cluster peer.
 OF_PEER = _same_fields(ServiceDumpBody, DCSpecificRequest)
 #: Intentions about one service.
-DESTINATION = RequestForm(IntentionQueryRequest, _destination_out, _destination_in)
+DESTINATION = RequestForm(IntentionQueryRequest, _destination_to_wire, _destination_from_wire)

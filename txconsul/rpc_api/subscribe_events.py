@@ -62,7 +62,7 @@ def _event(index: int, operation: int, instance: CheckServiceNode) -> Message:
     return build_message(_Event, Index=index, ServiceHealth={"Op": operation, "CheckServiceNode": _write(instance)})
 
 
-def registered(index: int, instance: CheckServiceNode) -> bytes:
+def register_event(index: int, instance: CheckServiceNode) -> bytes:
     """Encode the event for an existing instance of a service."""
     return _event(index, _REGISTER, instance).SerializeToString()
 
@@ -77,37 +77,37 @@ def new_snapshot() -> bytes:
     return build_message(_Event, NewSnapshotToFollow=True).SerializeToString()
 
 
-def changed(index: int, there: Iterable[CheckServiceNode], gone: Iterable[CheckServiceNode]) -> list[bytes]:
+def change_events(index: int, updated: Iterable[CheckServiceNode], removed: Iterable[CheckServiceNode]) -> list[bytes]:
     """
     Encode the changes of a service at one index, in as few messages as possible.
 
-    @param there: new or changed instances.
-    @param gone: removed instances.
+    @param updated: new or changed instances.
+    @param removed: removed instances.
     """
     events = [
-        _event(index, _DEREGISTER, CheckServiceNode(node=_named(instance), service=instance.service))
-        for instance in gone
+        _event(index, _DEREGISTER, CheckServiceNode(node=_node_reference(instance), service=instance.service))
+        for instance in removed
     ]
-    events += [_event(index, _REGISTER, instance) for instance in there]
+    events += [_event(index, _REGISTER, instance) for instance in updated]
     messages: list[bytes] = []
     batch: list[Message] = []
     size = 0
     for event in events:
         if batch and size + event.ByteSize() > BATCH_BYTES_MAX:
-            messages.append(_together(index, batch))
+            messages.append(_encode_batch(index, batch))
             batch, size = [], 0
         batch.append(event)
         size += event.ByteSize()
     if batch:
-        messages.append(_together(index, batch))
+        messages.append(_encode_batch(index, batch))
     return messages
 
 
-def _named(instance: CheckServiceNode) -> Node:
+def _node_reference(instance: CheckServiceNode) -> Node:
     node = instance.node
     return Node() if node is None else Node(node=node.node, partition=node.partition, peer_name=node.peer_name)
 
 
-def _together(index: int, events: list[Message]) -> bytes:
+def _encode_batch(index: int, events: list[Message]) -> bytes:
     event = events[0] if len(events) == 1 else build_message(_Event, Index=index, EventBatch={"Events": events})
     return event.SerializeToString()

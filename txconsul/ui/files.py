@@ -1,7 +1,7 @@
 """
 The files of the web UI, if it is enabled: ours, or those of C{ui_config.dir}.
 
-The page reads its data from the API, in the browser. Every path below the UI that is no file returns the page, which
+The page reads its data from the API, in the browser. Every path below the UI that is not a file returns the page, which
 shows what belongs to that path.
 
 Source: Consul's documentation of C{ui_config}.
@@ -22,7 +22,7 @@ from twisted.logger import Logger
 from txconsul.api.request_dispatch import API, NotAPath
 from txconsul.api.request_target import Redirected
 from txconsul.api.responses import UI_DISABLED
-from txconsul.api.route_definition import IGNORED, Action, Call, Route, text
+from txconsul.api.route_definition import IGNORED, Action, Call, Route, decode_path
 from txconsul.http.request import Request
 from txconsul.http.response import Response
 
@@ -48,12 +48,12 @@ class _RedirectToUI(Redirected):
 
 
 def disabled_routes(content_path: str) -> list[Route]:
-    """The route that stands where the UI would be, if it is disabled."""
+    """The route at the path of a disabled UI, which says how to enable it."""
 
-    def say_how(api: API, call: Call, request: Request) -> Response:
+    def explain(api: API, call: Call, request: Request) -> Response:
         return Response(404, api.settings.index_head + b"Content-Type: text/plain; charset=utf-8\r\n", UI_DISABLED)
 
-    return [Route(content_path.encode(), {"*": Action(say_how, tenancy=IGNORED)})] if content_path != "/" else []
+    return [Route(content_path.encode(), {"*": Action(explain, tenancy=IGNORED)})] if content_path != "/" else []
 
 
 def web_routes(
@@ -74,7 +74,7 @@ def web_routes(
     """
     root = Path(directory) if directory else _OWN
     head = b"" if directory else _POLICY
-    names = {
+    placeholders = {
         "{{content_path}}": escape(content_path),
         "{{datacenter}}": escape(datacenter),
         "{{options}}": escape(json.dumps(options or {})),
@@ -82,16 +82,16 @@ def web_routes(
 
     def find(path: str) -> Path:
         """The file for a path, if there is one in the directory; else the page."""
-        found = Path(os.path.normpath(root / path.lstrip("/")))
-        return found if path and found.is_relative_to(root) and found.is_file() else root / _INDEX
+        candidate = Path(os.path.normpath(root / path.lstrip("/")))
+        return candidate if path and candidate.is_relative_to(root) and candidate.is_file() else root / _INDEX
 
     def read(path: str) -> tuple[Path, bytes, str]:
         """The file for a path, its content and its type. The first search for a type reads files too."""
         file = find(path)
         return file, file.read_bytes(), guess_type(file.name)[0] or "application/octet-stream"
 
-    def show(api: API, call: Call, request: Request) -> Deferred[Response]:
-        return Deferred.fromCoroutine(respond(api, text(call.path_suffix)))
+    def serve(api: API, call: Call, request: Request) -> Deferred[Response]:
+        return Deferred.fromCoroutine(respond(api, decode_path(call.path_suffix)))
 
     async def respond(api: API, path: str) -> Response:
         try:
@@ -101,7 +101,7 @@ def web_routes(
             raise NotAPath("404 page not found\n") from None
         if file.name == _INDEX and not directory:
             page = data.decode()
-            for name, value in names.items():
+            for name, value in placeholders.items():
                 page = page.replace(name, value)
             data = page.encode()
         charset = "; charset=utf-8" if kind.startswith("text/") else ""
@@ -110,7 +110,7 @@ def web_routes(
     def redirect(api: API, call: Call, request: Request) -> Response:
         raise _RedirectToUI(content_path.encode(), b"")
 
-    rows = [Route(content_path.encode(), {"*": Action(show, tenancy=IGNORED)})]
+    routes = [Route(content_path.encode(), {"*": Action(serve, tenancy=IGNORED)})]
     if content_path != "/":
-        rows.append(Route(b"/", {"*": Action(redirect, tenancy=IGNORED)}))
-    return rows
+        routes.append(Route(b"/", {"*": Action(redirect, tenancy=IGNORED)}))
+    return routes

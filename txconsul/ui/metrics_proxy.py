@@ -16,7 +16,7 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from txconsul.api.request_dispatch import API
-from txconsul.api.route_definition import IGNORED, Action, Call, Route, call_door, done
+from txconsul.api.route_definition import IGNORED, Action, Call, Route, call_door, render_result
 from txconsul.endpoints import ui
 from txconsul.errors import BadRequest, NotFound
 from txconsul.http.request import Request
@@ -35,13 +35,13 @@ def _not_configured(api: API, call: Call, request: Request) -> Response:
     raise NotFound("Metrics proxy is not enabled")
 
 
-#: Where the UI is enabled without a server of metrics.
+#: The route for a UI without a metrics server.
 NO_METRICS = Route(_PATH, {"GET": Action(_not_configured, tenancy=IGNORED)})
 
 
 def metrics_route(base_url: str, paths: Collection[str], fetch: Fetch) -> Route:
     """
-    The route of the proxy.
+    The route that forwards requests of the UI to a metrics server.
 
     @param base_url: where the metrics are.
     @param paths: those that may be requested; empty for all below the base URL.
@@ -55,14 +55,16 @@ def metrics_route(base_url: str, paths: Collection[str], fetch: Fetch) -> Route:
             return Response(403, api.settings.common_head)
         if not f"{path}/".startswith(f"{base.path.rstrip('/')}/"):
             raise BadRequest("Invalid path.")
-        given = request.target.partition(b"?")[2].decode("latin-1").split("&")
-        query = "&".join(part for part in given if unquote(part.partition("=")[0]) != "token")  # it is for the agent
+        parameters = request.target.partition(b"?")[2].decode("latin-1").split("&")
+        query = "&".join(
+            part for part in parameters if unquote(part.partition("=")[0]) != "token"
+        )  # it is for the agent
         url = base._replace(path=quote(path), query=query).geturl()
         allowed = call_door(api.door, ui.may_read_metrics, DCSpecificRequest(), call.context)
-        return done(api, allowed, call, lambda api, call, _: fetch(url).addCallback(answer, api))  # type: ignore[arg-type, return-value]
+        return render_result(api, allowed, call, lambda api, call, _: fetch(url).addCallback(render, api))  # type: ignore[arg-type, return-value]
 
-    def answer(fetched: tuple[int, str, bytes], api: API) -> Response:
-        status, kind, body = fetched
+    def render(response: tuple[int, str, bytes], api: API) -> Response:
+        status, kind, body = response
         head = b"X-Content-Type-Options: nosniff\r\nContent-Type: %b\r\n" % kind.encode("latin-1", "replace")
         return Response(status, api.settings.common_head + head, body)
 

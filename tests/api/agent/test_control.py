@@ -77,7 +77,7 @@ class MetricsTests(SynchronousTestCase):
             "text/plain;version=0.0.4": False,
             "text/html, Application/OpenMetrics-Text;q=0.5": True,
         }.items():
-            self.assertEqual(prometheus.is_wanted("", accept), wanted, accept)
+            self.assertEqual(prometheus.is_requested("", accept), wanted, accept)
 
 
 class MembersTests(SynchronousTestCase):

@@ -1,5 +1,5 @@
 """
-C{/v1/acl} while ACLs are disabled: its paths exist, and return that error.
+C{/v1/acl} while ACLs are disabled: its paths exist, and return the error that says so.
 
 Source: Consul's documentation of its HTTP API.
 """

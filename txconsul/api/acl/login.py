@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from twisted.internet.defer import Deferred
 
-from txconsul.api.acl.tokens import NO_TOKEN, body_of
+from txconsul.api.acl.tokens import NO_TOKEN, read_acl_body
 from txconsul.api.request_dispatch import API
-from txconsul.api.route_definition import Action, Call, Route, call_door, datacenter, done, render_value
+from txconsul.api.route_definition import Action, Call, Route, call_door, datacenter, render_result, render_value
 from txconsul.endpoints.acl import login
 from txconsul.errors import TxconsulError
 from txconsul.http.request import Request
@@ -25,17 +25,20 @@ class NoToken(TxconsulError):
     text = "Supplied token does not exist"
 
 
-def _login(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    auth = body_of(ACLLoginParams, "Failed to decode request body", request.body)
+def _serve_login(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    auth = read_acl_body(ACLLoginParams, "Failed to decode request body", request.body)
     record = ACLLoginRequest(datacenter=datacenter(api, call.target), auth=auth)
-    return done(api, call_door(api.door, login.login, record, NO_TOKEN), call, render_value)
+    return render_result(api, call_door(api.door, login.login, record, NO_TOKEN), call, render_value)
 
 
-def _logout(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_logout(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     if not call.context.token:
         raise NoToken()
     record = ACLLogoutRequest(datacenter=datacenter(api, call.target), token=call.context.token)
-    return done(api, call_door(api.door, login.logout, record, NO_TOKEN), call, render_value)
+    return render_result(api, call_door(api.door, login.logout, record, NO_TOKEN), call, render_value)
 
 
-ROUTES = [Route(b"/v1/acl/login", {"POST": Action(_login)}), Route(b"/v1/acl/logout", {"POST": Action(_logout)})]
+ROUTES = [
+    Route(b"/v1/acl/login", {"POST": Action(_serve_login)}),
+    Route(b"/v1/acl/logout", {"POST": Action(_serve_logout)}),
+]

@@ -11,7 +11,7 @@ from urllib.parse import unquote_plus
 
 from msgspec.structs import replace
 
-from txconsul.api.acl.tokens import HASH, body_of, deletes, found_or
+from txconsul.api.acl.tokens import IGNORED_HASH, delete_action, read_acl_body, render_or_404
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
 from txconsul.api.route_definition import (
@@ -21,12 +21,12 @@ from txconsul.api.route_definition import (
     Prepare,
     R,
     Route,
-    asks,
+    calls,
     datacenter,
-    named,
+    decode_path,
     options_of,
     reads,
-    text,
+    required_name,
 )
 from txconsul.door.method_registry import METHODS, Method
 from txconsul.endpoints.acl import login, object_writes
@@ -47,14 +47,14 @@ def _check_leeways(method: ACLAuthMethod) -> None:
             raise BadRequest(f"AuthMethod decoding failed: {field} is a number of nanoseconds: {converted}")
 
 
-def _where(kind: ACLObject, api: API, target: Target) -> str:
+def _write_datacenter(kind: ACLObject, api: API, target: Target) -> str:
     """The datacenter of a write. Global objects are written in the primary one, whatever the request names."""
     return api.settings.datacenter if kind.is_global else datacenter(api, target)
 
 
-def _sets(kind: ACLObject, request_type: type[R], creates: bool = False) -> Build[R]:
+def _set_request_builder(kind: ACLObject, request_type: type[R], creates: bool = False) -> Build[R]:
     """
-    Makes the request that writes an object.
+    Return the function that makes the request to create or update an ACL object of one kind.
 
     @param creates: the path has no ID.
     """
@@ -62,17 +62,19 @@ def _sets(kind: ACLObject, request_type: type[R], creates: bool = False) -> Buil
     what = f"{kind.name} {'ID' if attribute == 'id' else 'Name'}"
 
     def build(api: API, call: Call, request: Request) -> R:
-        record: Any = body_of(kind.record, f"{kind.name} decoding failed", request.body, HASH if kind.is_global else ())
-        given, from_path = getattr(record, attribute), text(call.path_suffix)
-        if given not in ("", from_path) and (from_path or attribute == "id"):
+        record: Any = read_acl_body(
+            kind.record, f"{kind.name} decoding failed", request.body, IGNORED_HASH if kind.is_global else ()
+        )
+        from_body, from_path = getattr(record, attribute), decode_path(call.path_suffix)
+        if from_body not in ("", from_path) and (from_path or attribute == "id"):
             if creates and kind is POLICY:
                 raise BadRequest("Cannot specify the ID when creating a new policy")
             raise BadRequest(f"{what} in URL and payload do not match")
         if kind is AUTH_METHOD:
             _check_leeways(record)
         field = kind.words.replace(" ", "_")
-        record = replace(record, **{attribute: from_path or given})
-        return request_type(datacenter=_where(kind, api, call.target), **{field: record})
+        record = replace(record, **{attribute: from_path or from_body})
+        return request_type(datacenter=_write_datacenter(kind, api, call.target), **{field: record})
 
     return build
 
@@ -83,54 +85,56 @@ def _method(kind: ACLObject, operation: str) -> Method[Record, Any]:
 
 
 def _routes(
-    kind: ACLObject, path: bytes, plural: bytes, write: Method[R, object], sets: type[R], **filters: str
+    kind: ACLObject, path: bytes, plural: bytes, write: Method[R, object], set_request: type[R], **filters: str
 ) -> list[Route]:
     """
-    The routes of one kind.
+    The routes of one kind of ACL object, such as policies.
 
-    @param write: the method that writes an object; C{sets}: its request.
+    @param write: the method that writes an object; C{set_request}: its request.
     @param filters: the query parameters that select objects of a list, by the fields of its request.
     """
     get_request, list_request, delete_request = kind.requests
-    render = found_or(kind.words)
+    render = render_or_404(kind.words)
     missing = f"{kind.words} {'ID' if kind.key.endswith('_id') else 'name'}"
 
-    def read_one(api: API, target: Target, rest: bytes) -> Record:
-        key, options = named(rest, missing), options_of(api, target)
+    def get_by_key(api: API, target: Target, rest: bytes) -> Record:
+        key, options = required_name(rest, missing), options_of(api, target)
         return get_request(datacenter=datacenter(api, target), options=options, **{kind.key: key})
 
-    def by_name(api: API, target: Target, rest: bytes) -> Record:
-        name, options = named(rest, f"{kind.words} Name"), options_of(api, target)
+    def get_by_name(api: API, target: Target, rest: bytes) -> Record:
+        name, options = required_name(rest, f"{kind.words} Name"), options_of(api, target)
         if kind is POLICY:  # Consul decodes these names twice
             name = unquote_plus(name)
         return get_request(
             datacenter=datacenter(api, target), options=options, **{kind.key.replace("_id", "_name"): name}
         )
 
-    def read_all(api: API, target: Target, rest: bytes) -> Record:
+    def list_all(api: API, target: Target, rest: bytes) -> Record:
         selected = {field: target.get(parameter) for field, parameter in filters.items()}
         return list_request(datacenter=datacenter(api, target), options=options_of(api, target), **selected)
 
     def delete(api: API, call: Call) -> Record:
-        return delete_request(datacenter=_where(kind, api, call.target), **{kind.key: named(call.path_suffix, missing)})
+        return delete_request(
+            datacenter=_write_datacenter(kind, api, call.target), **{kind.key: required_name(call.path_suffix, missing)}
+        )
 
-    def reading(prepare: Prepare[Record]) -> dict[str, Action]:
+    def get_action(prepare: Prepare[Record]) -> dict[str, Action]:
         return {"GET": reads(_method(kind, "Read"), prepare, render, meta_on_error=True)}
 
     routes = [
-        Route(plural, {"GET": reads(_method(kind, "List"), read_all, meta_on_error=True)}),
-        Route(path, {"PUT": asks(write, _sets(kind, sets, creates=True))}),
+        Route(plural, {"GET": reads(_method(kind, "List"), list_all, meta_on_error=True)}),
+        Route(path, {"PUT": calls(write, _set_request_builder(kind, set_request, creates=True))}),
         Route(
             path + b"/",
             {
-                **reading(read_one),
-                "PUT": asks(write, _sets(kind, sets)),
-                "DELETE": deletes(_method(kind, "Delete"), kind.words, delete),
+                **get_action(get_by_key),
+                "PUT": calls(write, _set_request_builder(kind, set_request)),
+                "DELETE": delete_action(_method(kind, "Delete"), kind.words, delete),
             },
         ),
     ]
     if kind.by_name is not None:
-        routes.append(Route(path + b"/name/", reading(by_name)))
+        routes.append(Route(path + b"/name/", get_action(get_by_name)))
     return routes
 
 

@@ -15,13 +15,13 @@ from txconsul.api.route_definition import (
     Action,
     Call,
     Route,
-    asks,
     call_door,
+    calls,
     datacenter,
-    done,
-    named,
     of_datacenter,
+    render_result,
     render_value,
+    required_name,
     respond,
 )
 from txconsul.codec import json
@@ -38,29 +38,31 @@ from txconsul.records.acl.requests import (
 )
 from txconsul.records.query import QueryOptions
 
-#: Questions that one request may ask.
-QUESTIONS_MAX = 64
+#: The most authorizations in one request.
+AUTHORIZATIONS_MAX = 64
 
 
-def _authorize(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_authorize(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     try:
-        given = json.parse(request.body)
-        if given is not None and not isinstance(given, list):
+        items = json.parse(request.body)
+        if items is not None and not isinstance(items, list):
             raise json.BadJSON("json: cannot unmarshal a value that is no array")
-        requests = tuple([json.from_json(ACLAuthorizationRequest, item) for item in given or ()])
+        requests = tuple([json.from_json(ACLAuthorizationRequest, item) for item in items or ()])
     except json.BadJSON as error:
         raise BadRequest(f"Failed to decode request body: {error}") from None
-    if len(requests) > QUESTIONS_MAX:
-        raise BadRequest(f"Refusing to process more than {QUESTIONS_MAX} authorizations at once")
+    if len(requests) > AUTHORIZATIONS_MAX:
+        raise BadRequest(f"Refusing to process more than {AUTHORIZATIONS_MAX} authorizations at once")
     if not requests:
         return json_value(api.settings, [], call.pretty)
-    where = datacenter(api, call.target)
-    record = RemoteACLAuthorizationRequest(datacenter=where, requests=requests, options=QueryOptions(allow_stale=True))
+    dc = datacenter(api, call.target)
+    record = RemoteACLAuthorizationRequest(datacenter=dc, requests=requests, options=QueryOptions(allow_stale=True))
     return respond(api, call, queries.authorize, record, render_value)
 
 
-def _replication(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    return done(api, call_door(api.door, queries.replication_status, call.prepared, NO_TOKEN), call, render_value)
+def _serve_replication_status(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    return render_result(
+        api, call_door(api.door, queries.replication_status, call.prepared, NO_TOKEN), call, render_value
+    )
 
 
 # ---- templates ----
@@ -81,8 +83,8 @@ def _render_templates(api: API, call: Call, templates: dict[str, Template]) -> R
     )
 
 
-def _template(api: API, call: Call, request: Request) -> ACLTemplatedPolicyRequest:
-    return ACLTemplatedPolicyRequest(name=named(call.path_suffix, "templated policy Name"))
+def _template_request(api: API, call: Call, request: Request) -> ACLTemplatedPolicyRequest:
+    return ACLTemplatedPolicyRequest(name=required_name(call.path_suffix, "templated policy Name"))
 
 
 def _render_template(api: API, call: Call, templates: dict[str, Template]) -> Response:
@@ -90,8 +92,8 @@ def _render_template(api: API, call: Call, templates: dict[str, Template]) -> Re
     return json_value(api.settings, _template_json(name, template), call.pretty)
 
 
-def _preview(api: API, call: Call, request: Request) -> ACLTemplatedPolicyRequest:
-    name = named(call.path_suffix, "templated policy Name")
+def _preview_request(api: API, call: Call, request: Request) -> ACLTemplatedPolicyRequest:
+    name = required_name(call.path_suffix, "templated policy Name")
     try:
         variables = json.decode(ACLTemplatedPolicyVariables, request.body)
     except json.BadJSON as error:
@@ -100,12 +102,12 @@ def _preview(api: API, call: Call, request: Request) -> ACLTemplatedPolicyReques
 
 
 ROUTES = [
-    Route(b"/v1/acl/replication", {"GET": Action(_replication, of_datacenter)}),
+    Route(b"/v1/acl/replication", {"GET": Action(_serve_replication_status, of_datacenter)}),
     Route(
         b"/v1/acl/templated-policies",
-        {"GET": asks(queries.templates, lambda *_: ACLTemplatedPolicyRequest(), _render_templates)},
+        {"GET": calls(queries.templates, lambda *_: ACLTemplatedPolicyRequest(), _render_templates)},
     ),
-    Route(b"/v1/acl/templated-policy/name/", {"GET": asks(queries.templates, _template, _render_template)}),
-    Route(b"/v1/acl/templated-policy/preview/", {"POST": asks(queries.preview, _preview)}),
-    Route(b"/v1/internal/acl/authorize", {"POST": Action(_authorize)}),
+    Route(b"/v1/acl/templated-policy/name/", {"GET": calls(queries.templates, _template_request, _render_template)}),
+    Route(b"/v1/acl/templated-policy/preview/", {"POST": calls(queries.preview, _preview_request)}),
+    Route(b"/v1/internal/acl/authorize", {"POST": Action(_serve_authorize)}),
 ]

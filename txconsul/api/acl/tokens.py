@@ -14,25 +14,25 @@ from twisted.python.failure import Failure
 
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
-from txconsul.api.responses import gzip_meta_head, json_value, meta_head, plain
+from txconsul.api.responses import gzip_meta_head, json_value, meta_head, text_response
 from txconsul.api.route_definition import (
     Action,
     Call,
     R,
     Render,
     Route,
-    asks,
     call_door,
+    calls,
     datacenter,
-    done,
-    named,
+    decode_path,
     options_of,
     read_body,
     reads,
+    render_result,
     render_true,
     render_value,
+    required_name,
     respond,
-    text,
 )
 from txconsul.codec import json
 from txconsul.door.method_registry import Method, ReadResponse, call_method
@@ -62,51 +62,51 @@ _CLONE = "/clone"
 # ---- what all have in common ----
 
 
-def body_of(record: type[R], what: str, body: bytes, ignored: tuple[str, ...] = ()) -> R:
+def read_acl_body(record: type[R], what: str, body: bytes, ignored: tuple[str, ...] = ()) -> R:
     """
-    A request's body as a record.
+    Decode the body of an ACL request to a record.
 
     @param what: the start of errors.
     @param ignored: names of fields, in lower case, that are ignored.
     @raise BadRequest: the body is not valid.
     """
 
-    def change(given: object) -> object:
-        if not isinstance(given, dict):
-            return given
-        return {name: value for name, value in given.items() if name.lower() not in ignored}
+    def without_ignored(fields: object) -> object:
+        if not isinstance(fields, dict):
+            return fields
+        return {name: value for name, value in fields.items() if name.lower() not in ignored}
 
-    return read_body(record, body, what, change, explains_namespaces=True)
-
-
-def _not_found(api: API, call: Call, result: ReadResponse, missing: str) -> Response:
-    message = f"Requested {missing} does not exist: ACL not found"
-    return plain(api.settings, 404, message, gzip_meta_head(call, result))
+    return read_body(record, body, what, without_ignored, explains_namespaces=True)
 
 
-def found_or(missing: str) -> Render[ReadResponse[object]]:
+def _not_found_response(api: API, call: Call, result: ReadResponse, description: str) -> Response:
+    message = f"Requested {description} does not exist: ACL not found"
+    return text_response(api.settings, 404, message, gzip_meta_head(call, result))
+
+
+def render_or_404(description: str) -> Render[ReadResponse[object]]:
     """
-    The value as JSON.
+    Return a function that renders an ACL object as JSON, or status 404 if it does not exist.
 
-    @param missing: names it in the error if there is none.
+    @param description: names the object in that error.
     """
 
     def render(api: API, call: Call, result: ReadResponse) -> Response:
         if result.value is None:
-            return _not_found(api, call, result, missing)
+            return _not_found_response(api, call, result, description)
         return render_value(api, call, result)
 
     return render
 
 
-def deletes(method: Method[R, object], what: str, build: Callable[[API, Call], R]) -> Action:
+def delete_action(method: Method[R, object], what: str, build: Callable[[API, Call], R]) -> Action:
     """
-    A DELETE.
+    The action that deletes an ACL object, with status 404 if it does not exist.
 
-    @param what: names the object in the error if there is none.
+    @param what: names the object in that error.
     """
 
-    def refused(reason: Failure) -> Failure:
+    def translate_error(reason: Failure) -> Failure:
         if "ACL not found" in str(reason.value):
             raise NotFound(f"Cannot find {what} to delete")
         return reason
@@ -115,10 +115,10 @@ def deletes(method: Method[R, object], what: str, build: Callable[[API, Call], R
         try:
             result = call_door(api.door, method, build(api, call), call.context)
         except TxconsulError:
-            refused(Failure()).raiseException()
+            translate_error(Failure()).raiseException()
         if type(result) is Deferred:
-            result.addErrback(refused)
-        return done(api, result, call, render_true)
+            result.addErrback(translate_error)
+        return render_result(api, result, call, render_true)
 
     return Action(serve)
 
@@ -126,19 +126,19 @@ def deletes(method: Method[R, object], what: str, build: Callable[[API, Call], R
 # ---- the first token ----
 
 
-def _bootstrap(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_bootstrap(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     secret = ""
     if request.body:
-        secret = body_of(_BootstrapBody, "Request decoding failed", request.body).bootstrap_secret
+        secret = read_acl_body(_BootstrapBody, "Request decoding failed", request.body).bootstrap_secret
     record = ACLInitialTokenBootstrapRequest(datacenter=api.settings.datacenter, bootstrap_secret=secret)
 
-    def refused(reason: Failure) -> Failure:
+    def translate_error(reason: Failure) -> Failure:
         if BOOTSTRAP_REFUSED in str(reason.value):
             raise PermissionDenied(f"Permission denied: {reason.value}")
         return reason
 
     result = call_method(api.door.call, tokens.bootstrap, record, NO_TOKEN)
-    return done(api, result.addErrback(refused), call, _render_bootstrap)
+    return render_result(api, result.addErrback(translate_error), call, _render_bootstrap)
 
 
 class _BootstrapBody(Record, frozen=True):
@@ -152,10 +152,10 @@ def _render_bootstrap(api: API, call: Call, token: ACLToken) -> Response:
 # ---- tokens ----
 
 
-def _token(api: API, target: Target, rest: bytes) -> ACLTokenGetRequest:
+def _token_request(api: API, target: Target, rest: bytes) -> ACLTokenGetRequest:
     return ACLTokenGetRequest(
         datacenter=datacenter(api, target),
-        token_id=named(rest, "token AccessorID"),
+        token_id=required_name(rest, "token AccessorID"),
         token_id_type=BY_ACCESSOR,
         expanded=target.has("expanded"),
         options=options_of(api, target),
@@ -165,7 +165,7 @@ def _token(api: API, target: Target, rest: bytes) -> ACLTokenGetRequest:
 def _render_token(api: API, call: Call, result: ReadResponse) -> Response:
     token_response = result.value
     if token_response.token is None:
-        return _not_found(api, call, result, "token")
+        return _not_found_response(api, call, result, "token")
     body = json.to_json(ACLToken)(token_response.token)
     if getattr(call.prepared, "expanded", False):
         body |= {
@@ -180,8 +180,8 @@ def _render_token(api: API, call: Call, result: ReadResponse) -> Response:
     return json_value(api.settings, body, call.pretty, meta_head(result))
 
 
-def _self(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    """The token of the request."""
+def _read_self(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    """Serve C{/v1/acl/token/self}: read the token that the request is sent with."""
     target = call.target
     record = ACLTokenGetRequest(
         datacenter=datacenter(api, target),
@@ -189,10 +189,10 @@ def _self(api: API, call: Call, request: Request) -> Response | Deferred[Respons
         token_id_type=BY_SECRET,
         options=options_of(api, target),
     )
-    return done(api, call_door(api.door, tokens.token, record, NO_TOKEN), call, _render_token)
+    return render_result(api, call_door(api.door, tokens.token, record, NO_TOKEN), call, _render_token)
 
 
-def _tokens(api: API, target: Target, rest: bytes) -> ACLTokenListRequest:
+def _list_request(api: API, target: Target, rest: bytes) -> ACLTokenListRequest:
     return ACLTokenListRequest(
         datacenter=datacenter(api, target),
         include_global=True,
@@ -206,19 +206,19 @@ def _tokens(api: API, target: Target, rest: bytes) -> ACLTokenListRequest:
 
 
 #: Fields of a body that are ignored: the server calculates them.
-HASH = ("hash",)
+IGNORED_HASH = ("hash",)
 
 
-def _token_body(request: Request) -> ACLToken:
-    return body_of(ACLToken, "Token decoding failed", request.body, HASH)
+def _decode_token(request: Request) -> ACLToken:
+    return read_acl_body(ACLToken, "Token decoding failed", request.body, IGNORED_HASH)
 
 
 def _create_token(api: API, call: Call, request: Request) -> ACLTokenSetRequest:
-    return ACLTokenSetRequest(datacenter=api.settings.datacenter, acl_token=_token_body(request), create=True)
+    return ACLTokenSetRequest(datacenter=api.settings.datacenter, acl_token=_decode_token(request), create=True)
 
 
 def _set_token(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    accessor, token = text(call.path_suffix), _token_body(request)
+    accessor, token = decode_path(call.path_suffix), _decode_token(request)
     method: Method[ACLTokenSetRequest, object]
     if accessor.endswith(_CLONE):
         token = replace(token, accessor_id=accessor.removesuffix(_CLONE))
@@ -234,21 +234,21 @@ def _set_token(api: API, call: Call, request: Request) -> Response | Deferred[Re
 
 
 def _delete_token(api: API, call: Call) -> ACLTokenDeleteRequest:
-    accessor = named(call.path_suffix, "token AccessorID")
+    accessor = required_name(call.path_suffix, "token AccessorID")
     return ACLTokenDeleteRequest(datacenter=api.settings.datacenter, token_id=accessor, token=call.context.token)
 
 
 ROUTES = [
-    Route(b"/v1/acl/bootstrap", {"PUT": Action(_bootstrap)}),
-    Route(b"/v1/acl/tokens", {"GET": reads(tokens.list_tokens, _tokens, meta_on_error=True)}),
-    Route(b"/v1/acl/token", {"PUT": asks(tokens.set_token, _create_token)}),
-    Route(b"/v1/acl/token/self", {"GET": Action(_self, meta_on_error=True)}),
+    Route(b"/v1/acl/bootstrap", {"PUT": Action(_serve_bootstrap)}),
+    Route(b"/v1/acl/tokens", {"GET": reads(tokens.list_tokens, _list_request, meta_on_error=True)}),
+    Route(b"/v1/acl/token", {"PUT": calls(tokens.set_token, _create_token)}),
+    Route(b"/v1/acl/token/self", {"GET": Action(_read_self, meta_on_error=True)}),
     Route(
         b"/v1/acl/token/",
         {
-            "GET": reads(tokens.token, _token, _render_token, meta_on_error=True),
+            "GET": reads(tokens.token, _token_request, _render_token, meta_on_error=True),
             "PUT": Action(_set_token),
-            "DELETE": deletes(tokens.delete_token, "token", _delete_token),
+            "DELETE": delete_action(tokens.delete_token, "token", _delete_token),
         },
     ),
 ]

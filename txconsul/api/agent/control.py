@@ -41,7 +41,7 @@ from txconsul.records.query import QueryOptions
 _ALL_SEGMENTS = "_all"
 
 
-def _members(api: API, target: Target, rest: bytes) -> MembersRequest:
+def _members_request(api: API, target: Target, rest: bytes) -> MembersRequest:
     wan = target.get("wan") != ""
     if target.get("segment") not in ("", _ALL_SEGMENTS):
         if wan:
@@ -51,7 +51,7 @@ def _members(api: API, target: Target, rest: bytes) -> MembersRequest:
     return MembersRequest(wan=wan, options=QueryOptions(filter=target.get("filter")))
 
 
-def _monitor(api: API, target: Target, rest: bytes) -> MonitorRequest:
+def _monitor_request(api: API, target: Target, rest: bytes) -> MonitorRequest:
     return MonitorRequest(level=target.get("loglevel") or "INFO", json=target.has("logjson"))
 
 
@@ -64,8 +64,8 @@ def _gets(method: Method[R, object], prepare: Prepare[R], tenancy: Tenancy = IGN
     return {"GET": reads(method, prepare, tenancy=tenancy, uses_cache_control=False)}
 
 
-def _metrics(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    if prometheus.is_wanted(call.target.get("format"), (request.header(b"accept") or b"").decode("latin-1")):
+def _serve_metrics(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    if prometheus.is_requested(call.target.get("format"), (request.header(b"accept") or b"").decode("latin-1")):
         return respond(api, call, control.exposed_metrics, DCSpecificRequest(), _render_prometheus)
     return respond(api, call, control.metrics, DCSpecificRequest(), render_value)
 
@@ -77,12 +77,12 @@ def _render_prometheus(api: API, call: Call, exposed: list[Exposed]) -> Response
     return Response(200, api.settings.common_head + prometheus.CONTENT_TYPE, prometheus.render(exposed))
 
 
-def _index(api: API, call: Call, request: Request) -> Response:
-    """The root, where the web UI is disabled."""
+def _serve_root(api: API, call: Call, request: Request) -> Response:
+    """Serve C{/} while the web UI is disabled."""
     return Response(200, api.settings.index_head + b"Content-Type: text/plain; charset=utf-8\r\n", UI_DISABLED)
 
 
-def _profile(api: API, target: Target, rest: bytes) -> ProfileRequest:
+def _profile_request(api: API, target: Target, rest: bytes) -> ProfileRequest:
     seconds = target.get("seconds")
     if seconds and not (seconds.isascii() and seconds.isdigit()):
         raise BadRequest(f"seconds: not a number: {seconds}")
@@ -100,23 +100,23 @@ def _render_profile(api: API, call: Call, profile: bytes) -> Response:
     return Response(200, api.settings.common_head + head, profile)
 
 
-_PROFILES = reads(control.profile, _profile, _render_profile, IGNORED, uses_cache_control=False)
+_PROFILES = reads(control.profile, _profile_request, _render_profile, IGNORED, uses_cache_control=False)
 
 
 ROUTES = [
-    Route(b"/", {"*": Action(_index, tenancy=IGNORED)}),
+    Route(b"/", {"*": Action(_serve_root, tenancy=IGNORED)}),
     Route(b"/debug/pprof/", {"*": _PROFILES}),
-    Route(b"/v1/agent/members", _gets(control.members, _members, PARTITION)),
+    Route(b"/v1/agent/members", _gets(control.members, _members_request, PARTITION)),
     Route(b"/v1/agent/self", _gets(control.self_, of_nothing)),
     Route(b"/v1/agent/version", _gets(control.version, of_nothing)),
     Route(b"/v1/agent/host", _gets(control.host, of_nothing)),
     Route(
         b"/v1/agent/monitor",
-        {"GET": reads(control.monitor, _monitor, _stream_response, IGNORED, uses_cache_control=False)},
+        {"GET": reads(control.monitor, _monitor_request, _stream_response, IGNORED, uses_cache_control=False)},
     ),
     Route(
         b"/v1/agent/metrics/stream",
         {"GET": reads(control.metrics_stream, of_nothing, _stream_response, IGNORED, False, False)},
     ),
-    Route(b"/v1/agent/metrics", {"GET": Action(_metrics, tenancy=IGNORED)}),
+    Route(b"/v1/agent/metrics", {"GET": Action(_serve_metrics, tenancy=IGNORED)}),
 ]

@@ -14,7 +14,7 @@ from twisted.python.failure import Failure
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target, read_wait
 from txconsul.api.responses import HIDDEN, json_value
-from txconsul.api.route_definition import IGNORED, Call, Route, asks, datacenter, named, reads
+from txconsul.api.route_definition import IGNORED, Call, Route, calls, datacenter, reads, required_name
 from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.agent import events
 from txconsul.errors import InvalidRequest, PermissionDenied
@@ -24,8 +24,8 @@ from txconsul.records.event import EventListRequest, FireRequest, UserEvent
 from txconsul.records.query import QueryOptions
 
 
-def _fire(api: API, call: Call, request: Request) -> FireRequest:
-    name, target = named(call.path_suffix, "name"), call.target
+def _fire_request(api: API, call: Call, request: Request) -> FireRequest:
+    name, target = required_name(call.path_suffix, "name"), call.target
     event = UserEvent(
         name=name,
         payload=request.body or None,
@@ -36,32 +36,34 @@ def _fire(api: API, call: Call, request: Request) -> FireRequest:
     return FireRequest(to=datacenter(api, target), event=event, token=call.context.token)
 
 
-_ASK_FIRE = asks(events.fire, _fire, tenancy=IGNORED)
+_FIRE = calls(events.fire, _fire_request, tenancy=IGNORED)
 
 
 def _serve_fire(api: API, call: Call, request: Request) -> Deferred[Response]:
-    deferred: Deferred[Any] = maybeDeferred(_ASK_FIRE.serve, api, call, request)
-    return deferred.addErrback(_translate_refusal)
+    deferred: Deferred[Any] = maybeDeferred(_FIRE.serve, api, call, request)
+    return deferred.addErrback(_translate_unknown_token)
 
 
-def _translate_refusal(failure: Failure) -> Failure:
-    """An unknown token has another status here than elsewhere, as in Consul."""
+def _translate_unknown_token(failure: Failure) -> Failure:
+    """Firing an event with an unknown token has status 500 instead of 403, as in Consul."""
     unknown = failure.check(PermissionDenied) and PermissionDenied.text not in str(failure.value)
     return Failure(InvalidRequest(str(failure.value))) if unknown else failure
 
 
-def _list(api: API, target: Target, rest: bytes) -> EventListRequest:
+def _list_request(api: API, target: Target, rest: bytes) -> EventListRequest:
     wait, index = read_wait(target)
     return EventListRequest(name=target.get("name"), options=QueryOptions(min_query_index=index, max_query_time=wait))
 
 
 def _render_list(api: API, call: Call, result: ReadResponse) -> Response:
-    """The agent's own events have only an index, and no other headers."""
+    """Render the agent's recent events. Of the query metadata, they have only the index."""
     head = b"X-Consul-Index: %d\r\n" % result.index
     return json_value(api.settings, result.value, call.pretty, head + HIDDEN if result.hidden else head)
 
 
 ROUTES = [
-    Route(b"/v1/event/fire/", {"PUT": _ASK_FIRE._replace(serve=_serve_fire)}),
-    Route(b"/v1/event/list", {"GET": reads(events.list_, _list, _render_list, IGNORED, uses_cache_control=False)}),
+    Route(b"/v1/event/fire/", {"PUT": _FIRE._replace(serve=_serve_fire)}),
+    Route(
+        b"/v1/event/list", {"GET": reads(events.list_, _list_request, _render_list, IGNORED, uses_cache_control=False)}
+    ),
 ]

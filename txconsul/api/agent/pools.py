@@ -16,9 +16,9 @@ from txconsul.api.route_definition import (
     R,
     Route,
     Tenancy,
-    asks,
+    calls,
+    decode_path,
     render_nothing,
-    text,
 )
 from txconsul.door.method_registry import Method
 from txconsul.endpoints.agent import control
@@ -27,20 +27,22 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.member import ForceLeaveRequest, JoinRequest
 
 
-def _join(api: API, call: Call, request: Request) -> JoinRequest:
-    return JoinRequest(address=text(call.path_suffix), wan=call.target.get("wan") != "")
+def _join_request(api: API, call: Call, request: Request) -> JoinRequest:
+    return JoinRequest(address=decode_path(call.path_suffix), wan=call.target.get("wan") != "")
 
 
-def _force_leave(api: API, call: Call, request: Request) -> ForceLeaveRequest:
-    return ForceLeaveRequest(node=text(call.path_suffix), wan=call.target.has("wan"), prune=call.target.has("prune"))
+def _force_leave_request(api: API, call: Call, request: Request) -> ForceLeaveRequest:
+    return ForceLeaveRequest(
+        node=decode_path(call.path_suffix), wan=call.target.has("wan"), prune=call.target.has("prune")
+    )
 
 
 def _puts(method: Method[R, object], build: Build[R], tenancy: Tenancy = PARTITION) -> dict[str, Action]:
-    return {"PUT": asks(method, build, render_nothing, tenancy=tenancy)}
+    return {"PUT": calls(method, build, render_nothing, tenancy=tenancy)}
 
 
 ROUTES = [
-    Route(b"/v1/agent/join/", _puts(control.join, _join)),
+    Route(b"/v1/agent/join/", _puts(control.join, _join_request)),
     Route(b"/v1/agent/leave", _puts(control.leave, lambda api, call, request: DCSpecificRequest(), IGNORED)),
-    Route(b"/v1/agent/force-leave/", _puts(control.force_leave, _force_leave)),
+    Route(b"/v1/agent/force-leave/", _puts(control.force_leave, _force_leave_request)),
 ]

@@ -21,14 +21,14 @@ _TOTAL = re.compile(rb"^(# (?:HELP|TYPE) )(\S+)_total ", re.MULTILINE)
 _NOT_IN_NAMES = re.compile(r"[^a-zA-Z0-9_:]")
 
 
-def is_wanted(form: str, accept: str) -> bool:
+def is_requested(format: str, accept: str) -> bool:
     """
     Whether a request asks for Prometheus' format.
 
-    @param form: the value of C{?format}.
+    @param format: the value of C{?format}.
     @param accept: the Accept header.
     """
-    if form == "prometheus":
+    if format == "prometheus":
         return True
     for kind in accept.split(","):
         name, *parameters = [part.strip(" ") for part in kind.split(";")]
@@ -63,15 +63,15 @@ def render(exposed: Iterable[Exposed]) -> bytes:
         if metric.kind != "summary":
             family.add_sample(name, labels, metric.value)
             continue
-        for share, value in zip(QUANTILES, metric.quantiles, strict=True):
-            family.add_sample(name, labels | {"quantile": floatToGoString(share)}, value)
+        for quantile, value in zip(QUANTILES, metric.quantiles, strict=True):
+            family.add_sample(name, labels | {"quantile": floatToGoString(quantile)}, value)
         family.add_sample(f"{name}_sum", labels, metric.value)
         family.add_sample(f"{name}_count", labels, metric.count)
     collector: Any = SimpleNamespace(collect=lambda: [family for _, family in sorted(families.items())])
     text: bytes = generate_latest(collector)
     counters = {name.encode() for name, family in families.items() if family.type == "counter"}
 
-    def announced(line: re.Match[bytes]) -> bytes:
+    def without_total_suffix(line: re.Match[bytes]) -> bytes:
         return line[1] + line[2] + b" " if line[2] in counters else line[0]
 
-    return _TOTAL.sub(announced, text)
+    return _TOTAL.sub(without_total_suffix, text)

@@ -11,7 +11,7 @@ from collections.abc import Callable
 import msgspec
 from twisted.internet.defer import Deferred
 
-from txconsul.api.field_aliases import service_definition, standing_check
+from txconsul.api.field_aliases import service_definition, standalone_check
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target, read_wait
 from txconsul.api.responses import filtered_head, json_value
@@ -25,13 +25,13 @@ from txconsul.api.route_definition import (
     Render,
     Route,
     V,
-    asks,
-    named,
+    calls,
+    decode_path,
     read_body,
     render_nothing,
     render_value,
+    required_name,
     respond,
-    text,
 )
 from txconsul.codec.json import BadJSON, parse
 from txconsul.door.method_registry import AgentResponse, Method
@@ -69,7 +69,7 @@ def _register_service(api: API, call: Call, request: Request) -> RegisterService
 
 
 def _register_check(api: API, call: Call, request: Request) -> RegisterCheckRequest:
-    definition = read_body(CheckDefinition, request.body, change=standing_check)
+    definition = read_body(CheckDefinition, request.body, change=standalone_check)
     return RegisterCheckRequest(definition=definition, token=call.context.token)
 
 
@@ -80,26 +80,26 @@ def _list_request(api: API, target: Target, rest: bytes) -> LocalRequest:
     return LocalRequest(options=QueryOptions(filter=target.get("filter")))
 
 
-def _one(api: API, target: Target, rest: bytes) -> LocalRequest:
+def _service_request(api: API, target: Target, rest: bytes) -> LocalRequest:
     wait, index = read_wait(target)
     return LocalRequest(
-        options=QueryOptions(max_query_time=wait, min_query_index=index), id=text(rest), hash=target.get("hash")
+        options=QueryOptions(max_query_time=wait, min_query_index=index), id=decode_path(rest), hash=target.get("hash")
     )
 
 
 def _request_by_id(api: API, call: Call, request: Request) -> LocalRequest:
-    return LocalRequest(id=text(call.path_suffix))
+    return LocalRequest(id=decode_path(call.path_suffix))
 
 
-def _sets_status(status: str) -> Callable[[API, Call, Request], UpdateCheckRequest]:
+def _status_request_builder(status: str) -> Callable[[API, Call, Request], UpdateCheckRequest]:
     def build(api: API, call: Call, request: Request) -> UpdateCheckRequest:
-        output = call.target.get("note") or _note(request.body)
-        return UpdateCheckRequest(check_id=text(call.path_suffix), status=status, output=output)
+        output = call.target.get("note") or _output_from_body(request.body)
+        return UpdateCheckRequest(check_id=decode_path(call.path_suffix), status=status, output=output)
 
     return build
 
 
-def _note(body: bytes) -> str:
+def _output_from_body(body: bytes) -> str:
     """
     The output of a TTL check from the body, if there is no C{?note}. Consul ignores bodies here. Of a JSON object, only
     C{Output} counts, as for C{check/update}: some clients send an empty object with every request.
@@ -121,32 +121,32 @@ def _only_output(body: object) -> object:
     return {name: value for name, value in body.items() if name.lower() == "output"}
 
 
-def _update(api: API, call: Call, request: Request) -> UpdateCheckRequest:
+def _update_request(api: API, call: Call, request: Request) -> UpdateCheckRequest:
     body = read_body(CheckUpdate, request.body)
     if body.status not in (PASSING, WARNING, CRITICAL):
         raise BadRequest(f"Invalid check status: '{body.status}'")
-    return UpdateCheckRequest(check_id=text(call.path_suffix), status=body.status, output=body.output)
+    return UpdateCheckRequest(check_id=decode_path(call.path_suffix), status=body.status, output=body.output)
 
 
-def _enable(target: Target) -> bool:
+def _parse_enable(target: Target) -> bool:
     if "enable" not in target.query:
         raise BadRequest("Missing value for enable")
-    given = target.get("enable")
+    parameter = target.get("enable")
     try:
-        return parse_bool(given)
+        return parse_bool(parameter)
     except ValueError:
-        raise BadRequest(f'Invalid value for enable: "{given}"') from None
+        raise BadRequest(f'Invalid value for enable: "{parameter}"') from None
 
 
-def _service_maintenance(api: API, call: Call, request: Request) -> MaintenanceRequest:
-    named(call.path_suffix, "service ID")
-    return _maintenance(api, call, request)
+def _service_maintenance_request(api: API, call: Call, request: Request) -> MaintenanceRequest:
+    required_name(call.path_suffix, "service ID")
+    return _maintenance_request(api, call, request)
 
 
-def _maintenance(api: API, call: Call, request: Request) -> MaintenanceRequest:
+def _maintenance_request(api: API, call: Call, request: Request) -> MaintenanceRequest:
     return MaintenanceRequest(
-        service_id=text(call.path_suffix),
-        enable=_enable(call.target),
+        service_id=decode_path(call.path_suffix),
+        enable=_parse_enable(call.target),
         reason=call.target.get("reason"),
         token=call.context.token,
     )
@@ -156,10 +156,10 @@ def _maintenance(api: API, call: Call, request: Request) -> MaintenanceRequest:
 
 
 def _render_checks(api: API, call: Call, result: AgentResponse) -> Response:
-    """Checks, whose lists are never null."""
+    """Render the agent's checks, with an empty list instead of null for C{ServiceTags}."""
     body = {
-        id: msgspec.structs.replace(service, service_tags=()) if service.service_tags is None else service
-        for id, service in result.value.items()
+        id: msgspec.structs.replace(check, service_tags=()) if check.service_tags is None else check
+        for id, check in result.value.items()
     }
     return json_value(api.settings, body, call.pretty, filtered_head(result))
 
@@ -189,7 +189,7 @@ _NO_DEFINITION = {
 }
 
 
-def _shown_check(check: HealthCheck) -> dict[str, object]:
+def _check_json(check: HealthCheck) -> dict[str, object]:
     return {
         "Node": check.node,
         "CheckID": check.check_id,
@@ -209,31 +209,31 @@ def _shown_check(check: HealthCheck) -> dict[str, object]:
 
 
 _STATUSES = {PASSING: 200, WARNING: 429}
-_NOT_WELL = 503
+_UNHEALTHY = 503
 _NO_SERVICE = 404
 
 
-def _health(method: Method[LocalRequest, Verdict], missing: str, single: bool) -> dict[str, Action]:
-    """The health as HTTP status, as JSON or as one word."""
+def _health_action(method: Method[LocalRequest, Verdict], missing: str, single: bool) -> dict[str, Action]:
+    """The GET of a local service's health. It is in the HTTP status, and in the body as JSON or as one word."""
 
     def serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
         if not call.path_suffix:
             raise InvalidRequest(missing)
-        record = LocalRequest(id=text(call.path_suffix))
-        word = call.target.get("format") == "text" or (request.header(b"accept") or b"").startswith(b"text/plain")
+        record = LocalRequest(id=decode_path(call.path_suffix))
+        as_text = call.target.get("format") == "text" or (request.header(b"accept") or b"").startswith(b"text/plain")
 
         def render(api: API, call: Call, verdict: Verdict) -> Response:
-            status = _STATUSES.get(verdict.status, _NOT_WELL) if verdict.found else _NO_SERVICE
+            status = _STATUSES.get(verdict.status, _UNHEALTHY) if verdict.found else _NO_SERVICE
             reason = verdict.status.encode("utf-8", "replace").translate(None, b"\r\n")
             head = b"X-Consul-Reason: %b\r\n" % reason
-            if word:
+            if as_text:
                 data = verdict.status.encode("utf-8", "replace")
                 return Response(status, api.settings.common_head + head + b"Content-Type: text/plain\r\n", data)
             summaries = [
                 {
                     "AggregatedStatus": instance.aggregated_status,
                     "Service": instance.service,
-                    "Checks": None if instance.checks is None else [_shown_check(check) for check in instance.checks],
+                    "Checks": None if instance.checks is None else [_check_json(check) for check in instance.checks],
                 }
                 for instance in verdict.health
             ]
@@ -247,34 +247,34 @@ def _health(method: Method[LocalRequest, Verdict], missing: str, single: bool) -
 
 
 def _puts(method: Method[R, object], build: Build[R]) -> dict[str, Action]:
-    return {"PUT": asks(method, build, render_nothing)}
+    return {"PUT": calls(method, build, render_nothing)}
 
 
 def _gets(method: Method[R, V], prepare: Prepare[R], render: Render[V]) -> dict[str, Action]:
-    return {"GET": asks(method, lambda api, call, request: call.prepared, render, prepare)}
+    return {"GET": calls(method, lambda api, call, request: call.prepared, render, prepare)}
 
 
-def _token(api: API, call: Call, request: Request) -> TokenRequest:
-    """Consul decodes the body only after it has checked the token; for permitted requests that makes no difference."""
-    return TokenRequest(name=text(call.path_suffix), token=read_body(TokenRequest, request.body).token)
+def _token_request(api: API, call: Call, request: Request) -> TokenRequest:
+    """The request to set an agent token. Unlike in Consul, the body is decoded before permissions are checked."""
+    return TokenRequest(name=decode_path(call.path_suffix), token=read_body(TokenRequest, request.body).token)
 
 
 ROUTES = [
-    Route(b"/v1/agent/token/", {"PUT": asks(control.token, _token, render_nothing, tenancy=IGNORED)}),
+    Route(b"/v1/agent/token/", {"PUT": calls(control.token, _token_request, render_nothing, tenancy=IGNORED)}),
     Route(b"/v1/agent/reload", _puts(services.reload, _request_by_id)),
     Route(b"/v1/agent/services", _gets(services.services, _list_request, render_value)),
     Route(b"/v1/agent/checks", _gets(services.checks, _list_request, _render_checks)),
-    Route(b"/v1/agent/service/", _gets(services.service, _one, _render_service)),
-    Route(b"/v1/agent/health/service/id/", _health(services.service_health, "Missing serviceID", True)),
-    Route(b"/v1/agent/health/service/name/", _health(services.services_health, "Missing service Name", False)),
+    Route(b"/v1/agent/service/", _gets(services.service, _service_request, _render_service)),
+    Route(b"/v1/agent/health/service/id/", _health_action(services.service_health, "Missing serviceID", True)),
+    Route(b"/v1/agent/health/service/name/", _health_action(services.services_health, "Missing service Name", False)),
     Route(b"/v1/agent/service/register", _puts(services.register_service, _register_service)),
     Route(b"/v1/agent/service/deregister/", _puts(services.deregister_service, _request_by_id)),
-    Route(b"/v1/agent/service/maintenance/", _puts(services.maintenance, _service_maintenance)),
-    Route(b"/v1/agent/maintenance", _puts(services.maintenance, _maintenance)),
+    Route(b"/v1/agent/service/maintenance/", _puts(services.maintenance, _service_maintenance_request)),
+    Route(b"/v1/agent/maintenance", _puts(services.maintenance, _maintenance_request)),
     Route(b"/v1/agent/check/register", _puts(services.register_check, _register_check)),
     Route(b"/v1/agent/check/deregister/", _puts(services.deregister_check, _request_by_id)),
-    Route(b"/v1/agent/check/pass/", _puts(services.update_check, _sets_status(PASSING))),
-    Route(b"/v1/agent/check/warn/", _puts(services.update_check, _sets_status(WARNING))),
-    Route(b"/v1/agent/check/fail/", _puts(services.update_check, _sets_status(CRITICAL))),
-    Route(b"/v1/agent/check/update/", _puts(services.update_check, _update)),
+    Route(b"/v1/agent/check/pass/", _puts(services.update_check, _status_request_builder(PASSING))),
+    Route(b"/v1/agent/check/warn/", _puts(services.update_check, _status_request_builder(WARNING))),
+    Route(b"/v1/agent/check/fail/", _puts(services.update_check, _status_request_builder(CRITICAL))),
+    Route(b"/v1/agent/check/update/", _puts(services.update_check, _update_request)),
 ]

@@ -12,7 +12,7 @@ import msgspec
 
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
-from txconsul.api.responses import empty, gzip_meta_head, json_value, meta_head
+from txconsul.api.responses import empty_response, gzip_meta_head, json_value, meta_head
 from txconsul.api.route_definition import (
     BOTH,
     IGNORED,
@@ -21,15 +21,15 @@ from txconsul.api.route_definition import (
     Prepare,
     R,
     Route,
-    asks,
+    calls,
     datacenter,
+    decode_path,
     of_datacenter,
     of_nothing,
     options_of,
     read_body,
     reads,
     render_nothing,
-    text,
 )
 from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.catalog import coordinates as methods
@@ -50,23 +50,25 @@ class CoordinatesDisabled(TxconsulError):
 def _if_enabled(prepare: Prepare[R]) -> Prepare[R]:
     """Wrap a function, so that it refuses requests if coordinates are disabled."""
 
-    def checked(api: API, target: Target, rest: bytes) -> R:
+    def prepare_if_enabled(api: API, target: Target, rest: bytes) -> R:
         if not api.settings.coordinates:
             raise CoordinatesDisabled()
         return prepare(api, target, rest)
 
-    return checked
+    return prepare_if_enabled
 
 
 def _of_node(api: API, target: Target, rest: bytes) -> NodeSpecificRequest:
-    return NodeSpecificRequest(options=options_of(api, target), datacenter=datacenter(api, target), node=text(rest))
+    return NodeSpecificRequest(
+        options=options_of(api, target), datacenter=datacenter(api, target), node=decode_path(rest)
+    )
 
 
-def _update(api: API, call: Call, request: Request) -> CoordinateUpdateRequest:
+def _update_request(api: API, call: Call, request: Request) -> CoordinateUpdateRequest:
     record = read_body(CoordinateUpdateRequest, request.body)
     target = call.target
-    asked = target.get("datacenter") or target.get("dc") or record.datacenter or api.settings.datacenter
-    return msgspec.structs.replace(record, datacenter=asked, token="")
+    dc = target.get("datacenter") or target.get("dc") or record.datacenter or api.settings.datacenter
+    return msgspec.structs.replace(record, datacenter=dc, token="")
 
 
 def _of_segment(target: Target, coordinates: Iterable[Coordinate]) -> list[Coordinate]:
@@ -85,7 +87,7 @@ def _render_node(api: API, call: Call, result: ReadResponse[Iterable[Coordinate]
     """The coordinates of a node; status 404 if it has none, as in Consul."""
     coordinates = _of_segment(call.target, result.value)
     if not coordinates:
-        return empty(api.settings, 404, gzip_meta_head(call, result))
+        return empty_response(api.settings, 404, gzip_meta_head(call, result))
     return json_value(api.settings, coordinates, call.pretty, meta_head(result))
 
 
@@ -100,6 +102,6 @@ ROUTES = [
     Route(b"/v1/coordinate/node/", {"GET": reads(methods.node, _if_enabled(_of_node), _render_node, PARTITION, True)}),
     Route(
         b"/v1/coordinate/update",
-        {"PUT": asks(methods.update, _update, render_nothing, _if_enabled(of_nothing), tenancy=BOTH)},
+        {"PUT": calls(methods.update, _update_request, render_nothing, _if_enabled(of_nothing), tenancy=BOTH)},
     ),
 ]

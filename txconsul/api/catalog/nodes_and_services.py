@@ -35,17 +35,17 @@ from txconsul.api.route_definition import (
     Route,
     Tenancy,
     V,
-    asks,
+    calls,
     datacenter,
-    named,
     of_node,
     options_of,
+    query_source,
     read_body,
     reads,
     render_true,
-    source,
+    required_name,
 )
-from txconsul.api.wan_addresses import is_far, reached, showing
+from txconsul.api.wan_addresses import translating_converter, uses_wan_addresses, with_wan_address
 from txconsul.codec.json_pieces import Members, each
 from txconsul.door.method_registry import Method, ReadResponse
 from txconsul.endpoints.catalog import reads as catalog
@@ -77,70 +77,70 @@ _BLOCKING, _STREAMING = b"Query-Backend: blocking-query", b"Query-Backend: strea
 
 
 def _consistency_head(call: Call, result: ReadResponse) -> bytes:
-    """The headers with the freshness of the response, and the consistency mode of the read."""
+    """The headers with the query metadata and the consistency mode of the read."""
     return meta_head(result) + consistency_head(call.prepared.options, result)
 
 
 def _render(api: API, call: Call, result: ReadResponse) -> Response:
-    return view_response(api, call, result, _as_it_is, _consistency_head(call, result))
+    return view_response(api, call, result, _unchanged, _consistency_head(call, result))
 
 
 def _render_nodes(api: API, call: Call, result: ReadResponse[Iterable[Node]]) -> Response:
-    return _show_rows(api, call, result, _as_it_is)
+    return _rows_response(api, call, result, _unchanged)
 
 
-def _show_rows(
-    api: API, call: Call, result: ReadResponse[Iterable[V]], show: Callable[[Iterable[V]], object]
+def _rows_response(
+    api: API, call: Call, result: ReadResponse[Iterable[V]], to_json: Callable[[Iterable[V]], object]
 ) -> Response:
-    show = showing(api.settings, call.prepared.datacenter, show)
-    return view_response(api, call, result, show, _consistency_head(call, result))
+    to_json = translating_converter(api.settings, call.prepared.datacenter, to_json)
+    return view_response(api, call, result, to_json, _consistency_head(call, result))
 
 
-def _as_it_is(value: V) -> V:
+def _unchanged(value: V) -> V:
     return value
 
 
 def _render_datacenters(api: API, call: Call, result: object) -> Response:
-    """Names, without an index."""
+    """Render the names of the datacenters. This response has no index."""
     if type(result) is ReadResponse and result.cached is not None:
         return json_value(api.settings, result.value, call.pretty, cache_head(result.cached))
     return json_value(api.settings, result, call.pretty)
 
 
 def _render_checks(api: API, call: Call, result: ReadResponse[Iterable[HealthCheck]]) -> Response:
-    return view_response(api, call, result, _show_checks, _consistency_head(call, result))
+    return view_response(api, call, result, _checks_json, _consistency_head(call, result))
 
 
-def _show_checks(checks: Iterable[HealthCheck]) -> Iterable[HealthCheck]:
-    """Checks, whose lists are never null."""
-    return each(_show_check, checks)
+def _checks_json(checks: Iterable[HealthCheck]) -> Iterable[HealthCheck]:
+    """Prepare checks for JSON, with empty lists instead of null."""
+    return each(_check_json, checks)
 
 
-def _show_check(check: HealthCheck) -> HealthCheck:
+def _check_json(check: HealthCheck) -> HealthCheck:
     return _fill_empty(check, service_tags=())
 
 
 def _render_instances(api: API, call: Call, result: ReadResponse[Iterable[ServiceNode]]) -> Response:
-    return _show_rows(api, call, result, _show_instances)
+    return _rows_response(api, call, result, _catalog_instances_json)
 
 
-def _show_instances(instances: Iterable[ServiceNode]) -> Iterable[ServiceNode]:
-    """Instances of a service, whose lists and maps are never null."""
+def _catalog_instances_json(instances: Iterable[ServiceNode]) -> Iterable[ServiceNode]:
+    """Prepare the catalog's instances of a service for JSON, with empty lists and maps instead of null."""
     return each(lambda instance: _fill_empty(instance, service_tags=(), service_meta={}), instances)
 
 
 def _render_health(api: API, call: Call, result: ReadResponse) -> Response:
     head = _consistency_head(call, result)
-    how = _show_health
+    to_json = _health_json
     if _uses_streaming(api, call):
-        head, how = head.replace(_BLOCKING, _STREAMING), _show_streamed
+        head, to_json = head.replace(_BLOCKING, _STREAMING), _streamed_health_json
         if call.prepared.connect:
-            how = _show_streamed_mesh
+            to_json = _streamed_mesh_json
         if call.prepared.connect and call.prepared.service_tags:
             tagged = [instance for instance in result.value if _has_tags(instance.service, call.prepared.service_tags)]
             result = msgspec.structs.replace(result, value=tagged, view=None)
-    show = showing(api.settings, call.prepared.datacenter, how)
-    return view_response(api, call, result, show, head)
+    converter = translating_converter(api.settings, call.prepared.datacenter, to_json)
+    return view_response(api, call, result, converter, head)
 
 
 def _uses_streaming(api: API, call: Call) -> bool:
@@ -153,31 +153,31 @@ def _uses_streaming(api: API, call: Call) -> bool:
     )
 
 
-def _show_health(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, object]]:
-    """Instances with their checks, whose lists are never null."""
-    return each(_show_instance, instances)
+def _health_json(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, object]]:
+    """Prepare instances with their nodes and checks for JSON, with empty lists instead of null."""
+    return each(_instance_json, instances)
 
 
-def _show_instance(instance: CheckServiceNode) -> dict[str, object]:
-    checks = [_show_check(check) for check in instance.checks or ()]
+def _instance_json(instance: CheckServiceNode) -> dict[str, object]:
+    checks = [_check_json(check) for check in instance.checks or ()]
     return {"Node": instance.node, "Service": _fill_empty(instance.service, tags=()), "Checks": checks}
 
 
-def _show_streamed(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, object]]:
+def _streamed_health_json(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, object]]:
     """Format instances like Consul's streaming views, which have no empty maps."""
-    return each(_show_streamed_instance, instances)
+    return each(_streamed_instance_json, instances)
 
 
-def _show_streamed_instance(instance: CheckServiceNode) -> dict[str, object]:
+def _streamed_instance_json(instance: CheckServiceNode) -> dict[str, object]:
     node = _without_empty(instance.node, "meta", "tagged_addresses")
-    return _show_instance(
+    return _instance_json(
         msgspec.structs.replace(instance, node=node, service=_without_empty(instance.service, "meta"))
     )
 
 
-def _show_streamed_mesh(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, object]]:
+def _streamed_mesh_json(instances: Iterable[CheckServiceNode]) -> Iterable[dict[str, object]]:
     """Format mesh instances like Consul's streaming views, which have only gateways that are registered as such."""
-    return _show_streamed(
+    return _streamed_health_json(
         [instance for instance in instances if instance.service is not None and _is_in_mesh(instance.service)]
     )
 
@@ -186,13 +186,13 @@ def _is_in_mesh(service: NodeService) -> bool:
     return service.connect.native or service.kind in ("connect-proxy", "terminating-gateway")
 
 
-def _has_tags(service: NodeService, wanted: Iterable[str]) -> bool:
+def _has_tags(service: NodeService, tags: Iterable[str]) -> bool:
     """
     Whether an instance in the mesh has these tags. Consul checks them only in a streamed view, and not for terminating
     gateways.
     """
-    given = {tag.lower() for tag in service.tags or ()}
-    return service.kind == "terminating-gateway" or all(tag.lower() in given for tag in wanted)
+    service_tags = {tag.lower() for tag in service.tags or ()}
+    return service.kind == "terminating-gateway" or all(tag.lower() in service_tags for tag in tags)
 
 
 def _without_empty(record: Part, *names: str) -> Part:
@@ -215,7 +215,7 @@ def _render_node(api: API, call: Call, result: ReadResponse) -> Response:
         node, services = result.value
         services_json = each(lambda item: (item[0], _service_json(api, call, item[1])), services.items())
         return {
-            "Node": reached(node) if is_far(api.settings, call.prepared.datacenter) else node,
+            "Node": with_wan_address(node) if uses_wan_addresses(api.settings, call.prepared.datacenter) else node,
             "Services": dict(services_json) if isinstance(services_json, list) else Members(services_json),
         }
 
@@ -227,24 +227,24 @@ def _render_node_list(api: API, call: Call, result: ReadResponse) -> Response:
     node, services = result.value or (None, {})
     services_json = each(lambda service: _service_json(api, call, service), services.values())
     body = {
-        "Node": reached(node) if is_far(api.settings, call.prepared.datacenter) else node,
+        "Node": with_wan_address(node) if uses_wan_addresses(api.settings, call.prepared.datacenter) else node,
         "Services": services_json if services or (node and result.hidden) else None,
     }
     return json_value(api.settings, body, call.pretty, _consistency_head(call, result))
 
 
 def _service_json(api: API, call: Call, service: NodeService) -> NodeService:
-    """A service whose lists are never null."""
-    filled = _fill_empty(service, tags=())
-    return reached(filled) if is_far(api.settings, call.prepared.datacenter) else filled
+    """Prepare a service for JSON, with an empty list instead of null for its tags, and a WAN address if needed."""
+    complete = _fill_empty(service, tags=())
+    return with_wan_address(complete) if uses_wan_addresses(api.settings, call.prepared.datacenter) else complete
 
 
 def _meta_filters(target: Target) -> dict[str, str] | None:
     """The C{?node-meta=name:value} parameters."""
-    given = target.query.get("node-meta")
-    if not given:
+    parameters = target.query.get("node-meta")
+    if not parameters:
         return None
-    pairs = (pair.partition(":") for pair in given)
+    pairs = (pair.partition(":") for pair in parameters)
     return {name: value for name, _, value in pairs}
 
 
@@ -253,12 +253,12 @@ def _of_dc(api: API, target: Target, rest: bytes) -> DCSpecificRequest:
         options=options_of(api, target),
         datacenter=datacenter(api, target),
         node_meta_filters=_meta_filters(target),
-        source=source(api, target),
+        source=query_source(api, target),
     )
 
 
 def _of_datacenters(api: API, target: Target, rest: bytes) -> DCSpecificRequest:
-    """Every agent knows the datacenters; the request has only the cache options."""
+    """The request for the list of datacenters. Only the parameters for consistency and caching have an effect."""
     freshness = {name: values for name, values in target.query.items() if name in _FRESHNESS}
     return DCSpecificRequest(
         options=read_options(target._replace(query=freshness), api.settings.read_defaults),
@@ -266,7 +266,7 @@ def _of_datacenters(api: API, target: Target, rest: bytes) -> DCSpecificRequest:
     )
 
 
-def _of_node_merged(api: API, target: Target, rest: bytes) -> NodeSpecificRequest:
+def _of_node_with_central_config(api: API, target: Target, rest: bytes) -> NodeSpecificRequest:
     request = of_node(api, target, rest)
     return msgspec.structs.replace(request, merge_central_config=target.has("merge-central-config"))
 
@@ -275,18 +275,18 @@ def _of_service(api: API, target: Target, rest: bytes) -> ServiceSpecificRequest
     options = options_of(api, target)
     return ServiceSpecificRequest(
         datacenter=datacenter(api, target),
-        service_name=named(rest, "service name"),
+        service_name=required_name(rest, "service name"),
         service_tags=tuple(target.query.get("tag", ())),
         node_meta_filters=_meta_filters(target),
         merge_central_config=target.has("merge-central-config"),
         peer_name=target.get("peer"),
-        source=source(api, target),
+        source=query_source(api, target),
         options=options,
     )
 
 
 def _of_checks(api: API, target: Target, rest: bytes) -> ServiceSpecificRequest:
-    """C{?peer} counts only for instances, as in Consul."""
+    """The request for the checks of a service. As in Consul, it ignores C{?peer}."""
     return msgspec.structs.replace(_of_service(api, target, rest), peer_name="")
 
 
@@ -319,7 +319,7 @@ def _of_ingress_health(api: API, target: Target, rest: bytes) -> ServiceSpecific
 
 def of_gateway(api: API, target: Target, rest: bytes) -> ServiceSpecificRequest:
     """The request of a read that names a gateway."""
-    options, name = options_of(api, target), named(rest, "gateway name")
+    options, name = options_of(api, target), required_name(rest, "gateway name")
     return ServiceSpecificRequest(datacenter=datacenter(api, target), service_name=name, options=options)
 
 
@@ -327,9 +327,9 @@ def _of_state(api: API, target: Target, rest: bytes) -> ChecksInStateRequest:
     options = options_of(api, target)
     return ChecksInStateRequest(
         datacenter=datacenter(api, target),
-        state=named(rest, "check state"),
+        state=required_name(rest, "check state"),
         node_meta_filters=_meta_filters(target),
-        source=source(api, target),
+        source=query_source(api, target),
         options=options,
     )
 
@@ -345,7 +345,7 @@ def _reads(
     return {"GET": reads(method, prepare, render, tenancy, meta_on_error, cached=cached)}
 
 
-class NothingStreamed(Unavailable):
+class NoStreamingServer(Unavailable):
     """No server can be reached to keep a view current, and none is cached."""
 
     status = 503
@@ -370,32 +370,34 @@ def _translate_stream_error(failure: Failure) -> Failure:
     if (isinstance(error, Unavailable) and not isinstance(error, NoLeader)) or (
         isinstance(error, RemoteError) and str(error).endswith(NoPathToDatacenter.text)
     ):
-        raise NothingStreamed() from None
+        raise NoStreamingServer() from None
     return failure
 
 
-def _register(api: API, call: Call, request: Request) -> RegisterRequest:
-    return _read_change(api, RegisterRequest, request.body, registration)
+def _register_request(api: API, call: Call, request: Request) -> RegisterRequest:
+    return _read_write_request(api, RegisterRequest, request.body, registration)
 
 
-def _deregister(api: API, call: Call, request: Request) -> DeregisterRequest:
-    return _read_change(api, DeregisterRequest, request.body, deregistration)
+def _deregister_request(api: API, call: Call, request: Request) -> DeregisterRequest:
+    return _read_write_request(api, DeregisterRequest, request.body, deregistration)
 
 
-def _read_change(api: API, record: type[Change], body: bytes, change: Callable[[object], object] = _as_it_is) -> Change:
-    """The record of a write with its datacenter: the one in the body. As in Consul, C{?dc} has no effect here."""
-    read = read_body(record, body, change=change, explains_namespaces=True)
-    return read if read.datacenter else msgspec.structs.replace(read, datacenter=api.settings.datacenter)
+def _read_write_request(
+    api: API, record: type[Change], body: bytes, change: Callable[[object], object] = _unchanged
+) -> Change:
+    """Decode the body of a catalog write. Only the body can name another datacenter: Consul ignores C{?dc} here."""
+    request = read_body(record, body, change=change, explains_namespaces=True)
+    return request if request.datacenter else msgspec.structs.replace(request, datacenter=api.settings.datacenter)
 
 
 def _assign_vips(api: API, call: Call, request: Request) -> AssignServiceManualVIPsRequest:
-    return _read_change(api, AssignServiceManualVIPsRequest, request.body)
+    return _read_write_request(api, AssignServiceManualVIPsRequest, request.body)
 
 
 ROUTES = [
-    Route(b"/v1/internal/service-virtual-ip", {"PUT": asks(gateways.assign_manual_service_vips, _assign_vips)}),
-    Route(b"/v1/catalog/register", {"PUT": asks(catalog_writes.register, _register, render_true)}),
-    Route(b"/v1/catalog/deregister", {"PUT": asks(catalog_writes.deregister, _deregister, render_true)}),
+    Route(b"/v1/internal/service-virtual-ip", {"PUT": calls(gateways.assign_manual_service_vips, _assign_vips)}),
+    Route(b"/v1/catalog/register", {"PUT": calls(catalog_writes.register, _register_request, render_true)}),
+    Route(b"/v1/catalog/deregister", {"PUT": calls(catalog_writes.deregister, _deregister_request, render_true)}),
     Route(
         b"/v1/catalog/datacenters",
         {"GET": reads(catalog.datacenters, _of_datacenters, _render_datacenters, Tenancy(), cached=True)},
@@ -403,7 +405,9 @@ ROUTES = [
     Route(b"/v1/catalog/nodes", _reads(catalog.nodes, _of_dc, _render_nodes, PARTITION)),
     Route(b"/v1/catalog/services", _reads(catalog.services, _of_dc, cached=True)),
     Route(b"/v1/catalog/node/", _reads(catalog.node_services, of_node, _render_node)),
-    Route(b"/v1/catalog/node-services/", _reads(catalog.node_services, _of_node_merged, _render_node_list)),
+    Route(
+        b"/v1/catalog/node-services/", _reads(catalog.node_services, _of_node_with_central_config, _render_node_list)
+    ),
     Route(b"/v1/catalog/service/", _reads(catalog.service_nodes, _of_service, _render_instances, cached=True)),
     Route(b"/v1/catalog/connect/", _reads(catalog.service_nodes, _of_mesh, _render_instances, cached=True)),
     Route(b"/v1/catalog/gateway-services/", _reads(gateways.gateway_services, of_gateway)),

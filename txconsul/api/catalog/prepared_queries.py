@@ -17,27 +17,27 @@ from twisted.python.failure import Failure
 from txconsul.api.catalog.service_instance_cache import RenderedInstances
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target, with_cache_control
-from txconsul.api.responses import JSON, body, consistency, consistency_head, json_value, meta_head
+from txconsul.api.responses import JSON, consistency_head, consistency_mode, format_json, json_value, meta_head
 from txconsul.api.route_definition import (
     IGNORED,
     Action,
     Call,
     R,
     Route,
-    asks,
     call_door,
+    calls,
     datacenter,
-    done,
+    decode_path,
     of_datacenter,
     options_of,
     read_body,
     reads,
     render_id,
     render_nothing,
+    render_result,
     respond,
-    text,
 )
-from txconsul.api.wan_addresses import is_far, reached
+from txconsul.api.wan_addresses import uses_wan_addresses, with_wan_address
 from txconsul.codec import json
 from txconsul.door.method_registry import Method, ReadResponse
 from txconsul.endpoints.catalog import prepared_queries, query_execution
@@ -65,7 +65,7 @@ def _render_queries(api: API, call: Call, result: ReadResponse[object]) -> Respo
     return json_value(api.settings, result.value, call.pretty, head)
 
 
-def _create(api: API, call: Call, request: Request) -> PreparedQueryRequest:
+def _create_request(api: API, call: Call, request: Request) -> PreparedQueryRequest:
     query = read_body(PreparedQuery, request.body)
     return PreparedQueryRequest(datacenter=datacenter(api, call.target), op="create", query=query)
 
@@ -73,34 +73,34 @@ def _create(api: API, call: Call, request: Request) -> PreparedQueryRequest:
 # ---- one query ----
 
 
-class _Asked(NamedTuple):
-    """What is asked about one query; C{record} has C{options}."""
+class _Operation(NamedTuple):
+    """The method that reads, explains or executes one prepared query, and its request."""
 
     method: Method[Any, ReadResponse]
     record: PreparedQueryExecuteRequest | PreparedQuerySpecificRequest
 
 
-def _one(api: API, target: Target, rest: bytes) -> _Asked:
-    """The end of the path says what is asked; the rest is an ID or a name."""
+def _prepare_operation(api: API, target: Target, rest: bytes) -> _Operation:
+    """Choose the method by the end of the path: C{/execute}, C{/explain} or neither. Before that is an ID or name."""
     if target.path.endswith(_EXECUTE):
-        return _Asked(query_execution.execute, _execute(api, target, rest.removesuffix(_EXECUTE)))
+        return _Operation(query_execution.execute, _execute_request(api, target, rest.removesuffix(_EXECUTE)))
     if target.path.endswith(_EXPLAIN):
-        return _Asked(query_execution.explain, _explain(api, target, rest.removesuffix(_EXPLAIN)))
+        return _Operation(query_execution.explain, _explain_request(api, target, rest.removesuffix(_EXPLAIN)))
     options = options_of(api, target)
-    return _Asked(
+    return _Operation(
         prepared_queries.get,
-        PreparedQuerySpecificRequest(datacenter=datacenter(api, target), query_id=text(rest), options=options),
+        PreparedQuerySpecificRequest(datacenter=datacenter(api, target), query_id=decode_path(rest), options=options),
     )
 
 
-def _explain(api: API, target: Target, name: bytes) -> PreparedQueryExecuteRequest:
-    where = datacenter(api, target)
+def _explain_request(api: API, target: Target, name: bytes) -> PreparedQueryExecuteRequest:
+    dc = datacenter(api, target)
     node, agent = target.get("near"), api.settings.node_name
     record = PreparedQueryExecuteRequest(
         agent=QuerySource(datacenter=api.settings.datacenter, node=agent),
-        datacenter=where,
-        query_id_or_name=text(name),
-        source=QuerySource(datacenter=where, node=agent if node == "_agent" else node),
+        datacenter=dc,
+        query_id_or_name=decode_path(name),
+        source=QuerySource(datacenter=dc, node=agent if node == "_agent" else node),
         options=options_of(api, target),
     )
     if limit := target.get("limit"):
@@ -111,8 +111,8 @@ def _explain(api: API, target: Target, name: bytes) -> PreparedQueryExecuteReque
     return record
 
 
-def _execute(api: API, target: Target, name: bytes) -> PreparedQueryExecuteRequest:
-    record = _explain(api, target, name)
+def _execute_request(api: API, target: Target, name: bytes) -> PreparedQueryExecuteRequest:
+    record = _explain_request(api, target, name)
     connect = target.get("connect")
     if not connect:
         return record
@@ -122,31 +122,31 @@ def _execute(api: API, target: Target, name: bytes) -> PreparedQueryExecuteReque
         raise InvalidRequest(f"Error parsing 'connect' value: {error}") from None
 
 
-def _serve_one(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_operation(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     method, record = call.prepared
     if call.control:
         record = replace(record, options=with_cache_control(record.options, call.control))
     if method is not query_execution.execute:
         return respond(
-            api, call, method, record, _render_explained if method is query_execution.explain else _render_one
+            api, call, method, record, _render_explanation if method is query_execution.explain else _render_query
         )
-    if record.options.use_cache:  # one response for all who ask: it is near none of them
+    if record.options.use_cache:  # all clients share the response, so it is not sorted by distance
         result = call_door(api.cache, method, record, call.context)
         if isinstance(result, Deferred):
-            result.addErrback(_not_found_in_cache)
-        return done(api, result, call, _render_executed)
-    record = replace(record, source=replace(record.source, ip=_asker(request)))
-    return respond(api, call, method, record, _render_executed)
+            result.addErrback(_translate_not_found)
+        return render_result(api, result, call, _render_execution)
+    record = replace(record, source=replace(record.source, ip=_client_address(request)))
+    return respond(api, call, method, record, _render_execution)
 
 
-def _not_found_in_cache(failure: Failure) -> Failure:
+def _translate_not_found(failure: Failure) -> Failure:
     """For cached responses, Consul returns status 500 also if the query does not exist."""
     if failure.check(NotFound):
         raise InvalidRequest(str(failure.value))
     return failure
 
 
-def _asker(request: Request) -> str:
+def _client_address(request: Request) -> str:
     """The client's address, as the first proxy has seen it; empty if it is unknown."""
     forwarded = request.header(b"x-forwarded-for")
     if forwarded:
@@ -157,12 +157,12 @@ def _asker(request: Request) -> str:
     return request.client.rpartition(":")[0].strip("[]")
 
 
-def _render_one(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_query(api: API, call: Call, result: ReadResponse) -> Response:
     head = meta_head(result) + consistency_head(call.prepared.record.options, result)
     return json_value(api.settings, result.value, call.pretty, head)
 
 
-def _with_query_meta(call: Call, result: ReadResponse[R], **changed: object) -> tuple[bytes, R]:
+def _with_query_meta(call: Call, result: ReadResponse[R], **changes: object) -> tuple[bytes, R]:
     """Return the headers and the value of a result, both with its query metadata."""
     options = call.prepared.record.options
     value = replace(
@@ -171,62 +171,64 @@ def _with_query_meta(call: Call, result: ReadResponse[R], **changed: object) -> 
         last_contact=int(result.last_contact * SECOND),
         known_leader=result.known_leader,
         results_filtered_by_acls=result.hidden,
-        consistency_level=consistency(options, result),
-        **changed,
+        consistency_level=consistency_mode(options, result),
+        **changes,
     )
     return meta_head(replace(result, index=result.index or 1)) + consistency_head(options, result), value
 
 
-def _render_explained(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_explanation(api: API, call: Call, result: ReadResponse) -> Response:
     head, value = _with_query_meta(call, result)
     return json_value(api.settings, value, call.pretty, head)
 
 
-_rendered = RenderedInstances()
-#: A response with more instances is written as the client takes it.
+_instances_json = RenderedInstances()
+#: A response with more instances is encoded while the client reads it.
 WHOLE_INSTANCES_MAX = 50
 
 
-def _render_executed(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_execution(api: API, call: Call, result: ReadResponse) -> Response:
     """Render an executed query. The order differs each time, so only the JSON of single instances is cached."""
-    head, executed = _with_query_meta(call, result, nodes=None)
+    head, execution = _with_query_meta(call, result, nodes=None)
     if len(result.value.nodes or ()) > WHOLE_INSTANCES_MAX:
-        far = is_far(api.settings, result.value.datacenter)
-        rendered = (Raw(_rendered((reached(node) if far else node,))[0]) for node in result.value.nodes)
-        return json_value(api.settings, replace(executed, nodes=rendered), call.pretty, head)
-    before, name, after = json.encode(executed).partition(b'"Nodes":null')
+        far = uses_wan_addresses(api.settings, result.value.datacenter)
+        nodes_json = (
+            Raw(_instances_json((with_wan_address(node) if far else node,))[0]) for node in result.value.nodes
+        )
+        return json_value(api.settings, replace(execution, nodes=nodes_json), call.pretty, head)
+    before, name, after = json.encode(execution).partition(b'"Nodes":null')
     assert name
     instances = result.value.nodes or ()
-    if is_far(api.settings, result.value.datacenter):
-        instances = map(reached, instances)
-    nodes = _rendered(instances) or [b""]
+    if uses_wan_addresses(api.settings, result.value.datacenter):
+        instances = map(with_wan_address, instances)
+    nodes = _instances_json(instances) or [b""]
     nodes[0] = before + b'"Nodes":[' + nodes[0]
     nodes[-1] += b"]" + after
     data = b",".join(nodes)
-    return Response(200, api.settings.common_head + head + JSON, body(api.settings, data, call.pretty))
+    return Response(200, api.settings.common_head + head + JSON, format_json(api.settings, data, call.pretty))
 
 
-def _update(api: API, call: Call, request: Request) -> PreparedQueryRequest:
+def _update_request(api: API, call: Call, request: Request) -> PreparedQueryRequest:
     query = read_body(PreparedQuery, request.body) if request.body else PreparedQuery()
-    return _write(api, call, request, "update", query)
+    return _write_request(api, call, request, "update", query)
 
 
-def _delete(api: API, call: Call, request: Request) -> PreparedQueryRequest:
-    return _write(api, call, request, "delete", PreparedQuery())
+def _delete_request(api: API, call: Call, request: Request) -> PreparedQueryRequest:
+    return _write_request(api, call, request, "delete", PreparedQuery())
 
 
-def _write(api: API, call: Call, request: Request, op: str, query: PreparedQuery) -> PreparedQueryRequest:
-    """The ID is that of the path, whatever the body has."""
+def _write_request(api: API, call: Call, request: Request, op: str, query: PreparedQuery) -> PreparedQueryRequest:
+    """The request to update or delete a prepared query. The ID in the path replaces one in the body."""
     if call.target.path.endswith((_EXECUTE, _EXPLAIN)):
         raise MethodNotAllowed(request.method.decode("latin-1"), ("GET",))
-    query = replace(query, id=text(call.path_suffix))
+    query = replace(query, id=decode_path(call.path_suffix))
     return PreparedQueryRequest(datacenter=datacenter(api, call.target), op=op, query=query)
 
 
-def _other(api: API, call: Call, request: Request) -> Response:
-    """C{OPTIONS}, which has a body here, and methods that are not allowed."""
-    runs = call.target.path.endswith((_EXECUTE, _EXPLAIN))
-    allowed = ("GET",) if runs else ("GET", "PUT", "DELETE")
+def _serve_other_methods(api: API, call: Call, request: Request) -> Response:
+    """Respond to C{OPTIONS}, with an empty object as in Consul, and refuse methods that are not allowed."""
+    is_read_only = call.target.path.endswith((_EXECUTE, _EXPLAIN))
+    allowed = ("GET",) if is_read_only else ("GET", "PUT", "DELETE")
     if request.method != b"OPTIONS":
         raise MethodNotAllowed(request.method.decode("latin-1"), allowed)
     head = b"Allow: OPTIONS,%b\r\n" % ",".join(allowed).encode()
@@ -238,16 +240,16 @@ ROUTES = [
         b"/v1/query",
         {
             "GET": reads(prepared_queries.list_, of_datacenter, _render_queries, IGNORED, meta_on_error=True),
-            "POST": asks(prepared_queries.apply, _create, render_id, tenancy=IGNORED),
+            "POST": calls(prepared_queries.apply, _create_request, render_id, tenancy=IGNORED),
         },
     ),
     Route(
         b"/v1/query/",
         {
-            "GET": Action(_serve_one, _one, IGNORED, meta_on_error=True),
-            "PUT": asks(prepared_queries.apply, _update, render_nothing, tenancy=IGNORED),
-            "DELETE": asks(prepared_queries.apply, _delete, render_nothing, tenancy=IGNORED),
-            "*": Action(_other, tenancy=IGNORED),
+            "GET": Action(_serve_operation, _prepare_operation, IGNORED, meta_on_error=True),
+            "PUT": calls(prepared_queries.apply, _update_request, render_nothing, tenancy=IGNORED),
+            "DELETE": calls(prepared_queries.apply, _delete_request, render_nothing, tenancy=IGNORED),
+            "*": Action(_serve_other_methods, tenancy=IGNORED),
         },
     ),
 ]

@@ -11,16 +11,16 @@ from txconsul.codec import json
 from txconsul.records.catalog.nodes import CheckServiceNode
 
 #: Cached instances; the oldest are dropped first. Each takes about one KB.
-INSTANCES_KEPT = 4096
+CACHED_INSTANCES_MAX = 4096
 
 
 class RenderedInstances:
     """Renders instances, and caches the result by object identity, since records are immutable."""
 
-    def __init__(self, instances_kept: int = INSTANCES_KEPT) -> None:
+    def __init__(self, instances_max: int = CACHED_INSTANCES_MAX) -> None:
         #: The instance is stored with its JSON, so that no other object can get its identity.
         self._cache: dict[int, tuple[CheckServiceNode, bytes]] = {}
-        self._instances_kept = instances_kept
+        self._instances_max = instances_max
 
     def __len__(self) -> int:
         return len(self._cache)
@@ -34,7 +34,7 @@ class RenderedInstances:
         ]
 
     def _render(self, instance: CheckServiceNode) -> bytes:
-        if len(self._cache) >= self._instances_kept:
+        if len(self._cache) >= self._instances_max:
             del self._cache[next(iter(self._cache))]
         fields = {"Node": instance.node, "Service": instance.service, "Checks": instance.checks or None}
         data = json.encode(fields)

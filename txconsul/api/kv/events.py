@@ -1,7 +1,7 @@
 """
 C{/v1/txconsul/kv/events}: the events of keys, as Server-Sent Events or by long poll. Consul has no such path.
 
-A stream asks for the next events only when the client has read the last ones, so nothing is kept for slow clients.
+A stream asks for the next events only when the client has read the last ones, so nothing is buffered for slow clients.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from twisted.python.failure import Failure
 from txconsul.api.kv.extensions import WRITE, call_extension
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target, read_wait
-from txconsul.api.route_definition import Action, Call, Route, call_door, datacenter, done
+from txconsul.api.route_definition import Action, Call, Route, call_door, datacenter, render_result
 from txconsul.endpoints.kv import events
 from txconsul.endpoints.kv.events import EventsDisabled
 from txconsul.errors import BadRequest, NotYetUpgraded, TooManyRequests, TxconsulError
@@ -36,32 +36,32 @@ _STREAM = b"Content-Type: text/event-stream\r\nCache-Control: no-cache\r\nX-Acce
 SILENCE_MAX = 30 * SECOND
 _LINE = re.compile(rb'^(\{"Index":([0-9]+).*)$', re.MULTILINE)
 #: The last responses are cached as parts of a stream, because many clients get the same.
-_KEPT = 8
+_CACHED_RESPONSES = 8
 
 
-def _index(text: str, name: str) -> int:
+def _parse_index(string: str, name: str) -> int:
     try:
-        return parse_decimal_uint(text) if text else 0
+        return parse_decimal_uint(string) if string else 0
     except ValueError:
-        raise BadRequest(f"{name}: expected an index, got {text[:20]!r}") from None
+        raise BadRequest(f"{name}: expected an index, got {string[:20]!r}") from None
 
 
-def _prepare(api: API, target: Target, rest: bytes) -> KeyRequest:
+def _events_request(api: API, target: Target, rest: bytes) -> KeyRequest:
     wait, _ = read_wait(target)
     options = QueryOptions(
-        allow_stale=True, min_query_index=_index(target.get("from"), "from"), max_query_time=max(wait, 0)
+        allow_stale=True, min_query_index=_parse_index(target.get("from"), "from"), max_query_time=max(wait, 0)
     )
     prefix = target.get("prefix").encode("utf-8", "surrogateescape")
     return KeyRequest(datacenter=datacenter(api, target), key=prefix, options=options)
 
 
-def _serve(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_events(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     if b"text/event-stream" not in (request.header(b"accept") or b""):
-        return done(api, _ask(api, call.prepared, call.context), call, _render)
+        return render_result(api, _read_events(api, call.prepared, call.context), call, _render_lines)
     key_request: KeyRequest = call.prepared
-    seen = request.header(b"last-event-id")
-    if seen:  # a browser that connects again
-        key_request = _after(key_request, _index(seen.decode("latin-1"), "Last-Event-ID"))
+    last_id = request.header(b"last-event-id")
+    if last_id:  # a browser that connects again
+        key_request = _with_index(key_request, _parse_index(last_id.decode("latin-1"), "Last-Event-ID"))
     key_request = replace(
         key_request,
         options=replace(key_request.options, max_query_time=min(key_request.options.max_query_time, SILENCE_MAX)),
@@ -69,11 +69,11 @@ def _serve(api: API, call: Call, request: Request) -> Response | Deferred[Respon
     # The first response comes at once, so that the client learns now whether there will be a stream.
     first = replace(key_request, options=replace(key_request.options, max_query_time=1))
 
-    def begin(api: API, call: Call, batch: KVEvents) -> Response:
+    def start_stream(api: API, call: Call, batch: KVEvents) -> Response:
         return Response(200, api.settings.common_head + _STREAM, _Stream(api, call.context, key_request, batch))
 
     try:
-        response = done(api, _ask(api, first, call.context), call, begin)
+        response = render_result(api, _read_events(api, first, call.context), call, start_stream)
     except TxconsulError:
         return _end_if_temporary(Failure(), api)
     return response.addErrback(_end_if_temporary, api) if isinstance(response, Deferred) else response
@@ -81,7 +81,7 @@ def _serve(api: API, call: Call, request: Request) -> Response | Deferred[Respon
 
 def _end_if_temporary(reason: Failure, api: API) -> Response:
     """
-    For an error that may pass, return a stream that ends at once, with the error as a comment. A browser then connects
+    For a temporary error, return a stream that ends at once, with the error as a comment. A browser then connects
     again; after any other status it gives up. Other errors are raised.
     """
     error = reason.value
@@ -98,21 +98,21 @@ def _is_permanent(error: TxconsulError) -> bool:
     return isinstance(error, NotYetUpgraded) or EventsDisabled.text in str(error)
 
 
-def _ask(api: API, key_request: KeyRequest, context: Context) -> KVEvents | Deferred[KVEvents]:
+def _read_events(api: API, key_request: KeyRequest, context: Context) -> KVEvents | Deferred[KVEvents]:
     return call_extension(
         api, events.events, key_request, context, "The servers run Consul, which has no events of keys"
     )
 
 
-def _after(key_request: KeyRequest, index: int) -> KeyRequest:
+def _with_index(key_request: KeyRequest, index: int) -> KeyRequest:
     return replace(key_request, options=replace(key_request.options, min_query_index=index))
 
 
-def _render(api: API, call: Call, batch: KVEvents) -> Response:
+def _render_lines(api: API, call: Call, batch: KVEvents) -> Response:
     return Response(200, api.settings.common_head + _LINES, batch.lines)
 
 
-@lru_cache(_KEPT)
+@lru_cache(_CACHED_RESPONSES)
 def as_stream(lines: bytes) -> bytes:
     """Lines of JSON as Server-Sent Events, each with its index as ID."""
     return _LINE.sub(rb"id: \2\ndata: \1\n", lines)
@@ -120,7 +120,7 @@ def as_stream(lines: bytes) -> bytes:
 
 class _Stream(Iterator["bytes | Deferred[bytes]"]):
     """
-    The body of a stream. It ends when its next events cannot be had: the client connects again, and gets the reason.
+    The body of a stream. It ends when reading its next events fails: the client connects again, and gets the reason.
     """
 
     def __init__(self, api: API, context: Context, key_request: KeyRequest, first: KVEvents) -> None:
@@ -128,30 +128,30 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
         self._context = context
         self._request = key_request
         self._first: KVEvents | None = first
-        self._is_over = False
+        self._has_ended = False
 
     def __next__(self) -> bytes | Deferred[bytes]:
-        if self._is_over:
+        if self._has_ended:
             raise StopIteration
         first, self._first = self._first, None
         if first is not None:
-            return self._take(first)
+            return self._next_part(first)
         try:
             result = call_door(self._api.door, events.events, self._request, self._context)
         except TxconsulError:
             raise StopIteration from None
         if isinstance(result, Deferred):
-            return result.addCallbacks(self._take, self._end)
-        return self._take(result)
+            return result.addCallbacks(self._next_part, self._end)
+        return self._next_part(result)
 
-    def _take(self, batch: KVEvents) -> bytes:
-        self._request = _after(self._request, batch.index)
+    def _next_part(self, batch: KVEvents) -> bytes:
+        self._request = _with_index(self._request, batch.index)
         return as_stream(batch.lines)
 
     def _end(self, reason: Failure) -> bytes:
         reason.trap(TxconsulError)
-        self._is_over = True
+        self._has_ended = True
         return b""
 
 
-ROUTES = [Route(b"/v1/txconsul/kv/events", {"GET": Action(_serve, _prepare), "PUT": WRITE})]
+ROUTES = [Route(b"/v1/txconsul/kv/events", {"GET": Action(_serve_events, _events_request), "PUT": WRITE})]

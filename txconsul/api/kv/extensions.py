@@ -8,7 +8,7 @@ from urllib.parse import urlencode
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.kv.keys import prepare_put, render_applied, with_value
+from txconsul.api.kv.keys import prepare_put, render_write_result, with_value
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
 from txconsul.api.responses import json_value, meta_head
@@ -20,9 +20,9 @@ from txconsul.api.route_definition import (
     V,
     check_cache_control,
     datacenter,
-    done,
     of_datacenter,
     options_of,
+    render_result,
 )
 from txconsul.codec.json_pieces import each
 from txconsul.door.method_registry import Method, ReadResponse
@@ -42,7 +42,7 @@ _PATH = b"/v1/txconsul/kv/"
 _PAGE_KEYS = 100
 
 
-def _prepare(api: API, target: Target, rest: bytes) -> ExpiringWriteRequest:
+def _prepare_expiring_put(api: API, target: Target, rest: bytes) -> ExpiringWriteRequest:
     write = prepare_put(api, target, target.path.removeprefix(_PATH))
     if not target.has("ttl"):
         raise BadRequest("Missing ttl, such as ?ttl=30s. Write keys that do not expire to /v1/kv/")
@@ -55,25 +55,27 @@ def _prepare(api: API, target: Target, rest: bytes) -> ExpiringWriteRequest:
     return ExpiringWriteRequest(datacenter=write.datacenter, ttl=ttl, write=write)
 
 
-def _put(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_expiring_put(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     check_cache_control(call)
     write_request: ExpiringWriteRequest = call.prepared
     write = with_value(write_request.write, request.body)
     record = ExpiringWriteRequest(datacenter=write_request.datacenter, ttl=write_request.ttl, write=write)
     condition = f"{EXPIRY_CONDITION}. Its leader runs Consul"
-    return done(api, call_extension(api, kv.apply_expiring, record, call.context, condition), call, render_applied)
+    return render_result(
+        api, call_extension(api, kv.apply_expiring, record, call.context, condition), call, render_write_result
+    )
 
 
-def call_extension(api: API, method: Method[R, V], record: R, context: Context, otherwise: str) -> V | Deferred[V]:
+def call_extension(api: API, method: Method[R, V], record: R, context: Context, unsupported: str) -> V | Deferred[V]:
     """
     Call a method that Consul's servers do not have.
 
-    @param otherwise: the error if it reaches such a server.
+    @param unsupported: the error if it reaches such a server.
     """
 
     def explain(failure: Failure) -> Failure:
         if failure.check(TxconsulError) and str(failure.value).endswith(f"can't find method {method.name}"):
-            raise NotYetUpgraded(otherwise)
+            raise NotYetUpgraded(unsupported)
         return failure
 
     result: V | Deferred[V] = api.door.call(method.name, record, context)
@@ -81,25 +83,25 @@ def call_extension(api: API, method: Method[R, V], record: R, context: Context, 
 
 
 def _prepare_page(api: API, target: Target, rest: bytes) -> KeyPageRequest:
-    text = target.get("limit") or str(_PAGE_KEYS)
-    if not (text.isascii() and text.isdigit() and len(text) < 5 and int(text) <= PAGE_KEYS_MAX):
-        raise BadRequest(f"limit: expected a whole number from 0 to {PAGE_KEYS_MAX}, got {text[:20]!r}")
+    limit = target.get("limit") or str(_PAGE_KEYS)
+    if not (limit.isascii() and limit.isdigit() and len(limit) < 5 and int(limit) <= PAGE_KEYS_MAX):
+        raise BadRequest(f"limit: expected a whole number from 0 to {PAGE_KEYS_MAX}, got {limit[:20]!r}")
     return KeyPageRequest(
         datacenter=datacenter(api, target),
         prefix=target.get("prefix").encode("utf-8", "surrogateescape"),
         after=target.get("after").encode("utf-8", "surrogateescape"),
-        limit=int(text),
+        limit=int(limit),
         reverse=target.has("reverse"),
         values=target.has("values"),
         options=options_of(api, target),
     )
 
 
-def _get(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_page(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     check_cache_control(call)
-    otherwise = "The servers run Consul, which has no pages of keys"
-    result = call_extension(api, pages.page, call.prepared, call.context, otherwise)
-    return done(api, result, call, _render_page)
+    unsupported = "The servers run Consul, which has no pages of keys"
+    result = call_extension(api, pages.page, call.prepared, call.context, unsupported)
+    return render_result(api, result, call, _render_page)
 
 
 def _render_page(api: API, call: Call, result: ReadResponse[KeyPage]) -> Response:
@@ -107,45 +109,45 @@ def _render_page(api: API, call: Call, result: ReadResponse[KeyPage]) -> Respons
     page_request: KeyPageRequest = call.prepared
     head, last = meta_head(result), page.entries[-1].key if page.entries and page.more else b""
     if last:
-        head += b'Link: <%b>; rel="next"\r\n' % _link(call.target, last)
+        head += b'Link: <%b>; rel="next"\r\n' % _next_page_url(call.target, last)
     body = {"After": last.decode("utf-8", "replace"), "Count": page.count}
     keys = each(_with_value if page_request.values else _without_value, page.entries)
     return json_value(api.settings, {**body, "Keys": keys}, call.pretty, head)
 
 
-def _link(target: Target, last: bytes) -> bytes:
-    """The address of the next page. Unlike JSON, it can have keys that are not UTF-8."""
+def _next_page_url(target: Target, last: bytes) -> bytes:
+    """The URL of the next page. Unlike JSON, it can have keys that are not UTF-8."""
     parameters = [(name, values[0]) for name, values in target.query.items() if name not in ("after", "index", "token")]
     query = urlencode([*parameters, ("after", last.decode("utf-8", "surrogateescape"))], errors="surrogateescape")
     return b"%b?%b" % (target.path, query.encode())
 
 
 def _without_value(entry: DirEntry) -> ShownKey:
-    return ShownKey(**_fields(entry))
+    return ShownKey(**_key_fields(entry))
 
 
 def _with_value(entry: DirEntry) -> ShownEntry:
-    return ShownEntry(**_fields(entry), value=entry.value)
+    return ShownEntry(**_key_fields(entry), value=entry.value)
 
 
-def _fields(entry: DirEntry) -> dict[str, Any]:
+def _key_fields(entry: DirEntry) -> dict[str, Any]:
     return {name: getattr(entry, name) for name in ShownKey.__struct_fields__}
 
 
-def _replications(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_replication_status(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     check_cache_control(call)
-    otherwise = "The servers run Consul, which does not replicate keys"
-    result = call_extension(api, replication_status.replications, call.prepared, call.context, otherwise)
-    return done(
+    unsupported = "The servers run Consul, which does not replicate keys"
+    result = call_extension(api, replication_status.replications, call.prepared, call.context, unsupported)
+    return render_result(
         api, result, call, lambda api, call, statuses: json_value(api.settings, statuses.replications, call.pretty)
     )
 
 
-#: For each route below this path, since a key may have its name.
-WRITE = Action(_put, _prepare)
+#: The PUT of an expiring key. Every route below this path needs it, since a key may have the route's name.
+WRITE = Action(_serve_expiring_put, _prepare_expiring_put)
 
 ROUTES = [
-    Route(b"/v1/txconsul/kv", {"GET": Action(_get, _prepare_page)}),
-    Route(b"/v1/txconsul/kv/replication", {"GET": Action(_replications, of_datacenter), "PUT": WRITE}),
+    Route(b"/v1/txconsul/kv", {"GET": Action(_serve_page, _prepare_page)}),
+    Route(b"/v1/txconsul/kv/replication", {"GET": Action(_serve_replication_status, of_datacenter), "PUT": WRITE}),
     Route(_PATH, {"PUT": WRITE}),
 ]

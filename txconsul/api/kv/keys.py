@@ -16,14 +16,14 @@ from twisted.internet.defer import Deferred
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
 from txconsul.api.responses import (
+    CACHED_BODY_BYTES_MAX,
     JSON,
-    SHOWN_BYTES_MAX,
-    body,
+    bytes_response,
     cached_json_response,
-    empty,
+    empty_response,
+    format_json,
     json_value,
     meta_head,
-    value,
 )
 from txconsul.api.route_definition import (
     BOTH,
@@ -31,11 +31,11 @@ from txconsul.api.route_definition import (
     Call,
     Render,
     Route,
-    asks,
+    calls,
     check_cache_control,
     datacenter,
     options_of,
-    prepared,
+    prepared_record,
     respond,
 )
 from txconsul.codec import json
@@ -63,14 +63,14 @@ class _Read(NamedTuple):
 
 def _prepare_read(api: API, target: Target, key: bytes) -> _Read:
     options = options_of(api, target)
-    where = datacenter(api, target)
+    dc = datacenter(api, target)
     if target.has("keys"):
         separator = target.get("separator") if target.has("separator") else target.get("seperator")
-        listed = KeyListRequest(
-            datacenter=where, prefix=key, seperator=separator.encode("utf-8", "surrogateescape"), options=options
+        list_request = KeyListRequest(
+            datacenter=dc, prefix=key, seperator=separator.encode("utf-8", "surrogateescape"), options=options
         )
-        return _Read(kv.list_keys, listed, _render_keys, False)
-    record = KeyRequest(datacenter=where, key=key, options=options)
+        return _Read(kv.list_keys, list_request, _render_keys, False)
+    record = KeyRequest(datacenter=dc, key=key, options=options)
     if target.has("recurse"):
         return _Read(kv.list_, record, _render_entries, False)
     if not key:
@@ -78,7 +78,7 @@ def _prepare_read(api: API, target: Target, key: bytes) -> _Read:
     return _Read(kv.get, record, _render_entry, target.has("raw"))
 
 
-def _get(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_get(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     check_cache_control(call)
     read: _Read = call.prepared
     return respond(api, call, read.method, read.record, read.render)
@@ -88,42 +88,42 @@ def _render_entry(api: API, call: Call, result: ReadResponse[DirEntry | None]) -
     entry = result.value
     head = meta_head(result)
     if entry is None:
-        return empty(api.settings, 404, head)
+        return empty_response(api.settings, 404, head)
     if call.prepared.raw:
-        return value(api.settings, entry.value or b"", head + _RAW)
-    if entry.value is not None and len(entry.value) > SHOWN_BYTES_MAX:
+        return bytes_response(api.settings, entry.value or b"", head + _RAW)
+    if entry.value is not None and len(entry.value) > CACHED_BODY_BYTES_MAX:
         return json_value(api.settings, (entry,), call.pretty, head)
-    known, data = call.cached_body
-    if known is not entry:
-        data = body(api.settings, json.encode((entry,)), call.pretty)
-        if len(data) <= SHOWN_BYTES_MAX:
+    cached_entry, data = call.cached_body
+    if cached_entry is not entry:
+        data = format_json(api.settings, json.encode((entry,)), call.pretty)
+        if len(data) <= CACHED_BODY_BYTES_MAX:
             call.cached_body = (entry, data)
-    return value(api.settings, data, head + JSON)
+    return bytes_response(api.settings, data, head + JSON)
 
 
 def _render_entries(api: API, call: Call, result: ReadResponse[Sequence[DirEntry]]) -> Response:
     rows = result.value
     if not rows:
-        return empty(api.settings, 404, meta_head(result))
+        return empty_response(api.settings, 404, meta_head(result))
     return cached_json_response(api, call, rows, lambda: rows, meta_head(result))
 
 
 def _render_keys(api: API, call: Call, result: ReadResponse) -> Response:
     keys = result.value
     if not keys and call.prepared.record.prefix:
-        return empty(api.settings, 404, meta_head(result))
+        return empty_response(api.settings, 404, meta_head(result))
     return cached_json_response(api, call, keys, lambda: each(_name, keys), meta_head(result))
 
 
-def _conflict(target: Target, *names: str) -> None:
+def _refuse_conflict(target: Target, *names: str) -> None:
     """@raise BadRequest: two parameters exclude each other."""
     if sum(target.has(name) for name in names) > 1:
-        pairs = [(name, text) for name, values in sorted(target.query.items()) for text in values]
+        pairs = [(name, parameter) for name, values in sorted(target.query.items()) for parameter in values]
         query = urlencode(pairs, encoding="utf-8", errors="surrogateescape")
         raise BadRequest(f"Conflicting flags: {query}\n")
 
 
-def _uint(target: Target, name: str) -> int:
+def _parse_uint(target: Target, name: str) -> int:
     try:
         return parse_decimal_uint(target.get(name))
     except ValueError as error:
@@ -131,16 +131,16 @@ def _uint(target: Target, name: str) -> int:
 
 
 def prepare_put(api: API, target: Target, key: bytes) -> KVSRequest:
-    """The change without its value."""
+    """The request to write a key, from the path and the query. L{with_value} adds the value."""
     options_of(api, target)  # a write ignores them, but refuses malformed ones
     BOTH.check_query(target)
     if not key:
         raise BadRequest("Missing key name")
-    _conflict(target, "cas", "acquire", "release")
+    _refuse_conflict(target, "cas", "acquire", "release")
     op, session, index = "set", "", 0
-    flags = _uint(target, "flags") if target.has("flags") else 0
+    flags = _parse_uint(target, "flags") if target.has("flags") else 0
     if target.has("cas"):
-        op, index = "cas", _uint(target, "cas")
+        op, index = "cas", _parse_uint(target, "cas")
     if target.has("acquire"):
         op, session = "lock", target.get("acquire")
     if target.has("release"):
@@ -149,39 +149,43 @@ def prepare_put(api: API, target: Target, key: bytes) -> KVSRequest:
     return KVSRequest(datacenter=datacenter(api, target), op=op, dir_ent=entry)
 
 
-def _put(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_put(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     check_cache_control(call)
     record = with_value(call.prepared, request.body)
-    return respond(api, call, kv.apply, record, render_applied)
+    return respond(api, call, kv.apply, record, render_write_result)
 
 
 def with_value(change: KVSRequest, value: bytes) -> KVSRequest:
-    """The change with a request's body as the value."""
-    blank = change.dir_ent
+    """Copy a request to write a key, with the HTTP body as its value."""
+    template = change.dir_ent
     entry = DirEntry(
-        key=blank.key, flags=blank.flags, session=blank.session, modify_index=blank.modify_index, value=value or None
+        key=template.key,
+        flags=template.flags,
+        session=template.session,
+        modify_index=template.modify_index,
+        value=value or None,
     )
     return KVSRequest(datacenter=change.datacenter, op=change.op, dir_ent=entry)
 
 
-def render_applied(api: API, call: Call, applied: object) -> Response:
-    """The result of a change."""
+def render_write_result(api: API, call: Call, applied: object) -> Response:
+    """Render whether a write or deletion of keys was applied, as C{true} or C{false}."""
     if applied is False or call.pretty:  # None, of changes without a condition, is true as well
         return json_value(api.settings, applied is not False, call.pretty)
-    return api.yes
+    return api.true_response
 
 
 def _prepare_delete(api: API, target: Target, key: bytes) -> KVSRequest:
     options_of(api, target)
     BOTH.check_query(target)
-    _conflict(target, "recurse", "cas")
+    _refuse_conflict(target, "recurse", "cas")
     op, index = "delete", 0
     if target.has("recurse"):
         op = "delete-tree"
     elif not key:
         raise BadRequest("Missing key name")
     if target.has("cas"):
-        op, index = "delete-cas", _uint(target, "cas")
+        op, index = "delete-cas", _parse_uint(target, "cas")
     return KVSRequest(datacenter=datacenter(api, target), op=op, dir_ent=DirEntry(key=key, modify_index=index))
 
 
@@ -189,9 +193,9 @@ ROUTES = [
     Route(
         b"/v1/kv/",
         {
-            "GET": Action(_get, _prepare_read),
-            "PUT": Action(_put, prepare_put),
-            "DELETE": asks(kv.apply, prepared, render_applied, _prepare_delete),
+            "GET": Action(_serve_get, _prepare_read),
+            "PUT": Action(_serve_put, prepare_put),
+            "DELETE": calls(kv.apply, prepared_record, render_write_result, _prepare_delete),
         },
     )
 ]

@@ -14,16 +14,16 @@ from txconsul.api.responses import json_value
 from txconsul.api.route_definition import (
     Call,
     Route,
-    asks,
+    calls,
     datacenter,
-    named,
+    decode_path,
     of_node,
     options_of,
-    prepared,
+    prepared_record,
     reads,
     render_id,
     render_true,
-    text,
+    required_name,
 )
 from txconsul.codec import json
 from txconsul.door.method_registry import ReadResponse
@@ -40,7 +40,7 @@ LOCK_DELAY_DEFAULT = 15 * SECOND
 LOCK_DELAY_SECONDS_BELOW = 1000
 
 
-def _create(api: API, call: Call, request: Request) -> SessionRequest:
+def _create_request(api: API, call: Call, request: Request) -> SessionRequest:
     session = Session(
         node=api.settings.node_name,
         node_checks=(SERF_HEALTH,),
@@ -53,10 +53,10 @@ def _create(api: API, call: Call, request: Request) -> SessionRequest:
             session = _read_session(session, json.parse(request.body))
         except (json.BadJSON, BadDuration) as error:
             raise BadRequest(f"Request decode failed: {error}") from None
-    where = datacenter(api, call.target)
-    if where != api.settings.datacenter and not api.settings.is_server:
+    dc = datacenter(api, call.target)
+    if dc != api.settings.datacenter and not api.settings.is_server:
         raise InvalidRequest("cross datacenter lock must be created at server agent")
-    return SessionRequest(datacenter=where, op="create", session=_checks(session))
+    return SessionRequest(datacenter=dc, op="create", session=_merge_node_checks(session))
 
 
 def _read_session(defaults: Session, body: object) -> Session:
@@ -65,33 +65,33 @@ def _read_session(defaults: Session, body: object) -> Session:
         return defaults
     if not isinstance(body, dict):
         raise json.BadJSON("json: cannot unmarshal a value that is no object into a session")
-    given = {name.lower(): value for name, value in body.items()}
-    delay = given.pop("lockdelay", None)
-    read = json.from_json(Session, given)
-    changed: dict[str, object] = {}
+    fields = {name.lower(): value for name, value in body.items()}
+    delay = fields.pop("lockdelay", None)
+    session = json.from_json(Session, fields)
+    changes: dict[str, object] = {}
     for attribute, name in _FIELDS.items():
-        if given.get(name) is not None:
-            changed[attribute] = getattr(read, attribute)
-        elif name in given and attribute in ("checks", "node_checks", "service_checks"):
-            changed[attribute] = None
+        if fields.get(name) is not None:
+            changes[attribute] = getattr(session, attribute)
+        elif name in fields and attribute in ("checks", "node_checks", "service_checks"):
+            changes[attribute] = None
     if delay is not None:
-        changed["lock_delay"] = _lock_delay(delay)
-    return defaults if not changed else msgspec.structs.replace(defaults, **changed)
+        changes["lock_delay"] = _lock_delay(delay)
+    return defaults if not changes else msgspec.structs.replace(defaults, **changes)
 
 
-def _lock_delay(given: object) -> int:
+def _lock_delay(parsed: object) -> int:
     """
     A lock delay in nanoseconds. It is given as a Go duration, a small number of seconds, or nanoseconds; anything else
     counts as none, as in Consul.
 
-    @raise BadDuration: it is no duration.
+    @raise BadDuration: it is not a duration.
     """
     delay = 0
-    if isinstance(given, str):
-        delay = parse_duration(given)
-    elif isinstance(given, int | float) and not isinstance(given, bool):
+    if isinstance(parsed, str):
+        delay = parse_duration(parsed)
+    elif isinstance(parsed, int | float) and not isinstance(parsed, bool):
         # Go makes a 64-bit integer of the number, and the lowest one of whatever does not fit
-        delay = int(given) if -_INT_END <= given < _INT_END else -_INT_END
+        delay = int(parsed) if -_INT_END <= parsed < _INT_END else -_INT_END
         if delay >= LOCK_DELAY_SECONDS_BELOW:
             check_nanoseconds(delay)
     if delay < LOCK_DELAY_SECONDS_BELOW:
@@ -112,10 +112,10 @@ _FIELDS = {
 }
 
 
-def _checks(session: Session) -> Session:
+def _merge_node_checks(session: Session) -> Session:
     """
-    The two names of a node's checks, C{Checks} and C{NodeChecks}, as one. Either of them replaces the default of the
-    other.
+    Reconcile a new session's C{Checks} and C{NodeChecks}, which both list checks of its node. Either of them replaces
+    the default of the other.
     """
     if not session.checks:
         return msgspec.structs.replace(session, node_checks=())
@@ -126,33 +126,35 @@ def _checks(session: Session) -> Session:
     return session
 
 
-def _destroy(api: API, call: Call, request: Request) -> SessionRequest:
+def _destroy_request(api: API, call: Call, request: Request) -> SessionRequest:
     return SessionRequest(
-        datacenter=datacenter(api, call.target), op="destroy", session=Session(id=named(call.path_suffix, "session"))
+        datacenter=datacenter(api, call.target),
+        op="destroy",
+        session=Session(id=required_name(call.path_suffix, "session")),
     )
 
 
-def _specific(api: API, target: Target, rest: bytes) -> SessionSpecificRequest:
+def _session_request(api: API, target: Target, rest: bytes) -> SessionSpecificRequest:
     return SessionSpecificRequest(
-        options=options_of(api, target), datacenter=datacenter(api, target), session_id=named(rest, "session")
+        options=options_of(api, target), datacenter=datacenter(api, target), session_id=required_name(rest, "session")
     )
 
 
-def _list(api: API, target: Target, rest: bytes) -> SessionSpecificRequest:
+def _list_request(api: API, target: Target, rest: bytes) -> SessionSpecificRequest:
     return SessionSpecificRequest(options=options_of(api, target), datacenter=datacenter(api, target))
 
 
-def _render_renewed(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_renewal(api: API, call: Call, result: ReadResponse) -> Response:
     if not result.value:
-        raise NotFound(f"Session id '{text(call.path_suffix)}' not found")
+        raise NotFound(f"Session id '{decode_path(call.path_suffix)}' not found")
     return json_value(api.settings, result.value, call.pretty)
 
 
 ROUTES = [
-    Route(b"/v1/session/create", {"PUT": asks(sessions.apply, _create, render_id)}),
-    Route(b"/v1/session/destroy/", {"PUT": asks(sessions.apply, _destroy, render_true)}),
-    Route(b"/v1/session/renew/", {"PUT": asks(sessions.renew, prepared, _render_renewed, _specific)}),
-    Route(b"/v1/session/info/", {"GET": reads(sessions.get, _specific, meta_on_error=True)}),
+    Route(b"/v1/session/create", {"PUT": calls(sessions.apply, _create_request, render_id)}),
+    Route(b"/v1/session/destroy/", {"PUT": calls(sessions.apply, _destroy_request, render_true)}),
+    Route(b"/v1/session/renew/", {"PUT": calls(sessions.renew, prepared_record, _render_renewal, _session_request)}),
+    Route(b"/v1/session/info/", {"GET": reads(sessions.get, _session_request, meta_on_error=True)}),
     Route(b"/v1/session/node/", {"GET": reads(sessions.node_sessions, of_node, meta_on_error=True)}),
-    Route(b"/v1/session/list", {"GET": reads(sessions.list_, _list, meta_on_error=True)}),
+    Route(b"/v1/session/list", {"GET": reads(sessions.list_, _list_request, meta_on_error=True)}),
 ]

@@ -14,24 +14,24 @@ from twisted.python.failure import Failure
 
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
-from txconsul.api.responses import cache_head, gzip_meta_head, json_value, value
+from txconsul.api.responses import bytes_response, cache_head, gzip_meta_head, json_value
 from txconsul.api.route_definition import (
     BOTH,
     IGNORED,
     Action,
     Call,
     Route,
-    asks,
     call_door,
+    calls,
     datacenter,
-    done,
+    decode_path,
     of_datacenter,
     options_of,
     read_body,
     reads,
     render_nothing,
+    render_result,
     render_value,
-    text,
 )
 from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.mesh import ca
@@ -49,17 +49,17 @@ from txconsul.records.mesh.certificate_requests import IndexedCARoots, LeafReque
 _PEM = b"Content-Type: application/pem-certificate-chain\r\n"
 
 
-def _roots(api: API, target: Target, rest: bytes) -> DCSpecificRequest:
+def _roots_request(api: API, target: Target, rest: bytes) -> DCSpecificRequest:
     request = of_datacenter(api, target, rest)
     _wants_pem(target)
     return request
 
 
 def _wants_pem(target: Target) -> bool:
-    """@raise BadRequest: C{?pem} is no boolean."""
-    given = target.get("pem")
+    """@raise BadRequest: C{?pem} is not a boolean."""
+    pem = target.get("pem")
     try:
-        return bool(given) and parse_bool(given)
+        return bool(pem) and parse_bool(pem)
     except ValueError:
         raise BadRequest("The 'pem' query parameter must be a boolean value") from None
 
@@ -69,18 +69,18 @@ def _render_roots(api: API, call: Call, result: ReadResponse[IndexedCARoots]) ->
         return render_value(api, call, result)
     roots = result.value
     chain = "".join("".join((root.root_cert, *(root.intermediate_certs or ()))) for root in roots.roots)
-    return value(api.settings, chain.encode(), gzip_meta_head(call, result) + _PEM)
+    return bytes_response(api.settings, chain.encode(), gzip_meta_head(call, result) + _PEM)
 
 
-def _kept_roots(api: API, target: Target, rest: bytes) -> DCSpecificRequest:
-    """The roots from the agent's cache, which keeps them current."""
+def _cached_roots_request(api: API, target: Target, rest: bytes) -> DCSpecificRequest:
+    """The request for the CA roots in the agent's cache, which keeps them current."""
     request = of_datacenter(api, target, rest)
     return msgspec.structs.replace(request, options=msgspec.structs.replace(request.options, use_cache=True))
 
 
-def _leaf(api: API, target: Target, rest: bytes) -> LeafRequest:
-    """The datacenter is always the agent's own, whichever is named."""
-    return LeafRequest(service=text(rest), options=options_of(api, target))
+def _leaf_request(api: API, target: Target, rest: bytes) -> LeafRequest:
+    """The request for a leaf certificate. It is always for the agent's own datacenter."""
+    return LeafRequest(service=decode_path(rest), options=options_of(api, target))
 
 
 def _with_token(api: API, call: Call, request: Request) -> LeafRequest:
@@ -95,7 +95,7 @@ def _render_leaf(api: API, call: Call, result: ReadResponse) -> Response:
     return json_value(api.settings, result.value, call.pretty, head + cache_head(result.cached))
 
 
-class _Given(Record, frozen=True):
+class _ConfigurationBody(Record, frozen=True):
     """
     A configuration as clients write it.
 
@@ -111,34 +111,39 @@ class _Given(Record, frozen=True):
     modify_index: int = 0
 
 
-def _configure(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    given = read_body(_Given, request.body)
+def _set_configuration(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    body = read_body(_ConfigurationBody, request.body)
     config = CAConfiguration(
-        provider=given.provider,
-        config=given.config,
-        state=given.state,
-        force_without_cross_signing=given.force_without_cross_signing or given.forced,
+        provider=body.provider,
+        config=body.config,
+        state=body.state,
+        force_without_cross_signing=body.force_without_cross_signing or body.forced,
     )
     ca_request = CARequest(datacenter=datacenter(api, call.target), config=config)
     result = call_door(api.door, ca.set_configuration, ca_request, call.context)
     if type(result) is Deferred:
-        result.addErrback(_not_configured)
-    return done(api, result, call, render_nothing)
+        result.addErrback(_translate_state_error)
+    return render_result(api, result, call, render_nothing)
 
 
-def _not_configured(reason: Failure) -> NoReturn:
-    """HTTP clients get a longer error than RPC clients."""
+def _translate_state_error(reason: Failure) -> NoReturn:
+    """Replace the error about a changed provider state by the longer one of Consul's HTTP API."""
     if reason.check(StateReadOnly):
         raise BadRequest("Provider State is read-only. It must be omitted or identical to the current value")
     reason.raiseException()
 
 
 ROUTES = [
-    Route(b"/v1/connect/ca/roots", {"GET": reads(ca.roots, _roots, _render_roots, IGNORED, meta_on_error=True)}),
+    Route(
+        b"/v1/connect/ca/roots", {"GET": reads(ca.roots, _roots_request, _render_roots, IGNORED, meta_on_error=True)}
+    ),
     Route(
         b"/v1/connect/ca/configuration",
-        {"GET": reads(ca.configuration, of_datacenter, tenancy=IGNORED), "PUT": Action(_configure, None, IGNORED)},
+        {
+            "GET": reads(ca.configuration, of_datacenter, tenancy=IGNORED),
+            "PUT": Action(_set_configuration, None, IGNORED),
+        },
     ),
-    Route(b"/v1/agent/connect/ca/leaf/", {"GET": asks(ca.leaf, _with_token, _render_leaf, _leaf, BOTH)}),
-    Route(b"/v1/agent/connect/ca/roots", {"GET": reads(ca.roots, _kept_roots, tenancy=IGNORED, cached=True)}),
+    Route(b"/v1/agent/connect/ca/leaf/", {"GET": calls(ca.leaf, _with_token, _render_leaf, _leaf_request, BOTH)}),
+    Route(b"/v1/agent/connect/ca/roots", {"GET": reads(ca.roots, _cached_roots_request, tenancy=IGNORED, cached=True)}),
 ]

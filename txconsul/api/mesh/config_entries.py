@@ -13,20 +13,20 @@ from twisted.internet.defer import Deferred
 
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
-from txconsul.api.responses import json_value, meta_head, plain
+from txconsul.api.responses import json_value, meta_head, text_response
 from txconsul.api.route_definition import (
     PARTITION,
     Action,
     Call,
     Route,
-    asks,
+    calls,
     datacenter,
+    decode_path,
     of_datacenter,
     options_of,
     reads,
     render_value,
     respond,
-    text,
 )
 from txconsul.codec import json
 from txconsul.codec.config_entry import entry_steps
@@ -50,11 +50,11 @@ from txconsul.records.config_entry.requests import (
 
 def _with_cas_index(entry: ConfigEntry, target: Target) -> tuple[ConfigEntry, str]:
     """The entry with the index of C{?cas}, and the suffix of the operation's name for it."""
-    given = target.get("cas")
-    if not given:
+    cas = target.get("cas")
+    if not cas:
         return entry, ""
     try:
-        return replace(entry, modify_index=parse_decimal_uint(given)), "-cas"
+        return replace(entry, modify_index=parse_decimal_uint(cas)), "-cas"
     except ValueError as error:
         raise InvalidRequest(str(error)) from None
 
@@ -62,40 +62,40 @@ def _with_cas_index(entry: ConfigEntry, target: Target) -> tuple[ConfigEntry, st
 # ---- writing ----
 
 
-def _apply(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    entry = api.do_long(_entry(request.body))
+def _serve_put(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+    entry = api.do_long(_decode_entry(request.body))
     if isinstance(entry, Deferred):
-        return entry.addCallback(lambda read: _write(api, call, read))
-    return _write(api, call, entry)
+        return entry.addCallback(lambda read: _write_entry(api, call, read))
+    return _write_entry(api, call, entry)
 
 
-def _entry(body: bytes) -> Steps[ConfigEntry]:
-    """The entry in a body; it may have a hundred thousand parts."""
+def _decode_entry(body: bytes) -> Steps[ConfigEntry]:
+    """Decode the config entry in a body, in steps: it may have a hundred thousand parts."""
     try:
-        given = json.parse(body)
+        parsed = json.parse(body)
         yield
-        return (yield from entry_steps((yield from _all_as_floats(given))))
+        return (yield from entry_steps((yield from _all_as_floats(parsed))))
     except BadRequest as error:
         raise BadRequest(f"Request decoding failed: {error}") from None
 
 
-def _write(api: API, call: Call, entry: ConfigEntry) -> Response | Deferred[Response]:
-    entry, compared = _with_cas_index(entry, call.target)
-    change = ConfigEntryRequest(datacenter=datacenter(api, call.target), op=f"upsert{compared}", entry=entry)
+def _write_entry(api: API, call: Call, entry: ConfigEntry) -> Response | Deferred[Response]:
+    entry, suffix = _with_cas_index(entry, call.target)
+    change = ConfigEntryRequest(datacenter=datacenter(api, call.target), op=f"upsert{suffix}", entry=entry)
     return respond(api, call, config_entries.apply, change, render_value)
 
 
-def _all_as_floats(given: object) -> Steps[object]:
-    if type(given) is not dict:
-        return _as_floats(given)
+def _all_as_floats(parsed: object) -> Steps[object]:
+    if type(parsed) is not dict:
+        return _as_floats(parsed)
     converted: dict[object, object] = {}
-    for name, value in given.items():
+    for name, value in parsed.items():
         converted[name] = (yield from make(_as_floats, value)) if type(value) is list else _as_floats(value)
     return converted
 
 
 def _as_floats(value: object) -> object:
-    """Consul reads numbers in JSON as floats, and stores them so where no type is declared."""
+    """Convert all integers in parsed JSON to floats, which Consul stores where no type is declared."""
     if type(value) is int:
         return float(value)
     if type(value) is list:
@@ -103,20 +103,20 @@ def _as_floats(value: object) -> object:
     return {name: _as_floats(item) for name, item in value.items()} if type(value) is dict else value
 
 
-def _delete(api: API, call: Call, request: Request) -> ConfigEntryRequest:
-    kind, slash, name = text(call.path_suffix).partition("/")
+def _delete_request(api: API, call: Call, request: Request) -> ConfigEntryRequest:
+    kind, slash, name = decode_path(call.path_suffix).partition("/")
     if not slash:
         raise NotFound("Must provide both a kind and name to delete")
     try:
         record: Any = record_of(kind)
     except InvalidRequest as error:
         raise BadRequest(str(error)) from None
-    named = record(name=name) if "name" in record.__struct_fields__ else record()
-    entry, compared = _with_cas_index(named, call.target)
-    return ConfigEntryRequest(datacenter=datacenter(api, call.target), op=f"delete{compared}", entry=entry)
+    stub = record(name=name) if "name" in record.__struct_fields__ else record()
+    entry, suffix = _with_cas_index(stub, call.target)
+    return ConfigEntryRequest(datacenter=datacenter(api, call.target), op=f"delete{suffix}", entry=entry)
 
 
-def _render_deleted(api: API, call: Call, outcome: Any) -> Response:
+def _render_deletion(api: API, call: Call, outcome: Any) -> Response:
     """Only with C{?cas} does the response say whether it was deleted."""
     result: ConfigEntryDeleteResponse = outcome
     return json_value(api.settings, result.deleted if call.target.get("cas") else {}, call.pretty)
@@ -125,17 +125,17 @@ def _render_deleted(api: API, call: Call, outcome: Any) -> Response:
 # ---- reading ----
 
 
-def _prepare(api: API, target: Target, rest: bytes) -> ConfigEntryQuery:
-    kind, _, name = text(rest).partition("/")
+def _query_request(api: API, target: Target, rest: bytes) -> ConfigEntryQuery:
+    kind, _, name = decode_path(rest).partition("/")
     return ConfigEntryQuery(options=options_of(api, target), datacenter=datacenter(api, target), kind=kind, name=name)
 
 
-def _read(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_get(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     query: ConfigEntryQuery = call.prepared
     if not call.path_suffix and not query.options.filter:
         # Between servers, only this method can return entries of several kinds.
-        every = ConfigEntryListAllRequest(datacenter=query.datacenter, kinds=tuple(KINDS), options=query.options)
-        return respond(api, call, config_entries.list_all, every, render_value)
+        list_request = ConfigEntryListAllRequest(datacenter=query.datacenter, kinds=tuple(KINDS), options=query.options)
+        return respond(api, call, config_entries.list_all, list_request, render_value)
     if b"/" not in call.path_suffix:
         return respond(api, call, config_entries.list_, call.prepared, render_value)
     return respond(api, call, config_entries.get, call.prepared, _render_entry)
@@ -146,7 +146,7 @@ def _render_entry(api: API, call: Call, result: ReadResponse) -> Response:
         return render_value(api, call, result)
     query: ConfigEntryQuery = call.prepared
     missing = f"Config entry not found for {quote(query.kind)} / {quote(query.name)}"
-    return plain(api.settings, 404, missing, meta_head(result))
+    return text_response(api.settings, 404, missing, meta_head(result))
 
 
 ROUTES = [
@@ -154,9 +154,12 @@ ROUTES = [
         b"/v1/exported-services",
         {"GET": reads(config_entries.exported_services, of_datacenter, tenancy=PARTITION, meta_on_error=True)},
     ),
-    Route(b"/v1/config", {"PUT": Action(_apply)}),
+    Route(b"/v1/config", {"PUT": Action(_serve_put)}),
     Route(
         b"/v1/config/",
-        {"GET": Action(_read, _prepare), "DELETE": asks(config_entries.delete, _delete, _render_deleted)},
+        {
+            "GET": Action(_serve_get, _query_request),
+            "DELETE": calls(config_entries.delete, _delete_request, _render_deletion),
+        },
     ),
 ]

@@ -13,8 +13,8 @@ from twisted.internet.defer import Deferred
 
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
-from txconsul.api.responses import consistency_head, failure, meta_head, view_response
-from txconsul.api.route_definition import Action, Call, Route, datacenter, named, options_of, reads, respond
+from txconsul.api.responses import consistency_head, error_response, meta_head, view_response
+from txconsul.api.route_definition import Action, Call, Route, datacenter, options_of, reads, required_name, respond
 from txconsul.codec import json
 from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.mesh import discovery_chain
@@ -37,42 +37,42 @@ class _Overrides(Record, frozen=True):
     override_protocol: str = ""
 
 
-def _prepare(api: API, target: Target, rest: bytes) -> DiscoveryChainRequest:
+def _chain_request(api: API, target: Target, rest: bytes) -> DiscoveryChainRequest:
     options = options_of(api, target)
     return DiscoveryChainRequest(
         datacenter=datacenter(api, target),
-        name=named(rest, "chain name"),
+        name=required_name(rest, "chain name"),
         evaluate_in_datacenter=target.get("compile-dc"),
         options=options,
     )
 
 
-def _overridden(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_with_overrides(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     try:
         chain_request = _with_overrides(call.prepared, request.body)
     except BadRequest as error:
-        return failure(api.settings, error)  # without the headers of an index: no server was called
+        return error_response(api.settings, error)  # without the headers of an index: no server was called
     door = api.cache if chain_request.options.use_cache else api.door
-    return respond(api, call, discovery_chain.get, chain_request, _render, door)
+    return respond(api, call, discovery_chain.get, chain_request, _render_chain, door)
 
 
 def _with_overrides(request: DiscoveryChainRequest, body: bytes) -> DiscoveryChainRequest:
     """@raise BadRequest: the body is not valid."""
     try:
-        given, _ = from_mapping(_Overrides, json.parse(body))
+        overrides, _ = from_mapping(_Overrides, json.parse(body))
     except BadRequest as error:
         raise BadRequest(f"Request decoding failed: {error}") from None
-    if given.override_mesh_gateway.mode not in _MODES:
+    if overrides.override_mesh_gateway.mode not in _MODES:
         raise BadRequest("Invalid OverrideMeshGateway.Mode parameter")
-    return replace(request, **{name: getattr(given, name) for name in given.__struct_fields__})
+    return replace(request, **{name: getattr(overrides, name) for name in overrides.__struct_fields__})
 
 
-def _render(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_chain(api: API, call: Call, result: ReadResponse) -> Response:
     head = meta_head(result) + consistency_head(call.prepared.options, result)
-    return view_response(api, call, result, _show, head)
+    return view_response(api, call, result, _chain_json, head)
 
 
-def _show(value: list[CompiledDiscoveryChain]) -> dict[str, CompiledDiscoveryChain]:
+def _chain_json(value: list[CompiledDiscoveryChain]) -> dict[str, CompiledDiscoveryChain]:
     return {"Chain": value[0]}
 
 
@@ -80,8 +80,8 @@ ROUTES = [
     Route(
         b"/v1/discovery-chain/",
         {
-            "GET": reads(discovery_chain.get, _prepare, _render, meta_on_error=True, cached=True),
-            "POST": Action(_overridden, _prepare, meta_on_error=True),
+            "GET": reads(discovery_chain.get, _chain_request, _render_chain, meta_on_error=True, cached=True),
+            "POST": Action(_serve_with_overrides, _chain_request, meta_on_error=True),
         },
     )
 ]

@@ -8,8 +8,17 @@ from __future__ import annotations
 
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
-from txconsul.api.responses import empty, gzip_meta_head, json_value, meta_fields, meta_head
-from txconsul.api.route_definition import IGNORED, Call, Route, datacenter, named, of_datacenter, options_of, reads
+from txconsul.api.responses import empty_response, gzip_meta_head, json_value, meta_fields, meta_head
+from txconsul.api.route_definition import (
+    IGNORED,
+    Call,
+    Route,
+    datacenter,
+    of_datacenter,
+    options_of,
+    reads,
+    required_name,
+)
 from txconsul.codec.json import to_json
 from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.mesh import federation
@@ -17,15 +26,15 @@ from txconsul.http.response import Response
 from txconsul.records.mesh.federation import FederationState, FederationStateOf
 
 
-def _of_one(api: API, target: Target, rest: bytes) -> FederationStateOf:
-    name = named(rest, "datacenter name")
+def _state_request(api: API, target: Target, rest: bytes) -> FederationStateOf:
+    name = required_name(rest, "datacenter name")
     return FederationStateOf(options=options_of(api, target), datacenter=datacenter(api, target), name=name)
 
 
-def _render_one(api: API, call: Call, result: ReadResponse[FederationState | None]) -> Response:
+def _render_state(api: API, call: Call, result: ReadResponse[FederationState | None]) -> Response:
     """Render a federation state, with the query metadata in the body as well as in the headers."""
     if result.value is None:
-        return empty(api.settings, 404, gzip_meta_head(call, result))
+        return empty_response(api.settings, 404, gzip_meta_head(call, result))
     body = {"State": to_json(FederationState)(result.value), **meta_fields(result), "ResultsFilteredByACLs": False}
     return json_value(api.settings, body, call.pretty, meta_head(result))
 
@@ -41,6 +50,6 @@ ROUTES = [
     ),
     Route(
         b"/v1/internal/federation-state/",
-        {"GET": reads(federation.get, _of_one, _render_one, IGNORED, meta_on_error=False)},
+        {"GET": reads(federation.get, _state_request, _render_state, IGNORED, meta_on_error=False)},
     ),
 ]

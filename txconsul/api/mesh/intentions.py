@@ -21,8 +21,9 @@ from txconsul.api.route_definition import (
     Action,
     Call,
     Route,
-    asks,
+    calls,
     datacenter,
+    decode_path,
     options_of,
     read_body,
     reads,
@@ -30,7 +31,6 @@ from txconsul.api.route_definition import (
     render_true,
     render_value,
     respond,
-    text,
 )
 from txconsul.codec.json_pieces import each
 from txconsul.door.method_registry import ReadResponse, call_method
@@ -56,7 +56,7 @@ from txconsul.records.raft.log import NO_TIME
 _PEER = "peer:"
 
 
-class _Named(NamedTuple):
+class _ServiceName(NamedTuple):
     """A service in a query: C{name}, C{namespace/name}, or with a partition or a peer in front."""
 
     name: str
@@ -64,55 +64,55 @@ class _Named(NamedTuple):
     peer: str = ""
 
 
-def _parse(given: str, *, peers: bool = False) -> _Named:
+def _parse(string: str, *, peers: bool = False) -> _ServiceName:
     """
     @param peers: whether a peer is allowed.
     @raise ValueError: the name is not valid.
     """
-    if given.startswith(_PEER) and not peers:
+    if string.startswith(_PEER) and not peers:
         raise ValueError("cannot specify a peer here")
-    first, *rest = given.split("/")
+    first, *rest = string.split("/")
     if len(rest) > 2:
         raise ValueError("input can contain at most two '/'")
     if first.startswith(_PEER):
         if not rest:
             raise ValueError("need to specify the service name as well")
-        return _Named(rest[-1], rest[0] if len(rest) == 2 else "", first[len(_PEER) :])
-    return _Named(rest[-1], rest[-2] if len(rest) == 2 else first) if rest else _Named(first)
+        return _ServiceName(rest[-1], rest[0] if len(rest) == 2 else "", first[len(_PEER) :])
+    return _ServiceName(rest[-1], rest[-2] if len(rest) == 2 else first) if rest else _ServiceName(first)
 
 
-def _parse_name(target: Target, parameter: str, *, peers: bool = False, filled: bool = False) -> _Named:
+def _parse_name(target: Target, parameter: str, *, peers: bool = False, required: bool = False) -> _ServiceName:
     """
     The service in a parameter.
 
-    @param filled: whether an empty name is an error.
+    @param required: whether an empty name is an error.
     @raise InvalidRequest: the parameter is missing, repeated or not valid.
     """
-    given = target.query.get(parameter, [])
-    if len(given) != 1 or (filled and not given[0]):
+    values = target.query.get(parameter, [])
+    if len(values) != 1 or (required and not values[0]):
         raise InvalidRequest(f"required query parameter '{parameter}' not set")
     try:
-        return _parse(given[0], peers=peers)
+        return _parse(values[0], peers=peers)
     except ValueError as error:
-        raise InvalidRequest(f"{parameter} {quote(given[0])} is invalid: {error}") from None
+        raise InvalidRequest(f"{parameter} {quote(values[0])} is invalid: {error}") from None
 
 
 # ---- reading ----
 
 
-def _list(api: API, target: Target, rest: bytes) -> IntentionListRequest:
+def _list_request(api: API, target: Target, rest: bytes) -> IntentionListRequest:
     return IntentionListRequest(options=options_of(api, target), datacenter=datacenter(api, target))
 
 
-def _query(api: API, target: Target) -> IntentionQueryRequest:
+def _query_request(api: API, target: Target) -> IntentionQueryRequest:
     return IntentionQueryRequest(options=options_of(api, target), datacenter=datacenter(api, target))
 
 
-def _with_id(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
-    return replace(_query(api, target), intention_id=text(rest))
+def _id_request(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
+    return replace(_query_request(api, target), intention_id=decode_path(rest))
 
 
-def _exact(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
+def _exact_request(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
     source, destination = _parse_name(target, "source", peers=True), _parse_name(target, "destination")
     exact = IntentionQueryExact(
         source_peer=source.peer,
@@ -121,10 +121,10 @@ def _exact(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
         destination_ns=destination.namespace,
         destination_name=destination.name,
     )
-    return replace(_query(api, target), exact=exact)
+    return replace(_query_request(api, target), exact=exact)
 
 
-def _match(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
+def _match_request(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
     by, names = target.query.get("by", []), target.query.get("name", [])
     if len(by) != 1:
         raise InvalidRequest("required query parameter 'by' not set")
@@ -139,14 +139,14 @@ def _match(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
         except ValueError as error:
             raise InvalidRequest(f"name {quote(name)} is invalid: {error}") from None
         entries.append(IntentionMatchEntry(name=parsed.name, namespace=parsed.namespace))
-    return replace(_query(api, target), match=IntentionQueryMatch(entries=tuple(entries), type=by[0]))
+    return replace(_query_request(api, target), match=IntentionQueryMatch(entries=tuple(entries), type=by[0]))
 
 
-def _check(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
+def _check_request(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
     kind = target.get("source-type") or "consul"
     if len(target.query.get("source", [])) != 1 or len(target.query.get("destination", [])) != 1:
         _parse_name(target, "source"), _parse_name(target, "destination")
-    source = _parse_name(target, "source") if kind == "consul" else _Named(target.get("source"))
+    source = _parse_name(target, "source") if kind == "consul" else _ServiceName(target.get("source"))
     destination = _parse_name(target, "destination")
     pair = IntentionQueryCheck(
         source_ns=source.namespace,
@@ -155,29 +155,29 @@ def _check(api: API, target: Target, rest: bytes) -> IntentionQueryRequest:
         destination_ns=destination.namespace,
         destination_name=destination.name,
     )
-    return replace(_query(api, target), check=pair)
+    return replace(_query_request(api, target), check=pair)
 
 
 def _for_json(intention: Intention) -> Intention:
-    """Times are shown only if they are set."""
+    """Prepare an intention for JSON, which leaves out times that are not set."""
     times = {name: b"" for name in ("created_at", "updated_at") if getattr(intention, name) == NO_TIME}
     return replace(intention, **times) if times else intention
 
 
 def render_intentions(api: API, call: Call, result: ReadResponse) -> Response:
-    """A list of them, with its headers."""
+    """Render a list of intentions, with the query metadata as headers."""
     return json_value(api.settings, each(_for_json, result.value), call.pretty, meta_head(result))
 
 
-def _render_one(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_intention(api: API, call: Call, result: ReadResponse) -> Response:
     return json_value(api.settings, _for_json(result.value[0]), call.pretty)
 
 
 def _render_matches(api: API, call: Call, result: ReadResponse) -> Response:
     names = call.target.query["name"]
     matches = {
-        name: [_for_json(intention) for intention in some] or None
-        for name, some in zip(names, result.value, strict=True)
+        name: [_for_json(intention) for intention in group] or None
+        for name, group in zip(names, result.value, strict=True)
     }
     head = meta_head(result) + consistency_head(call.prepared.options, result)
     return json_value(api.settings, matches, call.pretty, head)
@@ -185,10 +185,10 @@ def _render_matches(api: API, call: Call, result: ReadResponse) -> Response:
 
 def _get_with_id(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     deferred = call_method(api.door.call, intentions.get, call.prepared, call.context)
-    return deferred.addCallbacks(lambda result: _render_one(api, call, result), _no_id)
+    return deferred.addCallbacks(lambda result: _render_intention(api, call, result), _translate_invalid_id)
 
 
-def _no_id(failure: Failure) -> Failure:
+def _translate_invalid_id(failure: Failure) -> Failure:
     """An invalid ID is the client's mistake, with status 400."""
     if failure.check(InvalidRequest) and "UUID" in str(failure.value):
         raise BadRequest(str(failure.value)) from None
@@ -198,50 +198,53 @@ def _no_id(failure: Failure) -> Failure:
 # ---- writing ----
 
 
-def _in_default(intention: Intention) -> Intention:
+def _refuse_tenancy(intention: Intention) -> Intention:
     """@raise BadRequest: it names a namespace or partition, which only the Enterprise edition has."""
-    for which, partition in (("destination", intention.destination_partition), ("source", intention.source_partition)):
+    for side, partition in (("destination", intention.destination_partition), ("source", intention.source_partition)):
         if partition not in ("", DEFAULT_NAMESPACE):
-            raise BadRequest(f"Cannot specify a {which} partition with this endpoint")
+            raise BadRequest(f"Cannot specify a {side} partition with this endpoint")
     for field, namespace in (("SourceNS", intention.source_ns), ("DestinationNS", intention.destination_ns)):
         if namespace.lower() not in ("", DEFAULT_NAMESPACE):
             raise BadRequest(f"Invalid {field}({namespace}): Namespaces is a Consul Enterprise feature")
     return intention
 
 
-def _create(api: API, call: Call, request: Request) -> IntentionRequest:
+def _create_request(api: API, call: Call, request: Request) -> IntentionRequest:
     try:
         intention = read_body(Intention, request.body, "Failed to decode request body")
     except BadRequest as error:
         raise InvalidRequest(str(error)) from None
-    intention = _in_default(intention)
+    intention = _refuse_tenancy(intention)
     return IntentionRequest(datacenter=datacenter(api, call.target), op="create", intention=intention)
 
 
-def _update(api: API, call: Call, request: Request) -> IntentionRequest:
-    intention = replace(_in_default(read_body(Intention, request.body)), id=text(call.path_suffix))
+def _update_request(api: API, call: Call, request: Request) -> IntentionRequest:
+    intention = replace(_refuse_tenancy(read_body(Intention, request.body)), id=decode_path(call.path_suffix))
     return IntentionRequest(datacenter=datacenter(api, call.target), op="update", intention=intention)
 
 
-def _delete(api: API, call: Call, request: Request) -> IntentionRequest:
-    intention = Intention(id=text(call.path_suffix))
+def _delete_request(api: API, call: Call, request: Request) -> IntentionRequest:
+    intention = Intention(id=decode_path(call.path_suffix))
     return IntentionRequest(datacenter=datacenter(api, call.target), op="delete", intention=intention)
 
 
-def _put_exact(api: API, call: Call, request: Request) -> IntentionRequest:
-    source, destination = _names(call.target)
+def _put_exact_request(api: API, call: Call, request: Request) -> IntentionRequest:
+    source, destination = _source_and_destination(call.target)
     intention = replace(read_body(Intention, request.body), id="", source_name=source, destination_name=destination)
     return IntentionRequest(datacenter=datacenter(api, call.target), op="upsert", intention=intention)
 
 
-def _delete_exact(api: API, call: Call, request: Request) -> IntentionRequest:
-    source, destination = _names(call.target)
+def _delete_exact_request(api: API, call: Call, request: Request) -> IntentionRequest:
+    source, destination = _source_and_destination(call.target)
     intention = Intention(source_name=source, destination_name=destination)
     return IntentionRequest(datacenter=datacenter(api, call.target), op="delete", intention=intention)
 
 
-def _names(target: Target) -> tuple[str, str]:
-    source, destination = _parse_name(target, "source", filled=True), _parse_name(target, "destination", filled=True)
+def _source_and_destination(target: Target) -> tuple[str, str]:
+    source, destination = (
+        _parse_name(target, "source", required=True),
+        _parse_name(target, "destination", required=True),
+    )
     return source.name, destination.name
 
 
@@ -250,10 +253,10 @@ def _names(target: Target) -> tuple[str, str]:
 
 def _authorize(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     authorize_request = replace(read_body(ConnectAuthorizeRequest, request.body), token=call.context.token)
-    return respond(api, call, intentions.authorize, authorize_request, _render_verdict)
+    return respond(api, call, intentions.authorize, authorize_request, _render_authorization)
 
 
-def _render_verdict(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_authorization(api: API, call: Call, result: ReadResponse) -> Response:
     head = b"" if result.cached is None else cache_head(result.cached)
     return json_value(api.settings, result.value, call.pretty, head)
 
@@ -262,29 +265,29 @@ ROUTES = [
     Route(
         b"/v1/connect/intentions",
         {
-            "GET": reads(intentions.list_, _list, render_intentions, BOTH, meta_on_error=True),
-            "POST": asks(intentions.apply, _create, render_id),
+            "GET": reads(intentions.list_, _list_request, render_intentions, BOTH, meta_on_error=True),
+            "POST": calls(intentions.apply, _create_request, render_id),
         },
     ),
     Route(
         b"/v1/connect/intentions/match",
-        {"GET": reads(intentions.match, _match, _render_matches, BOTH, meta_on_error=True, cached=True)},
+        {"GET": reads(intentions.match, _match_request, _render_matches, BOTH, meta_on_error=True, cached=True)},
     ),
-    Route(b"/v1/connect/intentions/check", {"GET": reads(intentions.check, _check, render_value)}),
+    Route(b"/v1/connect/intentions/check", {"GET": reads(intentions.check, _check_request, render_value)}),
     Route(
         b"/v1/connect/intentions/exact",
         {
-            "GET": reads(intentions.get, _exact, _render_one),
-            "PUT": asks(intentions.apply, _put_exact, render_true),
-            "DELETE": asks(intentions.apply, _delete_exact, render_true),
+            "GET": reads(intentions.get, _exact_request, _render_intention),
+            "PUT": calls(intentions.apply, _put_exact_request, render_true),
+            "DELETE": calls(intentions.apply, _delete_exact_request, render_true),
         },
     ),
     Route(
         b"/v1/connect/intentions/",
         {
-            "GET": Action(_get_with_id, _with_id),
-            "PUT": asks(intentions.apply, _update, render_id),
-            "DELETE": asks(intentions.apply, _delete, render_true, tenancy=IGNORED),
+            "GET": Action(_get_with_id, _id_request),
+            "PUT": calls(intentions.apply, _update_request, render_id),
+            "DELETE": calls(intentions.apply, _delete_request, render_true, tenancy=IGNORED),
         },
     ),
     Route(b"/v1/agent/connect/authorize", {"POST": Action(_authorize)}),

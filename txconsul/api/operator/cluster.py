@@ -11,14 +11,14 @@ from twisted.internet.defer import Deferred
 
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
-from txconsul.api.responses import consistency, consistency_head, json_value, meta_fields, meta_head, plain
+from txconsul.api.responses import consistency_head, consistency_mode, json_value, meta_fields, meta_head, text_response
 from txconsul.api.route_definition import (
     IGNORED,
     PARTITION,
     Action,
     Call,
     Route,
-    asks,
+    calls,
     check_cache_control,
     datacenter,
     of_datacenter,
@@ -54,9 +54,9 @@ def _render_autopilot(api: API, call: Call, config: AutopilotConfig) -> Response
     return json_value(api.settings, body, call.pretty)
 
 
-def _set_autopilot(api: API, call: Call, request: Request) -> AutopilotSetConfigRequest:
-    given = read_body(AutopilotConfiguration, request.body, "Error parsing autopilot config")
-    config = AutopilotConfig(**{name: getattr(given, name) for name in _SETTINGS})
+def _set_autopilot_request(api: API, call: Call, request: Request) -> AutopilotSetConfigRequest:
+    body = read_body(AutopilotConfiguration, request.body, "Error parsing autopilot config")
+    config = AutopilotConfig(**{name: getattr(body, name) for name in _SETTINGS})
     cas = call.target.has("cas")
     if cas:
         try:
@@ -66,12 +66,12 @@ def _set_autopilot(api: API, call: Call, request: Request) -> AutopilotSetConfig
     return AutopilotSetConfigRequest(datacenter=datacenter(api, call.target), config=config, cas=cas)
 
 
-#: What a client may set; indexes are not.
+#: The fields that a client may set: all but the indexes.
 _SETTINGS = tuple([name for name in AutopilotConfiguration.__struct_fields__ if not name.endswith("_index")])
 
 
 def _remove_peer(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
-    """C{?address} or C{?id} chooses between two RPC methods."""
+    """Remove a Raft peer by C{?address} or by C{?id}; each has its own RPC method."""
     target = call.target
     by_id = target.has("id")
     if by_id == target.has("address"):
@@ -87,45 +87,45 @@ def _remove_peer(api: API, call: Call, request: Request) -> Response | Deferred[
     return respond(api, call, method, record, render_nothing)
 
 
-def _transfer(api: API, call: Call, request: Request) -> TransferLeaderRequest:
+def _transfer_request(api: API, call: Call, request: Request) -> TransferLeaderRequest:
     return TransferLeaderRequest(id=call.target.get("id"))
 
 
 def _render_health(api: API, call: Call, reply: AutopilotHealthReply) -> Response:
     """
-    The health. If a server is not healthy, the status is 429, and the body has no JSON content type, as in Consul.
+    Render autopilot's health. If a server is not healthy, the status is 429 and the type is plain text, as in Consul.
     """
     servers = None
     if reply.servers is not None:
-        servers = tuple([_shown_health(server) for server in reply.servers])
+        servers = tuple([_server_health_json(server) for server in reply.servers])
     health = OperatorHealthReply(healthy=reply.healthy, failure_tolerance=reply.failure_tolerance, servers=servers)
     response = json_value(api.settings, health, call.pretty)
     if reply.healthy:
         return response
     assert isinstance(response.body, bytes)
-    return plain(api.settings, 429, response.body.decode())
+    return text_response(api.settings, 429, response.body.decode())
 
 
-_SHOWN_AS_IT_IS = tuple(
+_UNCHANGED_FIELDS = tuple(
     [field for field in OperatorServerHealth.__struct_fields__ if field not in ("serf_status", "stable_since")]
 )
 
 
-def _shown_health(server: AutopilotServerHealth) -> OperatorServerHealth:
-    """The health of a server in words, with its time to the second."""
+def _server_health_json(server: AutopilotServerHealth) -> OperatorServerHealth:
+    """Prepare the health of a server for JSON: its Serf status as a word, and its time rounded to seconds."""
     seconds = round(unpack_time(server.stable_since) / SECOND)
     return OperatorServerHealth(
         serf_status=STATUS_WORDS.get(server.serf_status, ""),
         stable_since=pack_time(seconds * SECOND),
-        **{name: getattr(server, name) for name in _SHOWN_AS_IT_IS},
+        **{name: getattr(server, name) for name in _UNCHANGED_FIELDS},
     )
 
 
-def _usage_of(api: API, target: Target, rest: bytes) -> OperatorUsageRequest:
+def _prepare_usage(api: API, target: Target, rest: bytes) -> OperatorUsageRequest:
     return OperatorUsageRequest(options=options_of(api, target), global_=target.has("global"))
 
 
-def _usage(api: API, call: Call, request: Request) -> OperatorUsageRequest:
+def _usage_request(api: API, call: Call, request: Request) -> OperatorUsageRequest:
     check_cache_control(call)
     prepared: OperatorUsageRequest = call.prepared
     return msgspec.structs.replace(prepared, token=call.context.token)
@@ -133,7 +133,7 @@ def _usage(api: API, call: Call, request: Request) -> OperatorUsageRequest:
 
 def _render_usage(api: API, call: Call, result: ReadResponse) -> Response:
     options = call.prepared.options
-    body = {"Usage": result.value, **meta_fields(result, consistency(options, result))}
+    body = {"Usage": result.value, **meta_fields(result, consistency_mode(options, result))}
     return json_value(api.settings, body, call.pretty, meta_head(result) + consistency_head(options, result))
 
 
@@ -144,17 +144,23 @@ ROUTES = [
         b"/v1/operator/autopilot/configuration",
         {
             "GET": reads(cluster.autopilot_settings, of_datacenter, _render_autopilot, IGNORED),
-            "PUT": asks(cluster.set_autopilot_settings, _set_autopilot, tenancy=IGNORED),
+            "PUT": calls(cluster.set_autopilot_settings, _set_autopilot_request, tenancy=IGNORED),
         },
     ),
     Route(
         b"/v1/operator/raft/configuration", {"GET": reads(cluster.raft_configuration, of_datacenter, tenancy=IGNORED)}
     ),
     Route(b"/v1/operator/raft/peer", {"DELETE": Action(_remove_peer, tenancy=IGNORED)}),
-    Route(b"/v1/operator/raft/transfer-leader", {"POST": asks(cluster.transfer_leader, _transfer, tenancy=PARTITION)}),
+    Route(
+        b"/v1/operator/raft/transfer-leader",
+        {"POST": calls(cluster.transfer_leader, _transfer_request, tenancy=PARTITION)},
+    ),
     Route(
         b"/v1/operator/autopilot/health", {"GET": reads(cluster.server_health, of_datacenter, _render_health, IGNORED)}
     ),
     Route(b"/v1/operator/autopilot/state", {"GET": reads(cluster.autopilot_state, of_datacenter, tenancy=IGNORED)}),
-    Route(b"/v1/operator/usage", {"GET": asks(cluster.usage, _usage, _render_usage, _usage_of, meta_on_error=True)}),
+    Route(
+        b"/v1/operator/usage",
+        {"GET": calls(cluster.usage, _usage_request, _render_usage, _prepare_usage, meta_on_error=True)},
+    ),
 ]

@@ -10,11 +10,11 @@ from txconsul.errors import BadRequest
 from txconsul.records.operator.doctor import COUNTED_SECONDS_MAX, RequestCountsRequest
 
 
-def _seconds(api: API, target: Target, rest: bytes) -> RequestCountsRequest:
-    text = target.get("seconds") or "1"
-    if not (text.isascii() and text.isdigit() and len(text) < 4 and 1 <= int(text) <= COUNTED_SECONDS_MAX):
-        raise BadRequest(f"seconds: expected a whole number from 1 to {COUNTED_SECONDS_MAX}, got {text[:20]!r}")
-    return RequestCountsRequest(seconds=int(text))
+def _counts_request(api: API, target: Target, rest: bytes) -> RequestCountsRequest:
+    seconds = target.get("seconds") or "1"
+    if not (seconds.isascii() and seconds.isdigit() and len(seconds) < 4 and 1 <= int(seconds) <= COUNTED_SECONDS_MAX):
+        raise BadRequest(f"seconds: expected a whole number from 1 to {COUNTED_SECONDS_MAX}, got {seconds[:20]!r}")
+    return RequestCountsRequest(seconds=int(seconds))
 
 
 ROUTES = [
@@ -24,6 +24,6 @@ ROUTES = [
     ),
     Route(
         b"/v1/txconsul/requests",
-        {"GET": reads(cluster.request_counts, _seconds, tenancy=IGNORED, uses_cache_control=False)},
+        {"GET": reads(cluster.request_counts, _counts_request, tenancy=IGNORED, uses_cache_control=False)},
     ),
 ]

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from txconsul.api.request_dispatch import API
 from txconsul.api.request_target import Target
 from txconsul.api.responses import json_value
-from txconsul.api.route_definition import IGNORED, Action, Call, Route, asks, read_body, render_nothing
+from txconsul.api.route_definition import IGNORED, Action, Call, Route, calls, read_body, render_nothing
 from txconsul.door.method_registry import ReadResponse
 from txconsul.endpoints.operator import keyring
 from txconsul.errors import BadRequest, InvalidRequest, several
@@ -20,12 +20,12 @@ from txconsul.http.response import Response
 from txconsul.language.go.strconv import atoi, parse_bool
 from txconsul.records.operator.keyring import KeyBody, KeyringRequest, KeyringResponse
 
-#: Through how many members a response may come a second time: Consul's bound.
+#: The most members that may relay a copy of a response, as in Consul.
 RELAY_FACTOR_MAX = 5
 
 
-def _action(operation: str) -> Action:
-    """What one HTTP method does."""
+def _keyring_action(operation: str) -> Action:
+    """The action for a keyring operation: C{list}, C{install}, C{use} or C{remove}."""
 
     def build(api: API, call: Call, request: Request) -> KeyringRequest:
         body = KeyBody() if operation == "list" else read_body(KeyBody, request.body)
@@ -33,25 +33,27 @@ def _action(operation: str) -> Action:
             raise BadRequest(
                 f"Request decode failed: json: cannot unmarshal number {body.relay_factor} into RelayFactor"
             )
-        factor = _relay_factor(call.target)
+        factor = _parse_relay_factor(call.target)
         return KeyringRequest(
             operation=operation,
             key=body.key,
             relay_factor=body.relay_factor if factor is None else factor,
-            local_only=_local_only(call.target, operation),
+            local_only=_parse_local_only(call.target, operation),
             token=call.context.token,
         )
 
-    return asks(keyring.keyring_operation, build, _render_keys if operation == "list" else _render_done, None, IGNORED)
+    return calls(
+        keyring.keyring_operation, build, _render_keys if operation == "list" else _render_change, None, IGNORED
+    )
 
 
-def _relay_factor(target: Target) -> int | None:
-    """@raise BadRequest: it is no number, or out of range."""
-    given = target.get("relay-factor")
-    if not given:
+def _parse_relay_factor(target: Target) -> int | None:
+    """@raise BadRequest: it is not a number, or out of range."""
+    parameter = target.get("relay-factor")
+    if not parameter:
         return None
     try:
-        factor = atoi(given)
+        factor = atoi(parameter)
     except ValueError as error:
         raise BadRequest(f"Error parsing relay factor: {error}") from None
     if not 0 <= factor <= RELAY_FACTOR_MAX:
@@ -59,13 +61,13 @@ def _relay_factor(target: Target) -> int | None:
     return factor
 
 
-def _local_only(target: Target, operation: str) -> bool:
-    """@raise BadRequest: it is no boolean, or is used for a change of keys."""
-    given = target.get("local-only")
-    if not given:
+def _parse_local_only(target: Target, operation: str) -> bool:
+    """@raise BadRequest: it is not a boolean, or is used for a change of keys."""
+    parameter = target.get("local-only")
+    if not parameter:
         return False
     try:
-        local = parse_bool(given)
+        local = parse_bool(parameter)
     except ValueError as error:
         raise BadRequest(f"Error parsing local-only: {error}") from None
     if local and operation != "list":
@@ -73,7 +75,7 @@ def _local_only(target: Target, operation: str) -> bool:
     return local
 
 
-def _check(responses: Sequence[KeyringResponse]) -> None:
+def _raise_pool_errors(responses: Sequence[KeyringResponse]) -> None:
     """@raise InvalidRequest: a pool reported errors; the text has the messages of its members."""
     problems: list[str] = []
     for response in responses:
@@ -89,18 +91,23 @@ def _check(responses: Sequence[KeyringResponse]) -> None:
 
 def _render_keys(api: API, call: Call, result: ReadResponse) -> Response:
     responses = result.value.responses or ()
-    _check(responses)
+    _raise_pool_errors(responses)
     return json_value(api.settings, responses, call.pretty)
 
 
-def _render_done(api: API, call: Call, result: ReadResponse) -> Response:
-    _check(result.value.responses or ())
+def _render_change(api: API, call: Call, result: ReadResponse) -> Response:
+    _raise_pool_errors(result.value.responses or ())
     return render_nothing(api, call, result)
 
 
 ROUTES = [
     Route(
         b"/v1/operator/keyring",
-        {"GET": _action("list"), "POST": _action("install"), "PUT": _action("use"), "DELETE": _action("remove")},
+        {
+            "GET": _keyring_action("list"),
+            "POST": _keyring_action("install"),
+            "PUT": _keyring_action("use"),
+            "DELETE": _keyring_action("remove"),
+        },
     )
 ]

@@ -13,7 +13,7 @@ from twisted.internet.defer import Deferred
 
 from txconsul.api.request_dispatch import API
 from txconsul.api.responses import meta_head
-from txconsul.api.route_definition import IGNORED, Action, Call, Route, V, call_door, datacenter, done, respond
+from txconsul.api.route_definition import IGNORED, Action, Call, Route, V, call_door, datacenter, render_result, respond
 from txconsul.door.method_registry import ReadResponse
 from txconsul.door.server_context import Saved
 from txconsul.endpoints.operator import snapshot
@@ -22,12 +22,12 @@ from txconsul.http.response import Response
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 
 
-def _save(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_save(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     snapshot_request = SnapshotRequest(datacenter=datacenter(api, call.target), allow_stale=call.target.has("stale"))
-    return respond(api, call, snapshot.save, snapshot_request, _render_saved)
+    return respond(api, call, snapshot.save, snapshot_request, _render_archive)
 
 
-def _render_saved(api: API, call: Call, saved: Saved) -> Response:
+def _render_archive(api: API, call: Call, saved: Saved) -> Response:
     head = (
         meta_head(ReadResponse(saved.index, None, saved.last_contact, saved.known_leader))
         + b"Content-Type: application/x-gzip\r\n"
@@ -35,7 +35,7 @@ def _render_saved(api: API, call: Call, saved: Saved) -> Response:
     return Response(200, api.settings.common_head + head, saved.pieces)
 
 
-def _restore(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
+def _serve_restore(api: API, call: Call, request: Request) -> Response | Deferred[Response]:
     archive = request.sink.file() if request.sink is not None else BytesIO(request.body)
     target = call.target
     snapshot_request = SnapshotRequest(
@@ -47,17 +47,21 @@ def _restore(api: API, call: Call, request: Request) -> Response | Deferred[Resp
         archive.close()
         raise
     if type(result) is Deferred:
-        result.addBoth(_closing, archive)
-    return done(api, result, call, _render_restored)
+        result.addBoth(_close_archive, archive)
+    return render_result(api, result, call, _render_restore)
 
 
-def _closing(result: V, archive: IO[bytes]) -> V:
+def _close_archive(result: V, archive: IO[bytes]) -> V:
     archive.close()
     return result
 
 
-def _render_restored(api: API, call: Call, _: object) -> Response:
+def _render_restore(api: API, call: Call, _: object) -> Response:
     return Response(200, api.settings.common_head + b"Content-Type: application/octet-stream\r\n", b"")
 
 
-ROUTES = [Route(b"/v1/snapshot", {"GET": Action(_save, tenancy=IGNORED), "PUT": Action(_restore, tenancy=IGNORED)})]
+ROUTES = [
+    Route(
+        b"/v1/snapshot", {"GET": Action(_serve_save, tenancy=IGNORED), "PUT": Action(_serve_restore, tenancy=IGNORED)}
+    )
+]
