@@ -14,10 +14,9 @@ keeps its value); if an index decreases, after a restore, all waiting requests a
 from __future__ import annotations
 
 from collections import Counter, OrderedDict
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from heapq import heappop, heappush
 from random import Random
-from typing import Any
 
 from msgspec import Struct
 
@@ -77,7 +76,7 @@ class DeliverError(Struct, frozen=True):
 class Changed(Struct, frozen=True):
     """Notify these watchers, once, that a response has changed."""
 
-    watchers: tuple[Any, ...]
+    watchers: tuple[Callable[[], object], ...]
 
 
 class CancelFetch(Struct, frozen=True):
@@ -112,7 +111,7 @@ class Cache:
         #: Outdated timers stay until they are due.
         self._soon: list[_Due] = []
         self._numbers = 0
-        self._output: list[Any] = []
+        self._output: list[object] = []
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -151,7 +150,7 @@ class Cache:
         """All waiting requests."""
         return [waiter for entry in self._entries.values() for waiter in entry.waiters]
 
-    def watch(self, key: Hashable, watcher: object) -> bool:
+    def watch(self, key: Hashable, watcher: Callable[[], object]) -> bool:
         """
         Add C{watcher} to an entry. A L{Changed} contains it when the response has changed, or when the entry must be
         requested again because it was not used for long.
@@ -164,7 +163,7 @@ class Cache:
         entry.watchers[watcher] = None
         return True
 
-    def unwatch(self, key: Hashable, watcher: object) -> None:
+    def unwatch(self, key: Hashable, watcher: Callable[[], object]) -> None:
         """Remove a watcher."""
         entry = self._entries.get(key)
         if entry is not None:
@@ -271,7 +270,7 @@ class Cache:
             deadlines.append(self._soon[0][0])
         return min(deadlines, default=None)
 
-    def take_output(self) -> list[Any]:
+    def take_output(self) -> list[object]:
         """Return the outputs since the last call, to be carried out in this order."""
         output, self._output = self._output, []
         return output

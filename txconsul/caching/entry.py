@@ -7,6 +7,7 @@ Source: Consul's page on agent caching; C{cache} in its agent configuration refe
 from __future__ import annotations
 
 import math
+from collections.abc import Callable, Hashable
 from random import Random
 from typing import Any
 
@@ -126,12 +127,12 @@ class Entry:
         "watchers",
     )
 
-    def __init__(self, key: Any, kind: CachedType, request: Any, limits: FetchLimits, now: float) -> None:
+    def __init__(self, key: Hashable, kind: CachedType, request: Any, limits: FetchLimits, now: float) -> None:
         self.key = key
         self.kind = kind
         self.request = request
         self.index = 0
-        self.value: Any = None
+        self.value: object = None
         self.size = 0
         self.fetch = 0
         self.fetch_at: float | None = None
@@ -141,7 +142,7 @@ class Entry:
         self.failures = 0
         self.used_at = now
         self.waiters: dict[Waiter, None] = {}
-        self.watchers: dict[Any, None] = {}
+        self.watchers: dict[Callable[[], object], None] = {}
         self._tokens = float(limits.burst)
         self._tokens_at = now
 

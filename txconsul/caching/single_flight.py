@@ -102,7 +102,7 @@ class SingleFlight:
     def __init__(self) -> None:
         self._queries: dict[Hashable, SharedQuery] = {}
         self._touched: dict[SharedQuery, None] = {}
-        self._output: list[Any] = []
+        self._output: list[object] = []
 
     def __len__(self) -> int:
         return len(self._queries)
@@ -208,7 +208,7 @@ class SingleFlight:
     def next_deadline(self) -> None:
         """Return None: this core has no timers."""
 
-    def take_output(self) -> list[Any]:
+    def take_output(self) -> list[object]:
         """Return the outputs since the last call, to be carried out in this order."""
         touched, self._touched = self._touched, {}
         for question in touched:

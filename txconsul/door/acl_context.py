@@ -5,7 +5,7 @@ What the ACL methods need of their server.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Any, NoReturn, Protocol
+from typing import TYPE_CHECKING, NoReturn, Protocol, TypeVar
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, succeed
@@ -14,9 +14,13 @@ from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.records.acl.objects import ACLAuthMethod
 from txconsul.records.acl.requests import ACLReplicationStatus
 from txconsul.records.base import Record
+from txconsul.records.query import ReadRequest, WriteRequest
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
+
+T = TypeVar("T")
+R = TypeVar("R", bound=ReadRequest | WriteRequest)
 
 
 class ACLDisabled(TxconsulError):
@@ -113,7 +117,7 @@ class ACLContext:
         return self._is_primary or (self.replicates_tokens and bool(self.replication_token()))
 
 
-def enabled(request: Any, server: ServerContext) -> Any:
+def enabled(request: T, server: ServerContext) -> T:
     """
     The request, if ACLs are enabled. See L{txconsul.door.method_registry.Directed}.
 
@@ -124,7 +128,7 @@ def enabled(request: Any, server: ServerContext) -> Any:
     return request
 
 
-def at_tokens(request: Any, server: ServerContext) -> Any:
+def at_tokens(request: R, server: ServerContext) -> R:
     """The request, sent to the primary datacenter if this one has no tokens."""
     enabled(request, server)
     if server.acl.has_tokens or request.datacenter == server.primary:
@@ -132,7 +136,7 @@ def at_tokens(request: Any, server: ServerContext) -> Any:
     return replace(request, datacenter=server.primary)
 
 
-def with_tokens(request: Any, server: ServerContext) -> Any:
+def with_tokens(request: R, server: ServerContext) -> R:
     """
     The request, unchanged.
 

@@ -4,7 +4,7 @@ What endpoints need of the agent around the server.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol, TypeVar
 
@@ -29,10 +29,6 @@ from txconsul.serf.keyring_queries import KeyResults
 class Pool(Protocol):
     """One pool; L{txconsul.gossip.pool.GossipPool} implements it."""
 
-    @property
-    def core(self) -> Any:
-        """The Serf node, read only. The pool must be open."""
-
     def fire(self, name: str, payload: bytes, *, coalesce: bool = True) -> None:
         """
         Send a user event to all members.
@@ -45,13 +41,6 @@ class Pool(Protocol):
         Change or list the gossip keys of all members.
 
         @param operation: C{install}, C{use}, C{remove} or C{list}.
-        """
-
-    def do(self, verb: Callable[[Any, float], Any]) -> Any:
-        """
-        Call C{verb(node, now)}.
-
-        @return: its result.
         """
 
 
@@ -112,7 +101,7 @@ class EventBuffer(Protocol):
 class AgentIntrospection(Protocol):
     """What C{/v1/agent/self} and its neighbours say of an agent and its machine."""
 
-    def document(self) -> dict[str, Any]:
+    def document(self) -> Mapping[str, object]:
         """Its configuration, and statistics."""
 
     def members(self, wan: bool = False) -> Iterable[dict[str, Any]] | None:
@@ -125,19 +114,19 @@ class AgentIntrospection(Protocol):
     def version(self) -> dict[str, str]:
         """The version of the program."""
 
-    def host(self) -> Deferred[dict[str, Any]]:
+    def host(self) -> Awaitable[Mapping[str, object]]:
         """The machine: memory, processors, disk."""
 
-    def metrics(self) -> dict[str, Any]:
+    def metrics(self) -> Mapping[str, object]:
         """All metrics."""
 
     def exposed_metrics(self) -> list[Exposed]:
         """The same for Prometheus: counters are sums since the start."""
 
-    def follow_metrics(self) -> Iterator[Any]:
+    def follow_metrics(self) -> Iterator[bytes | Deferred[bytes]]:
         """All metrics, after each interval of ten seconds; as L{follow_log}."""
 
-    def follow_log(self, level: str, json: bool) -> Iterator[Any]:
+    def follow_log(self, level: str, json: bool) -> Iterator[bytes | Deferred[bytes]]:
         """
         The log from now on, as the body of a response: bytes, or a Deferred of the next ones. It ends when the
         agent stops.

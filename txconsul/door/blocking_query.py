@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Generic, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall
@@ -19,6 +19,8 @@ from txconsul.door.authorizer import TokenUnresolved
 from txconsul.door.method_registry import Read, ReadResponse
 from txconsul.errors import RequestRefused, TxconsulError
 from txconsul.language.duration import SECOND
+from txconsul.records.query import ReadRequest
+from txconsul.state.db.watches import Wait
 
 if TYPE_CHECKING:
     from txconsul.door.cached_reads import Found
@@ -74,7 +76,7 @@ class BlockingQuery:
         self,
         server: ServerContext,
         endpoint: Read,
-        request: Any,
+        request: ReadRequest,
         context: Context,
         absent: bool,
         reading: Deferred[Found] | None = None,
@@ -91,9 +93,9 @@ class BlockingQuery:
         self._min_index: int = options.min_query_index
         self._absent = absent
         self._tables = server.store.tables
-        self._handle: Any = None
+        self._handle: Wait | None = None
         self._reading: Deferred[Found] | None = None
-        self.done: Deferred[ReadResponse] = Deferred(self._cancelled)
+        self.done: Deferred[ReadResponse[object]] = Deferred(self._cancelled)
         wait = wait_seconds(options.max_query_time, server.default_query_time, server.max_query_time, server.rng)
         self._timer: IDelayedCall | None = server.clock.callLater(wait, self._time_up)
         server.blocking += 1
@@ -131,14 +133,14 @@ class BlockingQuery:
         server = self._server
         try:
             authorizer = server.authorize(self._context, self._endpoint)
-            result: Any = server.views.read(self._endpoint, self._request, authorizer)
+            result = server.views.read(self._endpoint, self._request, authorizer)
         except TokenUnresolved as error:
             error.known.addCallbacks(lambda _: self._read(anyway), self._fail)
             return
         except TxconsulError as error:
             self._fail(error)
             return
-        if type(result) is Deferred:
+        if not isinstance(result, tuple):
             self._follow(result, anyway)
         elif anyway or self._is_new(result):
             self._respond(result)

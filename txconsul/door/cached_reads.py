@@ -8,7 +8,7 @@ that an uncached read would not return.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Hashable, Iterator
+from collections.abc import Callable, Generator, Hashable, Iterator, Sized
 from types import GeneratorType
 from typing import TYPE_CHECKING, Any
 from weakref import ref
@@ -19,7 +19,7 @@ from twisted.python.failure import Failure
 
 from txconsul.door.cached_responses import Rendering
 from txconsul.driver import TimeSlicer
-from txconsul.records.query import DEFAULT, QueryOptions
+from txconsul.records.query import DEFAULT, QueryOptions, ReadRequest
 from txconsul.state.db.watches import Wait
 
 if TYPE_CHECKING:
@@ -48,15 +48,15 @@ class View:
 
     __slots__ = ("__weakref__", "_grown", "_renderings", "filtered", "index", "making", "size", "value", "wait")
 
-    def __init__(self, value: Any, grown: Callable[[View, int], object]) -> None:
+    def __init__(self, value: Sized, grown: Callable[[View, int], object]) -> None:
         self.value = value
         self.index = 0
         self.filtered = False
         self.size = len(value) * _ROW_BYTES
-        self.making: list[Deferred[Any]] | None = None
+        self.making: list[Deferred[View]] | None = None
         self.wait: Wait | None = None
         self._grown = grown
-        self._renderings: dict[Hashable, Any] = {}
+        self._renderings: dict[Hashable, bytes | Rendering] = {}
 
     def rendering(self, how: Hashable, render: Callable[[Any], bytes | Iterator[bytes]]) -> bytes | Rendering:
         """
@@ -67,23 +67,25 @@ class View:
         """
         data = self._renderings.get(how)
         if data is None:
-            data, value, grown, me = render(self.value), self.value, self._grown, ref(self)
-            if not isinstance(data, bytes):
+            rendered, value, grown, me = render(self.value), self.value, self._grown, ref(self)
+            if isinstance(rendered, bytes):
+                data = self._renderings[how] = rendered
+                grown(self, len(rendered))
+            else:
 
                 def more(size: int) -> None:
                     view = me()
                     if view is not None:
                         grown(view, size)
 
-                data = Rendering(data, lambda: render(value), more)  # type: ignore[arg-type, return-value]
-            self._renderings[how] = data
-            if isinstance(data, bytes):
-                grown(self, len(data))
-        return data  # type: ignore[no-any-return]
+                data = Rendering(rendered, lambda: render(value), more)  # type: ignore[arg-type, return-value]
+                self._renderings[how] = data
+        return data
 
 
 #: C{(index, value, view, hidden)}: the view is None if the value is not cached; C{hidden} says that rows were left out.
 Found = tuple[int, Any, View | None, bool]
+_RunSteps = Callable[[Generator[None, None, object]], object]
 
 
 class Views:
@@ -112,7 +114,7 @@ class Views:
         endpoint: Read,
         request: Any,
         authorizer: Authorizer,
-        work: Callable[[Generator[Any, Any, Any]], Any] | None = None,
+        work: _RunSteps | None = None,
     ) -> Found | Deferred[Found]:
         """
         Run a read, or take its value from a view. There is one view for all tokens that may read everything, and one
@@ -130,7 +132,7 @@ class Views:
         if not index:
             if not authorizer.reads_all:
                 authorizer = authorizer.for_answer()
-            found: Any = endpoint.function(store, request, authorizer)
+            found = endpoint.function(store, request, authorizer)
             if type(found) is GeneratorType:
                 found = (work or self._slices.result)(found)
                 if type(found) is Deferred:
@@ -153,7 +155,13 @@ class Views:
         return index, view.value, view, view.filtered and authorizer.reports_filtered
 
     def _make(
-        self, question: Hashable, endpoint: Read, store: Store, request: Any, authorizer: Authorizer, work: Any
+        self,
+        question: Hashable,
+        endpoint: Read,
+        store: Store,
+        request: ReadRequest,
+        authorizer: Authorizer,
+        work: _RunSteps,
     ) -> View:
         """
         Make a view. A change drops it also while it is being made, so that a later request does not get an older value.
@@ -165,7 +173,7 @@ class Views:
             keys.extend(endpoint.order_keys(request))
         view.wait = store.derived.wait(keys, lambda: self._drop(question))
         try:
-            result: Any = endpoint.function(store, request, authorizer)
+            result = endpoint.function(store, request, authorizer)
             if type(result) is GeneratorType:
                 result = work(result)
         except Exception:
@@ -180,7 +188,7 @@ class Views:
             self._finish_view(result, view, authorizer)
         return view
 
-    def _finish_view(self, found: tuple[int, Any], view: View, authorizer: Authorizer) -> None:
+    def _finish_view(self, found: tuple[int, Sized], view: View, authorizer: Authorizer) -> None:
         view.index, view.value = found
         view.filtered = authorizer.filtered
         waiting, view.making = view.making, None
@@ -213,7 +221,7 @@ class Views:
             view.wait = None
 
 
-def _without_options(request: Any) -> Any:
+def _without_options(request: ReadRequest) -> ReadRequest:
     """The request without what says how, and not what, to read."""
     options = request.options
     if options == DEFAULT:

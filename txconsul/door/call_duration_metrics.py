@@ -6,14 +6,12 @@ Source: Consul's "Agent telemetry reference", Server Workload.
 
 from __future__ import annotations
 
-from typing import Any
-
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.python.failure import Failure
 
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import Endpoint
+from txconsul.door.method_registry import Endpoint, T
 from txconsul.metrics.instruments import Sample
 from txconsul.records.query import ITSELF, Context
 
@@ -30,7 +28,7 @@ class MeasuredDoor(Door):
         self._calls: dict[tuple[str, bool, bool, bool], Sample] = {}
         context.metrics.sample(CALL)
 
-    def call(self, method: str, request: Any, context: Context) -> Any:
+    def call(self, method: str, request: object, context: Context) -> object:
         started = self._seconds()
         try:
             response = super().call(method, request, context)
@@ -41,7 +39,7 @@ class MeasuredDoor(Door):
             return response.addBoth(self._record_call, method, context, started)
         return self._record_call(response, method, context, started)
 
-    def _record_call(self, result: Any, method: str, context: Context, started: float) -> Any:
+    def _record_call(self, result: T, method: str, context: Context, started: float) -> T:
         if method in self._kinds:  # clients can send any other name
             failed = isinstance(result, Failure) and not result.check(CancelledError)
             key = method, failed, context is ITSELF, self.context.status.is_leader

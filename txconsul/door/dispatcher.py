@@ -21,7 +21,7 @@ from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.blocking_query import BlockingQuery
 from txconsul.door.cached_reads import Found
 from txconsul.door.door_context import SLICE_SECONDS, DoorContext
-from txconsul.door.method_registry import Endpoint, NoCommit, Read, ReadResponse, Rule, ServerMethod, Write
+from txconsul.door.method_registry import Endpoint, NoCommit, Read, ReadResponse, Rule, ServerMethod, T, Write
 from txconsul.door.request_metrics import RequestMetrics, measured
 from txconsul.door.request_routing import Destination, place
 from txconsul.door.retries import Retry, blocking_seconds, may_repeat
@@ -42,8 +42,9 @@ from txconsul.errors import (
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.metrics.instruments import Sample
+from txconsul.records.base import Record
 from txconsul.records.command import Command
-from txconsul.records.query import Context, Relayed
+from txconsul.records.query import Context, ReadRequest, Relayed
 from txconsul.state.commands import encode_command
 from txconsul.state.db.watches import Key, table
 
@@ -86,7 +87,7 @@ class Door:
             if isinstance(endpoint, Read):
                 methods[name] = measured(endpoint, timer, self._seconds)
 
-    def call(self, method: str, request: Any, context: Context) -> Any:
+    def call(self, method: str, request: object, context: Context) -> Any:
         """
         Call a method; see L{ICaller}.
 
@@ -143,9 +144,9 @@ class Door:
 
     # ---- placing ----
 
-    def _place(self, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None) -> Any:
+    def _place(self, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None) -> object:
         if endpoint.redirect is not None and self.context.status.is_server:
-            directed = endpoint.redirect(request, self.context)
+            directed = endpoint.redirect(request, self._server)
             if directed is not request:  # it must not be forwarded as it came
                 request, context = directed, Context(token=context.token, source=context.source)
         stale = endpoint.rule is _READ and request.options.allow_stale
@@ -166,8 +167,8 @@ class Door:
         return self._forward(endpoint, request, context, retry, where)
 
     def _try_again(
-        self, failure: Failure, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None
-    ) -> Any:
+        self, failure: Failure, endpoint: Endpoint, request: Record, context: Context, retry: Retry | None
+    ) -> object:
         """
         Answer a request later.
 
@@ -178,8 +179,8 @@ class Door:
         return self._hold(endpoint, request, context, retry, failure)
 
     def _forward(
-        self, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None, where: Destination
-    ) -> Any:
+        self, endpoint: Endpoint, request: Record, context: Context, retry: Retry | None, where: Destination
+    ) -> object:
         """Forward a request. The caller gets the response as if the method had run here."""
         forwarder = self.context.forwarder
         if forwarder is None:
@@ -212,12 +213,12 @@ class Door:
         self,
         failure: Failure,
         endpoint: Endpoint,
-        request: Any,
+        request: Record,
         context: Context,
         retry: Retry | None,
         where: Destination,
         started: float,
-    ) -> Any:
+    ) -> object:
         """Try again after a pause, or as soon as there is another leader, if the request may be repeated."""
         server = self.context
         if isinstance(failure.value, NoKnownServers) and server.clock.seconds() < server.searching_until:
@@ -233,15 +234,15 @@ class Door:
             retry = Retry(started + server.hold_timeout + longest, server.hold_timeout)
         return self._hold(endpoint, request, context, retry, failure)
 
-    def _fresh_enough(self, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None) -> Any:
+    def _fresh_enough(self, endpoint: Endpoint, request: ReadRequest, context: Context, retry: Retry | None) -> object:
         """Read from this server; if the response is older than the request allows, read from the leader."""
         at_most = request.options.max_stale_duration / SECOND
         options = replace(request.options, max_stale_duration=0)
 
-        def mark(response: Any) -> Any:
-            return replace(response, from_leader=True)
+        def mark(response: object) -> object:
+            return replace(response, from_leader=True) if type(response) is ReadResponse else response
 
-        def check(response: Any) -> Any:
+        def check(response: object) -> object:
             if type(response) is not ReadResponse or response.last_contact <= at_most:
                 return response
             fresh = replace(request, options=replace(options, allow_stale=False))
@@ -254,11 +255,11 @@ class Door:
     def _hold(
         self,
         endpoint: Endpoint,
-        request: Any,
+        request: Record,
         context: Context,
         retry: Retry | None,
         failure: Failure | None = None,
-    ) -> Any:
+    ) -> object:
         """
         Try again when there is a leader, until the deadline.
 
@@ -285,18 +286,18 @@ class Door:
         else:
             timer = clock.callLater(min(pause, retry.pause(server.rng)), self._end_pause, led)
 
-        def woken(_: object) -> Any:
+        def woken(_: object) -> object:
             if timer.active():
                 timer.cancel()
             return self._place(endpoint, request, context, retry)
 
-        def given_up(reason: Failure) -> Any:
+        def given_up(reason: Failure) -> object:
             if timer.active():
                 timer.cancel()
                 return reason  # the client cancelled the request
             raise self._no_leader()
 
-        response: Deferred[Any] = led.addCallbacks(woken, given_up)  # type: ignore[assignment]
+        response: Deferred[object] = led.addCallbacks(woken, given_up)  # type: ignore[assignment]
         return response
 
     def _obstacle(self) -> str:
@@ -313,7 +314,9 @@ class Door:
 
     # ---- reading ----
 
-    def _read(self, endpoint: Read | ServerMethod, request: Any, context: Context, retry: Retry | None) -> Any:
+    def _read(
+        self, endpoint: Read | ServerMethod, request: ReadRequest, context: Context, retry: Retry | None
+    ) -> object:
         """
         Read when the state here is as fresh as the request wants; forward the request if this server is no longer the
         leader.
@@ -335,21 +338,21 @@ class Door:
         return self._evaluate(endpoint, request, context)
 
     def _read_after_verify(
-        self, _: object, endpoint: Read | ServerMethod, request: Any, context: Context, retry: Retry | None
-    ) -> Any:
+        self, _: object, endpoint: Read | ServerMethod, request: ReadRequest, context: Context, retry: Retry | None
+    ) -> object:
         try:
             return self._evaluate(endpoint, request, context)
         except _NOT_YET:
             return self._try_again(Failure(), endpoint, request, context, retry)
 
     def _verify_failed(
-        self, failure: Failure, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None
-    ) -> Any:
+        self, failure: Failure, endpoint: Endpoint, request: Record, context: Context, retry: Retry | None
+    ) -> object:
         """Another server may be the leader."""
         failure.trap(NoLeader)
         return self._hold(endpoint, request, context, retry, failure)
 
-    def _evaluate(self, endpoint: Read | ServerMethod, request: Any, context: Context) -> Any:
+    def _evaluate(self, endpoint: Read | ServerMethod, request: Any, context: Context) -> object:
         authorizer = self._server.authorize(context, endpoint)
         if isinstance(endpoint, ServerMethod):
             return self._run_timed(endpoint, request, authorizer)
@@ -374,7 +377,7 @@ class Door:
             self._queries[endpoint.counted_as].count(request, found[1])
         return found
 
-    def _run_timed(self, endpoint: ServerMethod, request: Any, authorizer: Authorizer) -> Any:
+    def _run_timed(self, endpoint: ServerMethod, request: Record, authorizer: Authorizer) -> object:
         """Run a server method, and measure it if it has a timer."""
         started = self._seconds()
         response = endpoint.function(self.context, request, authorizer)
@@ -385,7 +388,7 @@ class Door:
 
     # ---- writing ----
 
-    def _write(self, endpoint: Write, request: Any, context: Context, retry: Retry | None) -> Any:
+    def _write(self, endpoint: Write, request: Record, context: Context, retry: Retry | None) -> object:
         server = self._server
         started = self._seconds()
         authorizer = self._server.authorize(context, endpoint)
@@ -398,8 +401,12 @@ class Door:
         return self._propose(prepared, authorizer, started, asked)
 
     def _propose(
-        self, prepared: Any, authorizer: Authorizer, started: float, asked: tuple[Write, Any, Context, Retry | None]
-    ) -> Any:
+        self,
+        prepared: Record | NoCommit,
+        authorizer: Authorizer,
+        started: float,
+        asked: tuple[Write, Record, Context, Retry | None],
+    ) -> object:
         if type(prepared) is NoCommit:
             return prepared.value
         server, endpoint = self._server, asked[0]
@@ -423,45 +430,45 @@ class Door:
         return done
 
     def _propose_first(
-        self, commands: list[tuple[Command, Any]], asked: tuple[Write, Any, Context, Retry | None]
-    ) -> Deferred[Any]:
+        self, commands: list[tuple[Command, Record]], asked: tuple[Write, Record, Context, Retry | None]
+    ) -> Deferred[object]:
         """Commit a part of a write, and then place it again. It continues if the caller cancels the request."""
         propose = self._server.consensus.propose
         proposals = [propose(encode_command(command, record), record) for command, record in commands]
         committed = gatherResults(proposals, consumeErrors=True)
-        committed.addCallbacks(
+        placed = committed.addCallbacks(
             lambda _: self._place(*asked), lambda failure: self._write_failed(failure.value.subFailure, *asked)
         )
-        done: Deferred[Any] = Deferred()
-        committed.chainDeferred(done)
+        done: Deferred[object] = Deferred()
+        placed.chainDeferred(done)
         return done
 
-    def _record_pending(self, command: object, proposal: Deferred[Any]) -> Deferred[Any]:
+    def _record_pending(self, command: object, proposal: Deferred[object]) -> Deferred[object]:
         """Keep a command among the pending writes until it has a result, also if the caller cancels the request."""
         pending = self._server.leader.pending
         entries = [] if proposal.called else pending.add(self._server.store, command)
         if not entries:
             return proposal
 
-        def remove(result: Any) -> Any:
+        def remove(result: object) -> object:
             pending.remove(entries)
             return result
 
-        done: Deferred[Any] = Deferred()
+        done: Deferred[object] = Deferred()
         proposal.addBoth(remove).chainDeferred(done)
         return done
 
     def _slices(self, context: Context) -> TimeSlicer:
         return self._forwarded_slices if type(context) is Relayed else self._server.slices
 
-    def _record_duration(self, result: Any, timer: Sample | None, started: float) -> Any:
+    def _record_duration(self, result: T, timer: Sample | None, started: float) -> T:
         if timer is not None:
             timer.add((self._seconds() - started) * 1000)
         return result
 
     def _write_failed(
-        self, failure: Failure, endpoint: Write, request: Any, context: Context, retry: Retry | None
-    ) -> Any:
+        self, failure: Failure, endpoint: Write, request: Record, context: Context, retry: Retry | None
+    ) -> object:
         if failure.check(NoLeader):  # it was not proposed, so it is safe to repeat
             return self._hold(endpoint, request, context, retry)
         if endpoint.refusal and isinstance(failure.value, RequestRefused):

@@ -82,8 +82,6 @@ class LeaderContext:
     @ivar any_key: keys with dot segments or a leading slash may be written.
     """
 
-    timers: SessionTimers
-
     def __init__(
         self,
         clock: Callable[[], float],
@@ -96,10 +94,9 @@ class LeaderContext:
         lock_delays: LockDelays,
         positions: Positions,
         expiry: ExpirySupport,
-        timers: SessionTimers | None = None,
+        timers: SessionTimers,
     ) -> None:
-        if timers is not None:
-            self.timers = timers
+        self.timers = timers
         self._clock = clock
         self.wall = wall
         self.new_id = new_id

@@ -13,7 +13,7 @@ from heapq import merge
 from itertools import islice
 from operator import itemgetter
 from random import Random
-from typing import Any, TypeVar, overload
+from typing import TYPE_CHECKING, TypeVar, overload
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.rtt_sort import distance_of
@@ -24,6 +24,9 @@ from txconsul.records.filter import Filter, filter_for
 from txconsul.records.query import ReadRequest
 from txconsul.state.db.sorted_rows import Range
 from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from _typeshed import SupportsRichComparison
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -69,7 +72,7 @@ def make(convert: Callable[[T], R], rows: Iterable[T]) -> Steps[list[R]]:
     return results
 
 
-def ordered(rows: list[R], key: Callable[[R], Any]) -> Steps[list[R]]:
+def ordered(rows: list[R], key: Callable[[R], SupportsRichComparison]) -> Steps[list[R]]:
     """As C{sorted}."""
     if len(rows) <= _SORTED_ROWS:
         return sorted(rows, key=key)

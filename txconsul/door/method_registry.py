@@ -13,7 +13,20 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable
 from dataclasses import KW_ONLY, dataclass, field, replace
 from enum import Enum
 from inspect import iscoroutinefunction
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, Protocol, TypeVar, cast, overload
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    ClassVar,
+    Generic,
+    NamedTuple,
+    Never,
+    NoReturn,
+    Protocol,
+    TypeVar,
+    cast,
+    final,
+    overload,
+)
 
 import msgspec
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -21,6 +34,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from txconsul.errors import TxconsulError
 from txconsul.records.base import Record
 from txconsul.records.command import Command
+from txconsul.records.query import ReadRequest
 from txconsul.state.db.watches import imported
 
 if TYPE_CHECKING:
@@ -29,20 +43,27 @@ if TYPE_CHECKING:
     from txconsul.caching.entry import CachedType
     from txconsul.door.authorizer import Authorizer
     from txconsul.door.cached_reads import View
+    from txconsul.door.door_context import DoorContext
     from txconsul.door.leader_context import LeaderContext
+    from txconsul.door.server_context import ServerContext
     from txconsul.records.query import Context
     from txconsul.state.db.watches import Key
     from txconsul.state.store import Store
 
-    Value = typing_extensions.TypeVar("Value", covariant=True, default=Any)  # typing has defaults since Python 3.13
+    # typing has defaults since Python 3.13
+    Value = typing_extensions.TypeVar("Value", covariant=True, default=Any)
+    Declared = typing_extensions.TypeVar("Declared", bound=Record, default=Record)
+    Query = typing_extensions.TypeVar("Query", bound=ReadRequest, default=ReadRequest)
+    Outcome = typing_extensions.TypeVar("Outcome", default=object)
 else:
-    Value = TypeVar("Value", covariant=True)
+    Value, Declared, Query, Outcome = map(TypeVar, ("Value", "Declared", "Query", "Outcome"))
 
 T = TypeVar("T")
 Request = TypeVar("Request", contravariant=True)
 Result = TypeVar("Result", covariant=True)
+Prepared = TypeVar("Prepared", covariant=True)
 #: C{(request, server) -> request}: called before a request is placed. It may choose the datacenter, or refuse.
-Directed = Callable[[Any, Any], Any]
+Directed = Callable[[T, "ServerContext"], T]
 
 
 class Rule(Enum):
@@ -105,6 +126,7 @@ class AgentResponse(msgspec.Struct, Generic[Value], frozen=True):
     hidden: bool = False
 
 
+@final
 class NoCommit(msgspec.Struct, frozen=True):
     """The reply of a write that needs no commit."""
 
@@ -144,7 +166,7 @@ GROUPS = {
 }
 
 
-def _undeclared(*arguments: object) -> Any:
+def _undeclared(*arguments: object) -> NoReturn:
     raise TypeError("a method is called before its decorator got the function")
 
 
@@ -173,7 +195,7 @@ class Row(NamedTuple):
 Reply = Rows | Row | type[Any]
 
 
-def _deferring(function: Callable[..., Coroutine[Deferred[Any], Any, Any]]) -> Callable[..., Deferred[Any]]:
+def _deferring(function: Callable[..., Coroutine[Deferred[T], object, T]]) -> Callable[..., Deferred[T]]:
     """A coroutine function as one that returns a Deferred."""
     return lambda *arguments: Deferred.fromCoroutine(function(*arguments))
 
@@ -187,19 +209,19 @@ class Method(Protocol[Request, Result]):
 
     name: str
 
-    def __call__(self, source: Any, request: Request, /, *context: Any) -> Any:
+    def __call__(self, source: Store | DoorContext, request: Request, /, *context: object) -> object:
         """Run the function itself, without the door."""
 
 
-class WriteMethod(Method[Request, object], Protocol[Request, Result]):
-    """A declared write. What a caller gets comes from the state machine or from C{after}, so its type is unknown."""
+class WriteMethod(Method[Request, Result], Protocol[Request, Result, Prepared]):
+    """A declared write. A caller gets the result of C{after}; without that, the state machine's, of an unknown type."""
 
-    def __call__(self, source: Store, request: Request, /, *context: object) -> Result:
+    def __call__(self, source: Store | DoorContext, request: Request, /, *context: object) -> Prepared:
         """Check and complete a request, without committing it."""
 
 
 def call_method(
-    call: Callable[[str, Any, Context], object], method: Method[Request, Result], request: Request, context: Context
+    call: Callable[[str, Request, Context], object], method: Method[Request, Result], request: Request, context: Context
 ) -> Deferred[Result]:
     """
     Call a method so that mypy checks the request and the result.
@@ -210,7 +232,7 @@ def call_method(
 
 
 @dataclass(frozen=True, slots=True)
-class Declaration:
+class Declaration(Generic[Declared]):
     """
     What is known of every method. An instance is the decorator that declares it.
 
@@ -226,23 +248,23 @@ class Declaration:
     """
 
     name: str
-    request: type[Record]
+    request: type[Declared]
     _: KW_ONLY
-    redirect: Directed | None = None
+    redirect: Directed[Declared] | None = None
     checks_token: bool = True
     timer: str = ""
     cached_as: CachedType | None = None
     reply: Reply | None = None
     function: Callable[..., Any] = field(default=_undeclared, repr=False)
 
-    def _declare(self, function: Any) -> Method[Any, Any]:
+    def _declare(self, function: Any) -> WriteMethod[Declared, Never, Never]:
         """Add a function to L{METHODS}. It is not wrapped, so that a call costs nothing more."""
         if self.name in METHODS:
             raise ValueError(f"two methods are named {self.name}")
         called = _deferring(function) if iscoroutinefunction(function) else function
         METHODS[self.name] = cast("Endpoint", replace(self, function=called))
         function.name = self.name
-        return cast("Method[Any, Any]", function)
+        return cast("WriteMethod[Declared, Never, Never]", function)
 
     @property
     def group(self) -> Group:
@@ -251,7 +273,7 @@ class Declaration:
 
 
 @dataclass(frozen=True, slots=True)
-class Read(Declaration):
+class Read(Declaration[Query]):
     """
     C{(store, request, authorizer) -> (index, value)}. Where that may take long, a generator that returns it: see
     L{txconsul.door.long_reads}.
@@ -273,20 +295,20 @@ class Read(Declaration):
     #: Whether it counts as a write for rate limits.
     writes: ClassVar[bool] = False
 
-    watch: Callable[[Any], Iterable[Key]]
+    watch: Callable[[Query], Iterable[Key]]
     absent: Callable[[Any], bool] | None = None
     _: KW_ONLY
-    view_index: Callable[[Store, Any], int] | None = None
-    order_keys: Callable[[Any], Iterable[Key]] | None = None
+    view_index: Callable[[Store, Query], int] | None = None
+    order_keys: Callable[[Query], Iterable[Key]] | None = None
     counted_as: str = ""
     rule: Rule = Rule.READ
-    watch_state: Callable[[Store, Any], Iterable[Key]] | None = None
+    watch_state: Callable[[Store, Query], Iterable[Key]] | None = None
     of_peer: bool = False
 
     def __call__(
         self,
-        function: Callable[[Store, Request, Authorizer], tuple[int, Value] | Generator[None, None, tuple[int, Value]]],
-    ) -> Method[Request, ReadResponse[Value]]:
+        function: Callable[[Store, Query, Authorizer], tuple[int, Value] | Generator[None, None, tuple[int, Value]]],
+    ) -> Method[Query, ReadResponse[Value]]:
         """Declare the method."""
         return self._declare(function)
 
@@ -294,7 +316,7 @@ class Read(Declaration):
         """The store that is read: that of the peer, if the request names one."""
         return store.seen_of_peer(request.peer_name) if self.of_peer else store
 
-    def watch_keys(self, store: Store, request: Any) -> Iterable[Key]:
+    def watch_keys(self, store: Store, request: Query) -> Iterable[Key]:
         """Everything that the response depends on now."""
         store = self.source(store, request)
         keys = self.watch(request)
@@ -305,7 +327,7 @@ class Read(Declaration):
 
 
 @dataclass(frozen=True, slots=True)
-class Write(Declaration):
+class Write(Declaration[Declared], Generic[Declared, Outcome]):
     """
     C{(store, request, authorizer, leader) -> request | NoCommit}; it may raise. Where that may take long, a generator
     that returns it, as for a read.
@@ -322,21 +344,21 @@ class Write(Declaration):
 
     command: Command
     _: KW_ONLY
-    before: Callable[[Store, Any], list[tuple[Command, Any]]] | None = None
-    after: Callable[[Any, Any, LeaderContext], Any] | None = None
+    before: Callable[[Store, Declared], list[tuple[Command, Record]]] | None = None
+    after: Callable[[Any, Any, LeaderContext], Outcome] | None = None
     refusal: str = ""
     rule: Rule = Rule.WRITE
-    visible: Callable[[Any, Authorizer], Generator[None, None, Any]] | None = None
+    visible: Callable[[Outcome, Authorizer], Generator[None, None, Outcome]] | None = None
 
     def __call__(
-        self, function: Callable[[Store, Request, Authorizer, LeaderContext], Result]
-    ) -> WriteMethod[Request, Result]:
+        self, function: Callable[[Store, Declared, Authorizer, LeaderContext], Prepared]
+    ) -> WriteMethod[Declared, Outcome, Prepared]:
         """Declare the method."""
         return self._declare(function)
 
 
 @dataclass(frozen=True, slots=True)
-class ServerMethod(Declaration):
+class ServerMethod(Declaration[Declared]):
     """
     C{(server, request, authorizer) -> value | Deferred}, or a coroutine function, where C{server} is the door's
     L{ServerContext}.
@@ -349,21 +371,21 @@ class ServerMethod(Declaration):
     """
 
     rule: Rule = Rule.SERVER
-    watch: Callable[[Any, Any], Iterable[Key] | None] | None = None
+    watch: Callable[[DoorContext, Declared], Iterable[Key] | None] | None = None
     _: KW_ONLY
     changes: bool | None = None
 
     @overload
     def __call__(
-        self, function: Callable[[Any, Request, Authorizer], Awaitable[Result]]
-    ) -> Method[Request, Result]: ...
+        self, function: Callable[[ServerContext, Declared, Authorizer], Awaitable[Result]]
+    ) -> Method[Declared, Result]: ...
 
     @overload
     def __call__(
-        self, function: Callable[[Any, Request, Authorizer], Deferred[Result] | Result]
-    ) -> Method[Request, Result]: ...
+        self, function: Callable[[ServerContext, Declared, Authorizer], Deferred[Result] | Result]
+    ) -> Method[Declared, Result]: ...
 
-    def __call__(self, function: Callable[..., object]) -> Method[Any, Any]:
+    def __call__(self, function: Callable[..., object]) -> Method[Declared, object]:
         """Declare the method."""
         return self._declare(function)
 
@@ -385,7 +407,7 @@ read, write, server = Read, Write, ServerMethod
 def without(methods: dict[str, Endpoint], feature: str, error: type[TxconsulError]) -> dict[str, Endpoint]:
     """The same methods, where those that need a feature refuse with an error: it is switched off."""
 
-    def refuse(server: Any, request: Any, authorizer: Authorizer) -> Any:
+    def refuse(server: object, request: object, authorizer: Authorizer) -> NoReturn:
         raise error()
 
     return {

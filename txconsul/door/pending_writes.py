@@ -8,7 +8,7 @@ owners, so L{txconsul.endpoints.acl.write_permissions} checks their names togeth
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest
@@ -33,7 +33,7 @@ CONFIG_ENTRY = "config-entry"  # kind, name
 QUERY = "query"  # the query's key
 
 #: A key in lower case, and its value.
-Entry = tuple[tuple[str, ...], Hashable]
+Entry = tuple[tuple[str, ...], "str | CheckOwner"]
 
 _STORING_VERBS = ("set", "cas")
 
@@ -55,7 +55,7 @@ class PendingWrites:
     """An index of the leader's writes between their proposal and their result."""
 
     def __init__(self) -> None:
-        self._values: dict[tuple[str, ...], Counter[Hashable]] = {}
+        self._values: dict[tuple[str, ...], Counter[str | CheckOwner]] = {}
 
     def get(self, *key: str) -> list[Any]:
         """The distinct values for a kind of entry and its key, in any letter case."""

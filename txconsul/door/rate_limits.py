@@ -185,7 +185,7 @@ class RateLimiter:
     @ivar watch: the door's own.
     """
 
-    call: Callable[[str, Any, Context], Any]
+    call: Callable[[str, object, Context], Any]
 
     def __init__(self, door: Door, limits: Iterable[RateLimit]) -> None:
         self._door = door
@@ -198,7 +198,7 @@ class RateLimiter:
         self._on = [limit.check for limit in self._limits if limit.on]
         self.call = self._call_within_limits if self._on else self._door.call
 
-    def _call_within_limits(self, method: str, request: Any, context: Context) -> Any:
+    def _call_within_limits(self, method: str, request: object, context: Context) -> object:
         for check in self._on:
             check(method, context)
         return self._door.call(method, request, context)

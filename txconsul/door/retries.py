@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from txconsul.door.blocking_query import JITTER_SHARE, bounded_seconds
 from txconsul.door.request_routing import Destination
 from txconsul.errors import CallLost, LeaderNotTracked, NoLeader, RetryElsewhere, RetryLater, SenderLeads, Unreachable
+from txconsul.records.base import Record
 
 if TYPE_CHECKING:
     from twisted.internet.defer import Deferred
@@ -31,7 +32,7 @@ _NOT_DONE = (NoLeader, Unreachable, LeaderNotTracked)
 class RequestForwarder(Protocol):
     """The way to other servers; L{txconsul.rpc_api.forwarder.Forwarder} implements it."""
 
-    def send(self, where: Destination, method: str, request: Any, context: Context) -> Deferred[Any]:
+    def send(self, where: Destination, method: str, request: Record, context: Context) -> Deferred[Any]:
         """
         Forward a request, once.
 

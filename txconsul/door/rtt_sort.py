@@ -12,11 +12,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from math import inf
-from typing import Any
 from weakref import WeakKeyDictionary
 
 from txconsul.records.catalog.coordinates import Position
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode
+from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import QuerySource
 from txconsul.serf.coordinate import closest_segment, compatible, distance
@@ -92,7 +92,7 @@ def distance_of(store: Store, source: QuerySource, datacenter: str) -> Callable[
     return None if distances is None else lambda node: distances[node.lower()]
 
 
-def order(request: Any) -> tuple[Key, ...]:
+def order(request: DCSpecificRequest) -> tuple[Key, ...]:
     """What changes the order of a response to a request with a C{source}."""
     return (table("coordinates"),) if request.source.node else ()
 

@@ -7,7 +7,7 @@ in L{txconsul.caching.core}; here are the clock, the door, and the clients that 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sized
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sized
 from random import Random
 from typing import Any
 
@@ -18,6 +18,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.agent.requests.default_token import Door
 from txconsul.agent.timers import cancel
 from txconsul.caching.core import Cache, CancelFetch, Changed, Deliver, DeliverError, Fetch
 from txconsul.caching.entry import CachedResponse, CachedType, CacheOptions, Entry, FetchLimits, Waiter
@@ -29,7 +30,7 @@ from txconsul.driver import Driver
 from txconsul.errors import RequestRefused, TooManyRequests, TxconsulError, Unavailable
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
-from txconsul.records.query import Context, QueryOptions
+from txconsul.records.query import Context, QueryOptions, ReadRequest
 
 #: Seconds that a background fetch waits for a change before it is repeated.
 FETCH_SECONDS = 600
@@ -58,7 +59,7 @@ class AgentCache:
 
     def __init__(
         self,
-        door: Any,
+        door: Door,
         kinds: Mapping[str, CachedType],
         clock: IReactorTime,
         rng: Random,
@@ -67,7 +68,6 @@ class AgentCache:
         max_query_time: float,
     ) -> None:
         """
-        @param door: an L{ICaller} that also has C{watch}, see L{txconsul.door.dispatcher.Door.watch}.
         @param kinds: how answers are cached, by method.
         @param default_query_time: seconds that a blocking query waits by default.
         @param max_query_time: seconds that it waits at most.
@@ -78,7 +78,7 @@ class AgentCache:
         self._default_query_time = default_query_time
         self._max_query_time = max_query_time
         self._core = Cache(limits, rng)
-        self._fetches: dict[int, Deferred[Any]] = {}
+        self._fetches: dict[int, Deferred[object]] = {}
         self._closed = False
         self._driver = Driver(
             self._core,
@@ -143,8 +143,8 @@ class AgentCache:
         @param callback: called in the turn of the change. It must not raise.
         @return: call this to cancel. None if it cannot be known whether a response has changed.
         """
-        keys: list[Any] = []
-        elsewhere: list[tuple[str, Any]] = []
+        keys: list[Hashable] = []
+        elsewhere: list[tuple[str, object]] = []
         for method, request in asked:
             if method in self._kinds and request.options.use_cache:
                 keys.append(self._key(method, request, ""))
@@ -179,7 +179,7 @@ class AgentCache:
 
     # ---- those who ask ----
 
-    def _key(self, method: str, request: Any, token: str) -> tuple[str, bytes, str]:
+    def _key(self, method: str, request: ReadRequest, token: str) -> tuple[str, bytes, str]:
         """What makes a request distinct: everything except its options and the order of tags."""
         plain = msgspec.structs.replace(request, options=QueryOptions(filter=request.options.filter))
         tags = getattr(request, "service_tags", None)
@@ -187,14 +187,14 @@ class AgentCache:
             plain = msgspec.structs.replace(plain, service_tags=tuple(sorted(tags)))
         return method, encode(plain), token
 
-    def _wait(self, waiter: Waiter, options: QueryOptions) -> Deferred[ReadResponse]:
+    def _wait(self, waiter: Waiter, options: QueryOptions) -> Deferred[ReadResponse[object]]:
         """
         Answer when a newer value comes, or when the time is up. A request without an index does not wait for a newer
         value.
         """
         asked = options.max_query_time if options.min_query_index else 0
         seconds = bounded_seconds(asked, self._default_query_time, self._max_query_time)
-        done: Deferred[ReadResponse] = Deferred(lambda _: self._gone(waiter))
+        done: Deferred[ReadResponse[object]] = Deferred(lambda _: self._gone(waiter))
         waiter.asker = (done, self._clock.callLater(seconds, self._time_up, waiter))
         return done
 
@@ -232,13 +232,12 @@ class AgentCache:
         response.addBoth(self._arrived, fetch)
         response.addCallbacks(self._fetched, self._failed, (fetch,), {}, (fetch,))
 
-    def _arrived(self, result: Any, fetch: Fetch) -> Any:
+    def _arrived(self, result: object, fetch: Fetch) -> object:
         self._fetches.pop(fetch.number, None)
         return result
 
-    def _fetched(self, response: Any, fetch: Fetch) -> None:
-        if type(response) is not ReadResponse:
-            response = ReadResponse(1, response)
+    def _fetched(self, result: object, fetch: Fetch) -> None:
+        response: ReadResponse[object] = result if type(result) is ReadResponse else ReadResponse(1, result)
         view, size = None, ENTRY_BYTES
         if isinstance(response.value, Sized):
             # Its renderings are shared, and dropped with it.
@@ -250,7 +249,7 @@ class AgentCache:
         self._core.fetched(fetch.entry, fetch.number, response.index, response, size, self._clock.seconds())
         self._driver.drain()
 
-    def _grown(self, entry: Entry, response: ReadResponse, more: int) -> None:
+    def _grown(self, entry: Entry, response: ReadResponse[object], more: int) -> None:
         self._core.grown(entry, response, more, self._clock.seconds())
         self._driver.schedule_drain()
 
@@ -291,7 +290,7 @@ class AgentCache:
 class _Watcher:
     """A callback for the first change of several answers."""
 
-    def __init__(self, core: Cache, keys: list[Any], callback: Callable[[], object]) -> None:
+    def __init__(self, core: Cache, keys: list[Hashable], callback: Callable[[], object]) -> None:
         self._core = core
         self._keys = keys
         self._callback: Callable[[], object] | None = callback
@@ -324,7 +323,7 @@ def _cache_options(options: QueryOptions) -> CacheOptions:
     )
 
 
-def _cached_response(found: CachedResponse) -> ReadResponse:
+def _cached_response(found: CachedResponse) -> ReadResponse[object]:
     """A cached value as a response."""
-    response: ReadResponse = found.value
+    response: ReadResponse[object] = found.value
     return msgspec.structs.replace(response, cached=CacheStatus(found.hit, found.age), from_leader=False)

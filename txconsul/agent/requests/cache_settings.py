@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from functools import partial
 from random import Random
-from typing import Any
 
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.requests.agent_cache import AgentCache
+from txconsul.agent.requests.default_token import Door
 from txconsul.caching.entry import FetchLimits
 from txconsul.endpoints.methods import METHODS
 from txconsul.interfaces import IMetricSink
@@ -29,7 +29,7 @@ def fetch_limits(configuration: Configuration) -> FetchLimits:
     return FetchLimits(cache.entry_fetch_rate, cache.entry_fetch_max_burst)
 
 
-def agent_cache(configuration: Configuration, door: Any, clock: IReactorTime, rng: Random) -> AgentCache:
+def agent_cache(configuration: Configuration, door: Door, clock: IReactorTime, rng: Random) -> AgentCache:
     """The cache of an agent before its door."""
     return AgentCache(
         door,

@@ -5,7 +5,7 @@ Requests of the agent itself use a token of its own, unless they have one.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
 from msgspec.structs import replace
 from zope.interface import implementer
@@ -18,11 +18,14 @@ from txconsul.records.query import Context
 class Door(Protocol):
     """What is called, and watched; see L{txconsul.door.dispatcher.Door}."""
 
-    def call(self, method: str, request: Any, context: Context) -> Any:
+    def call(self, method: str, request: object, context: Context) -> Any:
         """Call a method."""
 
-    def watch(self, asked: Iterable[tuple[str, Any]], callback: Callable[[], object]) -> Callable[[], None] | None:
+    def watch(self, asked: Iterable[tuple[str, object]], callback: Callable[[], object]) -> Callable[[], None] | None:
         """Call back when a response may have changed."""
+
+
+D = TypeVar("D", bound=Door)
 
 
 @implementer(ICaller)
@@ -38,10 +41,10 @@ class DefaultToken:
         self._token = token
         self.watch = door.watch
 
-    def call(self, method: str, request: Any, context: Context) -> Any:
+    def call(self, method: str, request: object, context: Context) -> Any:
         return self._door.call(method, request, context if context.token else replace(context, token=self._token()))
 
 
-def with_token(door: Any, token: Callable[[], str], acl: ACL) -> Any:
+def with_token(door: D, token: Callable[[], str], acl: ACL) -> D | DefaultToken:
     """A L{DefaultToken} in front of the door; the door itself if ACLs are disabled."""
     return DefaultToken(door, token) if acl.sends_tokens else door

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from sys import getrefcount
-from typing import Any
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.door.door_context import SLICE_SECONDS
 from txconsul.door.long_reads import Steps
+from txconsul.door.method_registry import T
 from txconsul.driver import Alarm, TimeSlicer
 
 #: A shorter list is freed at once.
@@ -45,7 +45,7 @@ class LongReplies:
         self._lists: list[list[object]] = []
         self._is_stopped = False
 
-    def decode(self, steps: Steps[Any]) -> Any:
+    def decode(self, steps: Steps[T]) -> T | Deferred[T]:
         """
         Run the steps that decode a reply.
 
@@ -60,7 +60,7 @@ class LongReplies:
         self._alarm.cancel()
         self._lists = []
 
-    def _keep(self, reply: Any) -> Any:
+    def _keep(self, reply: T) -> T:
         rows = getattr(reply, "value", None)
         if type(rows) is list and len(rows) >= LONG_ROWS and not self._is_stopped:
             if not self._lists:

@@ -55,7 +55,7 @@ class QueryCoalescer:
         self._max_query_time = max_query_time
         self._core = SingleFlight()
         self._deadlines = Deadlines(clock)
-        self._calls: dict[SendQuery, Deferred[Any]] = {}
+        self._calls: dict[SendQuery, Deferred[ReadResponse[object]]] = {}
         self._slices = TimeSlicer(clock, SLICE_SECONDS)
         self._driver = Driver(
             self._core,
@@ -63,7 +63,7 @@ class QueryCoalescer:
             {SendQuery: self._ask, CancelQuery: self._give_up, Deliver: self._deliver, DeliverError: self._refuse},
         )
 
-    def send(self, where: Destination, method: str, request: Any, context: Context) -> Deferred[Any]:
+    def send(self, where: Destination, method: str, request: Any, context: Context) -> Deferred[object]:
         if type(METHODS.get(method)) is not Read or not request.options.min_query_index or type(context) is Relayed:
             return self._elsewhere.send(where, method, request, context)
         options = request.options
@@ -135,7 +135,7 @@ class QueryCoalescer:
 
         self._slices.result(steps())
 
-    def _on_response(self, response: ReadResponse, ask: SendQuery) -> None:
+    def _on_response(self, response: ReadResponse[object], ask: SendQuery) -> None:
         self._calls.pop(ask, None)
         self._core.answered(ask, response.index, response)
         self._driver.drain()
@@ -158,7 +158,7 @@ class _Person:
     def __init__(self, waits: QueryCoalescer, asker: Waiter) -> None:
         self._waits = waits
         self._asker = asker
-        self.answer: Deferred[Any] = Deferred(lambda _: waits.gone(asker))
+        self.answer: Deferred[object] = Deferred(lambda _: waits.gone(asker))
 
     @property
     def over(self) -> bool:
@@ -168,7 +168,7 @@ class _Person:
         self._waits.time_up(self._asker)
 
 
-def _waiting(askers: Iterable[Waiter]) -> Iterator[Deferred[Any]]:
+def _waiting(askers: Iterable[Waiter]) -> Iterator[Deferred[object]]:
     """Those of some clients that have not cancelled meanwhile."""
     for asker in askers:
         person, asker.person = asker.person, None  # breaks a reference cycle

@@ -10,9 +10,9 @@ Source: Consul's documentation of C{acl.token_ttl}, C{policy_ttl}, C{role_ttl} a
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, NamedTuple
+from typing import Generic, NamedTuple, TypeVar
 
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -22,24 +22,27 @@ from txconsul.acl.token_policies import policies_of
 from txconsul.agent.configuration.sections.cluster import ACL
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer, TokenUnresolved, recovery
 from txconsul.door.door_context import Ask
+from txconsul.door.method_registry import call_method
 from txconsul.door.token_resolver import ACLNotFound
+from txconsul.endpoints.acl import queries, tokens
 from txconsul.errors import ACLDisabled, PermissionDenied, TxconsulError
 from txconsul.language.go.time import unpack_time
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
-from txconsul.records.acl.objects import ACLLink
+from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken
 from txconsul.records.acl.requests import (
     BY_SECRET,
     ACLPolicyBatchGetRequest,
     ACLRoleBatchGetRequest,
     ACLTokenGetRequest,
-    ACLTokenResponse,
 )
 from txconsul.records.query import Context, QueryOptions
 from txconsul.records.secrets import same_secret
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.schema.acl_tables import expires
 from txconsul.state.store import Store
+
+R = TypeVar("R", ACLPolicy, ACLRole)
 
 #: The most tokens whose permissions are cached, as in Consul; the oldest is dropped.
 TOKENS_MAX = 1024
@@ -66,19 +69,19 @@ class _Held(NamedTuple):
     ends: int | None = None
 
 
-class _Parts:
+class _Parts(Generic[R]):
     """
     Cached policies or roles by ID, each with the time of its reply; None for one that does not exist.
 
     @param here: C{id -> policy}: those that this server has replicated.
     """
 
-    def __init__(self, seconds: float, here: Callable[[str], Any]) -> None:
+    def __init__(self, seconds: float, here: Callable[[str], R | None]) -> None:
         self._seconds = max(seconds, SECONDS_MIN)
-        self._here = here
-        self._rows: dict[str, tuple[Any, float]] = {}
+        self._here: Callable[[str], R | None] = here
+        self._rows: dict[str, tuple[R | None, float]] = {}
 
-    def get(self, id: str) -> Any:
+    def get(self, id: str) -> R | None:
         """The replicated one, or the last reply."""
         return self._here(id) or self._rows.get(id, (None, 0.0))[0]
 
@@ -87,7 +90,7 @@ class _Parts:
         missing = {id for id in ids if self._here(id) is None}
         return tuple(sorted([id for id in missing if id not in self._rows or now - self._rows[id][1] > self._seconds]))
 
-    def take(self, ids: Iterable[str], found: Iterable[Any], now: float) -> None:
+    def take(self, ids: Iterable[str], found: Iterable[R], now: float) -> None:
         """Store a reply."""
         rows = {row.id: row for row in found}
         for id in ids:
@@ -136,10 +139,12 @@ class RemoteTokenResolver:
         self._wall_ns = wall_ns
         self._held: dict[str, _Held] = {}
         self._waiting: dict[str, list[Deferred[None]]] = {}
-        self._policies = _Parts(
-            settings.policy_ttl, lambda id: store and store.tables.acl.policies.rows.get(digits(id))
+        self._policies: _Parts[ACLPolicy] = _Parts(
+            settings.policy_ttl, lambda id: store.tables.acl.policies.rows.get(digits(id)) if store else None
         )
-        self._roles = _Parts(settings.role_ttl, lambda id: store and store.tables.acl.roles.rows.get(digits(id)))
+        self._roles: _Parts[ACLRole] = _Parts(
+            settings.role_ttl, lambda id: store.tables.acl.roles.rows.get(digits(id)) if store else None
+        )
         self._decisions = AuthorizerCache()
         self._recovery = ""
         self._disabled_until = 0.0
@@ -188,7 +193,8 @@ class RemoteTokenResolver:
         request = ACLTokenGetRequest(
             datacenter=self._asked, token_id=secret, token_id_type=BY_SECRET, options=_ANY_SERVER
         )
-        response: ACLTokenResponse = (await self._tell("ACL.TokenRead", request, shown)).value
+        context = Context(token=shown, source="acl")
+        response = (await call_method(self._ask, tokens.token, request, context)).value
         token = response.token
         if token is None:
             raise ACLNotFound()
@@ -196,13 +202,7 @@ class RemoteTokenResolver:
             raise PermissionDenied(
                 f'Permission denied: This is a local token in datacenter "{response.source_datacenter}"'
             )
-        roles = await self._parts(
-            self._roles, "ACL.RoleResolve", ACLRoleBatchGetRequest, "role_ids", token.roles, shown
-        )
-        links = [*(token.policies or ())]
-        for role in roles:
-            links += role.policies or ()
-        await self._parts(self._policies, "ACL.PolicyResolve", ACLPolicyBatchGetRequest, "policy_ids", links, shown)
+        await self._fetch_links(token, context)
         policies = tuple(policies_of(token, self._roles.get, self._policies.get, self._datacenter))
         decision = self._decisions.of(policies, default=self._settings.default_policy == "allow")
         ends = unpack_time(token.expiration_time) if token.expiration_time and expires(token) else None
@@ -215,20 +215,24 @@ class RemoteTokenResolver:
         )
         self._hold(shown, authorizer, self._settings.token_ttl, ends)
 
-    async def _parts(
-        self, parts: _Parts, method: str, record: Any, field: str, links: Iterable[ACLLink] | None, token: str
-    ) -> list[Any]:
-        """The targets of some links. Those that are not cached are requested."""
-        ids = [link.id for link in links or ()]
-        missing = parts.old(ids, self._seconds())
-        if missing:
-            request = record(datacenter=self._asked, token=token, options=_ANY_SERVER, **{field: missing})
-            response = await self._tell(method, request, token)
-            parts.take(missing, response.value, self._seconds())
-        return [row for row in map(parts.get, ids) if row is not None]
-
-    def _tell(self, method: str, request: Any, token: str) -> Deferred[Any]:
-        return maybeDeferred(self._ask, method, request, Context(token=token, source="acl"))
+    async def _fetch_links(self, token: ACLToken, context: Context) -> None:
+        """Request the roles and policies of a token that are not cached, or were cached too long ago."""
+        role_ids = [link.id for link in token.roles or ()]
+        if ids := self._roles.old(role_ids, self._seconds()):
+            role_request = ACLRoleBatchGetRequest(
+                datacenter=self._asked, token=context.token, options=_ANY_SERVER, role_ids=ids
+            )
+            roles = await call_method(self._ask, queries.resolve_roles, role_request, context)
+            self._roles.take(ids, roles.value, self._seconds())
+        holders: list[ACLToken | ACLRole] = [token, *filter(None, map(self._roles.get, role_ids))]
+        if ids := self._policies.old(
+            [link.id for holder in holders for link in holder.policies or ()], self._seconds()
+        ):
+            request = ACLPolicyBatchGetRequest(
+                datacenter=self._asked, token=context.token, options=_ANY_SERVER, policy_ids=ids
+            )
+            policies = await call_method(self._ask, queries.resolve_policies, request, context)
+            self._policies.take(ids, policies.value, self._seconds())
 
     def _hold(self, shown: str, authorizer: TokenAuthorizer, seconds: float, ends: int | None = None) -> None:
         self._held.pop(shown, None)

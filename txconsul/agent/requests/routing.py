@@ -6,7 +6,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import Any
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
@@ -27,7 +26,7 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.raft.status import RaftStats
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.pool import IDLE_SECONDS, IDLE_STREAMS_MAX, ConnectionPool
-from txconsul.rpc.router import Ping, Router, by_distance
+from txconsul.rpc.router import Ping, Router, Server, by_distance
 from txconsul.rpc.snapshot.client import SnapshotClient
 from txconsul.rpc_api.forwarder import Forwarder
 from txconsul.rpc_api.methods import ASKED
@@ -143,7 +142,7 @@ class Routing(Service):
             return []
         here = None if node.vivaldi is None else node.vivaldi.position
 
-        def seconds_to(server: Any) -> float:
+        def seconds_to(server: Server) -> float:
             there = node.positions.get(server.name)
             if here is None or there is None or not compatible(here, there):
                 return float("inf")

@@ -7,9 +7,6 @@ Source: Consul's documentation of binding rules; errors as clients of its HTTP A
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any
-
-from msgspec.structs import replace
 
 from txconsul.acl.name_validation import is_identity, is_policy, is_role
 from txconsul.door.acl_context import Identity
@@ -125,30 +122,30 @@ def bound(store: Store, method: str, who: Identity, datacenter: str) -> ACLToken
     @return: None if no rule matches.
     @raise InvalidRequest: a rule binds something that is not valid.
     """
-    given: dict[str, list[Any]] = {SERVICE: [], NODE: [], ROLE: [], POLICY: [], TEMPLATED_POLICY: []}
+    templated, nodes, services = [], [], []
+    links: dict[str, list[ACLLink]] = {ROLE: [], POLICY: []}
     acl = store.acl_policies
     for rule in store.acl_logins.rules(method)[1]:
         if not _is_for(rule, who):
             continue
         kind = rule.bind_type
         if kind == TEMPLATED_POLICY:
-            given[kind].append(_templated_policy(rule, who.variables))
-        elif kind in (SERVICE, NODE):
-            name = _name(rule, who.variables, is_identity)
-            identity = ACLNodeIdentity(node_name=name, datacenter=datacenter)
-            given[kind].append(identity if kind == NODE else ACLServiceIdentity(service_name=name))
+            templated.append(_templated_policy(rule, who.variables))
+        elif kind == NODE:
+            nodes.append(ACLNodeIdentity(node_name=_name(rule, who.variables, is_identity), datacenter=datacenter))
+        elif kind == SERVICE:
+            services.append(ACLServiceIdentity(service_name=_name(rule, who.variables, is_identity)))
         else:
             find = acl.role_by_name if kind == ROLE else acl.policy_by_name
             record = find(_name(rule, who.variables, is_role))[1]
             if record is not None:
-                given[kind].append(ACLLink(id=record.id))
-    if not any(given.values()):
+                links[kind].append(ACLLink(id=record.id))
+    if not any((templated, nodes, services, *links.values())):
         return None
-    return replace(
-        ACLToken(),
-        service_identities=tuple(given[SERVICE]) or None,
-        node_identities=tuple(given[NODE]) or None,
-        roles=tuple(given[ROLE]) or None,
-        policies=tuple(given[POLICY]) or None,
-        templated_policies=tuple(given[TEMPLATED_POLICY]) or None,
+    return ACLToken(
+        service_identities=tuple(services) or None,
+        node_identities=tuple(nodes) or None,
+        roles=tuple(links[ROLE]) or None,
+        policies=tuple(links[POLICY]) or None,
+        templated_policies=tuple(templated) or None,
     )

@@ -17,7 +17,7 @@ from txconsul.door.acl_context import enabled
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.leader_context import LeaderContext
 from txconsul.door.method_registry import Rule, write
-from txconsul.endpoints.acl.validation import Find, checked_role, failed, is_uuid, linked, only
+from txconsul.endpoints.acl.validation import Find, checked_role, failed, first_of, is_uuid, linked
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES
@@ -58,7 +58,7 @@ def _present(kind: str, given: R, find: Callable[[str], tuple[int, R | None]], f
     "ACL.PolicySet",
     ACLPolicySetRequest,
     Command.ACL_POLICY_SET,
-    after=only,
+    after=first_of(ACLPolicy),
     refusal=failed("policy upsert"),
     rule=Rule.PRIMARY,
     redirect=enabled,
@@ -93,7 +93,7 @@ def set_policy(
     "ACL.RoleSet",
     ACLRoleSetRequest,
     Command.ACL_ROLE_SET,
-    after=only,
+    after=first_of(ACLRole),
     refusal=failed("role upsert"),
     rule=Rule.PRIMARY,
     redirect=enabled,

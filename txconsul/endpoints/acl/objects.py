@@ -26,6 +26,7 @@ from txconsul.records.acl import requests as acl_requests
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES
 from txconsul.records.base import Record
 from txconsul.records.command import Command
+from txconsul.records.query import ReadRequest
 from txconsul.state.db.watches import Key, table
 from txconsul.state.store import Store
 
@@ -57,14 +58,14 @@ class ACLObject(NamedTuple):
     record: type[Record]
     key: str
     tables: tuple[str, ...]
-    requests: tuple[type[Record], type[Record], type[Record]]
+    requests: tuple[type[ReadRequest], type[ReadRequest], type[Record]]
     find: Callable[[Store, str], tuple[int, Any]]
     rows: Callable[[Store, Any], tuple[int, Iterable[Record]]]
     command: tuple[Command, type[Record]]
-    redirect: Directed = with_tokens
+    redirect: Directed[Any] = with_tokens
     by_name: Callable[[Store, str], tuple[int, Record | None]] | None = None
     stub: type[Record] | None = None
-    batch: type[Record] | None = None
+    batch: type[ReadRequest] | None = None
     is_global: bool = False
     check_delete: Callable[[Any], object] = lambda record: None
 
@@ -154,7 +155,7 @@ def stub_of(stub: type[R], record: Record) -> R:
     return stub(**{name: getattr(record, name) for name in stub.__struct_fields__})
 
 
-def _declare(kind: ACLObject) -> dict[str, Method[Record, ReadResponse[Any]]]:
+def _declare(kind: ACLObject) -> dict[str, Method[ReadRequest, ReadResponse[Any]]]:
     """
     Declare the methods of one kind of ACL object.
 
@@ -176,7 +177,7 @@ def _declare(kind: ACLObject) -> dict[str, Method[Record, ReadResponse[Any]]]:
         redirect=kind.redirect,
         reply=Row(kind.name, kind.record),
     )
-    def read_one(store: Store, request: Record, authorizer: Authorizer) -> tuple[int, Record | None]:
+    def read_one(store: Store, request: ReadRequest, authorizer: Authorizer) -> tuple[int, Record | None]:
         """One, by its id or its name."""
         authorizer.require("read", "acl")
         key = getattr(request, kind.key)
@@ -188,7 +189,7 @@ def _declare(kind: ACLObject) -> dict[str, Method[Record, ReadResponse[Any]]]:
     reply = Rows(kind.plural, kind.stub or kind.record, kind is not BINDING_RULE)
 
     @read(f"{method}List", list_request, watch, redirect=kind.redirect, reply=reply)
-    def read_all(store: Store, request: Record, authorizer: Authorizer) -> long_reads.Rows[list[Record]]:
+    def read_all(store: Store, request: ReadRequest, authorizer: Authorizer) -> long_reads.Rows[list[Record]]:
         """All, or those that the request selects."""
         authorizer.require("read", "acl")
         index, records = kind.rows(store, request)
@@ -226,7 +227,7 @@ def _declare(kind: ACLObject) -> dict[str, Method[Record, ReadResponse[Any]]]:
             redirect=kind.redirect,
             reply=Rows(kind.plural, kind.record, True),
         )
-        def read_several(store: Store, request: Record, authorizer: Authorizer) -> tuple[int, list[Record]]:
+        def read_several(store: Store, request: ReadRequest, authorizer: Authorizer) -> tuple[int, list[Record]]:
             """Several, by their ids; those that do not exist are left out."""
             records = [kind.find(store, id)[1] for id in getattr(request, f"{kind.key}s") or ()]
             seen = [record for record in records if record is not None and authorizer.may("read", "acl")]

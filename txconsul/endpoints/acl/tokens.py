@@ -23,7 +23,7 @@ from txconsul.door.server_context import ServerContext
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.objects import stub_of
 from txconsul.endpoints.acl.token_preparation import changed, fresh_token_id, has_ended, issued
-from txconsul.endpoints.acl.validation import failed, is_uuid, only
+from txconsul.endpoints.acl.validation import failed, first_of, is_uuid
 from txconsul.errors import InvalidRequest, RequestRefused, TxconsulError
 from txconsul.language.go.time import pack_time
 from txconsul.records.acl.builtin_policies import ANONYMOUS, MANAGEMENT
@@ -233,7 +233,7 @@ def _home(request: ACLTokenSetRequest, server: ServerContext) -> ACLTokenSetRequ
     "ACL.TokenSet",
     ACLTokenSetRequest,
     Command.ACL_TOKEN_SET,
-    after=only,
+    after=first_of(ACLToken),
     refusal=failed("token write"),
     redirect=_home,
     timer="acl.token.upsert",

@@ -7,6 +7,7 @@ Source: Consul's documentation of the ACL HTTP API; errors as its clients know t
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from typing import TypeVar
 from uuid import UUID
 
 from msgspec.structs import replace
@@ -27,6 +28,8 @@ from txconsul.records.acl.objects import (
 )
 from txconsul.state.acl.links import variable_problem
 
+R = TypeVar("R")
+
 _ALLOWED = "Only lowercase alphanumeric characters, '-' and '_' are allowed"
 
 Links = tuple[ACLLink, ...] | None
@@ -42,9 +45,9 @@ def is_uuid(text: str) -> bool:
         return False
 
 
-def only(request: object, result: Sequence[object], leader: LeaderContext) -> object:
-    """The reply of a write of one object: the object as it was written."""
-    return result[0]
+def first_of(kind: type[R]) -> Callable[[object, Sequence[R], LeaderContext], R]:
+    """The C{after} function for a batch command with one object of this class: it returns the stored object."""
+    return lambda request, result, leader: result[0]
 
 
 def failed(action: str) -> str:
