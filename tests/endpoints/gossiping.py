@@ -49,9 +49,13 @@ class Member:
         server.own_name = name
         self.pools = pools
         self.random = Random(name)
-        self.events = UserEvents(name, lambda: self.services, self._new_id)
+        self.new_leaders = 0
+        self.events = UserEvents(name, lambda: self.services, self._new_id, self._count_new_leader)
         server.agent = AgentContext(pools=pools, events=self.events)
         pools.lan.on_event = self._heard
+
+    def _count_new_leader(self) -> None:
+        self.new_leaders += 1
 
     def call(self, method: str, request: Any) -> Any:
         """Ask its door."""

@@ -182,6 +182,7 @@ class Served:
         self.store = self.machine.store
         self.consensus = Committing(self.machine)
         ids = (f"00000000-0000-0000-0000-{number:012d}" for number in range(1, 1_000_000))
+        self.timers = Timers()
         self.leader = LeaderContext(
             self.clock.seconds,
             lambda: next(ids),
@@ -191,8 +192,8 @@ class Served:
             lock_delays=LockDelays(),
             positions=None,
             expiry=None,
+            timers=self.timers,
         )
-        self.timers = self.leader.timers = Timers()
         self.context = ServerContext(
             ask=lambda *call: self.door.call(*call),
             status=AgentStatus("dc1", True, is_leader, is_leader, is_leader),

@@ -120,14 +120,11 @@ class FiringTests(SynchronousTestCase):
 
     def test_newLeader(self) -> None:
         """A server that becomes the leader notifies all agents, once each time."""
-        announced: list[str] = []
-        for name in "abc":
-            self.pool[name].events.new_leader = lambda name=name: announced.append(name)  # type: ignore[misc]
         announcing = NewLeaderEvent(self.pool["b"].context)
         for count in (1, 2):
             announcing.startService()
             self.pool.clock.advance(2)
-            self.assertEqual(sorted(announced), sorted("abc" * count))
+            self.assertEqual([self.pool[name].new_leaders for name in "abc"], [count] * 3)
             announcing.stopService()
 
 
