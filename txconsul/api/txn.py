@@ -7,7 +7,6 @@ Source: Consul's documentation of the transaction HTTP API.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 import msgspec
 from twisted.internet.defer import Deferred
@@ -95,8 +94,7 @@ def _with_409_on_errors(response: Response, errors: Sequence[object] | None) -> 
     return Response(409, response.head, response.body) if errors else response
 
 
-def _render_write(api: API, call: Call, outcome: Any) -> Response:
-    response: TxnResponse = outcome
+def _render_write(api: API, call: Call, response: TxnResponse) -> Response:
     return _with_409_on_errors(json_value(api.settings, response, call.pretty), response.errors)
 
 

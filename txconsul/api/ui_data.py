@@ -50,8 +50,9 @@ from txconsul.http.request import Request
 from txconsul.http.response import Response
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
+from txconsul.records.mesh.virtual_ip import ServiceName
 from txconsul.records.query import Context
-from txconsul.records.ui import NodeInfo, ServiceListing, ServiceTopology
+from txconsul.records.ui import NodeInfo, ServiceInfo, ServiceListing, ServiceTopology
 
 if TYPE_CHECKING:
     from txconsul.state.catalog.list_cache import Row
@@ -85,7 +86,7 @@ def _of_topology(api: API, target: Target, rest: bytes) -> ServiceSpecificReques
 # ---- responses ----
 
 
-def _render_rows(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_rows(api: API, call: Call, result: ReadResponse[Sequence[Row]]) -> Response:
     return view_response(api, call, result, _rows_json, meta_head(result))
 
 
@@ -102,7 +103,7 @@ def _is_not_none(row: object) -> bool:
     return row is not None
 
 
-def _render_nodes(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_nodes(api: API, call: Call, result: ReadResponse[Sequence[Row]]) -> Response:
     versions = _versions(api)
 
     def node_json(row: Row) -> object:
@@ -130,14 +131,14 @@ def _with_version(node: NodeInfo, versions: dict[str, str]) -> NodeInfo:
     return msgspec.structs.replace(node, meta={**(node.meta or {}), _VERSION: version})
 
 
-def _render_node(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_node(api: API, call: Call, result: ReadResponse[NodeInfo | None]) -> Response:
     if result.value is None:
         return empty_response(api.settings, 404, gzip_meta_head(call, result))
     node = _with_version(result.value, _versions(api))
     return cached_json_response(api, call, node, lambda: node, meta_head(result))
 
 
-def _render_topology(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_topology(api: API, call: Call, result: ReadResponse[Sequence[ServiceTopology]]) -> Response:
     return view_response(
         api, call, result, _filtered_topology_json if result.hidden else _topology_json, meta_head(result)
     )
@@ -147,12 +148,12 @@ def _topology_json(values: Sequence[ServiceTopology]) -> ServiceTopology:
     return values[0]
 
 
-def _render_gateway_services(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_gateway_services(api: API, call: Call, result: ReadResponse[Iterable[ServiceInfo]]) -> Response:
     services = behind_gateway(result.value, datacenter(api, call.target), api.settings.domains)
     return json_value(api.settings, services, call.pretty, meta_head(result))
 
 
-def _render_exported_services(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_exported_services(api: API, call: Call, result: ReadResponse[Iterable[ServiceName]]) -> Response:
     """Render the services that are exported to a peer. Only their names are known."""
     dc = datacenter(api, call.target)
     listings = [ServiceListing(name=service.name, datacenter=dc) for service in result.value]

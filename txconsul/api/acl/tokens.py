@@ -49,6 +49,7 @@ from txconsul.records.acl.requests import (
     ACLTokenDeleteRequest,
     ACLTokenGetRequest,
     ACLTokenListRequest,
+    ACLTokenResponse,
     ACLTokenSetRequest,
 )
 from txconsul.records.base import Record
@@ -91,7 +92,7 @@ def render_or_404(description: str) -> Render[ReadResponse[object]]:
     @param description: names the object in that error.
     """
 
-    def render(api: API, call: Call, result: ReadResponse) -> Response:
+    def render(api: API, call: Call, result: ReadResponse[object]) -> Response:
         if result.value is None:
             return _not_found_response(api, call, result, description)
         return render_value(api, call, result)
@@ -162,7 +163,7 @@ def _token_request(api: API, target: Target, rest: bytes) -> ACLTokenGetRequest:
     )
 
 
-def _render_token(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_token(api: API, call: Call, result: ReadResponse[ACLTokenResponse]) -> Response:
     token_response = result.value
     if token_response.token is None:
         return _not_found_response(api, call, result, "token")

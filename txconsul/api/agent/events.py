@@ -55,7 +55,7 @@ def _list_request(api: API, target: Target, rest: bytes) -> EventListRequest:
     return EventListRequest(name=target.get("name"), options=QueryOptions(min_query_index=index, max_query_time=wait))
 
 
-def _render_list(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_list(api: API, call: Call, result: ReadResponse[object]) -> Response:
     """Render the agent's recent events. Of the query metadata, they have only the index."""
     head = b"X-Consul-Index: %d\r\n" % result.index
     return json_value(api.settings, result.value, call.pretty, head + HIDDEN if result.hidden else head)

@@ -6,7 +6,7 @@ Source: Consul's documentation of the catalog and health HTTP APIs.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypeVar
 
 import msgspec
@@ -76,12 +76,12 @@ _FRESHNESS = frozenset({"stale", "consistent", "leader", "cached", "max_stale"})
 _BLOCKING, _STREAMING = b"Query-Backend: blocking-query", b"Query-Backend: streaming"
 
 
-def _consistency_head(call: Call, result: ReadResponse) -> bytes:
+def _consistency_head(call: Call, result: ReadResponse[object]) -> bytes:
     """The headers with the query metadata and the consistency mode of the read."""
     return meta_head(result) + consistency_head(call.prepared.options, result)
 
 
-def _render(api: API, call: Call, result: ReadResponse) -> Response:
+def _render(api: API, call: Call, result: ReadResponse[object]) -> Response:
     return view_response(api, call, result, _unchanged, _consistency_head(call, result))
 
 
@@ -206,7 +206,7 @@ def _fill_empty(record: Part, **empties: object) -> Part:
     return msgspec.structs.replace(record, **missing) if missing else record  # type: ignore[type-var]
 
 
-def _render_node(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_node(api: API, call: Call, result: ReadResponse[tuple[Node, Mapping[str, NodeService]] | None]) -> Response:
     """A node with its services by ID; null if there is none."""
 
     def make() -> object:
@@ -222,7 +222,9 @@ def _render_node(api: API, call: Call, result: ReadResponse) -> Response:
     return cached_json_response(api, call, result.value, make, _consistency_head(call, result))
 
 
-def _render_node_list(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_node_list(
+    api: API, call: Call, result: ReadResponse[tuple[Node, Mapping[str, NodeService]] | None]
+) -> Response:
     """A node with a list of its services."""
     node, services = result.value or (None, {})
     services_json = each(lambda service: _service_json(api, call, service), services.values())

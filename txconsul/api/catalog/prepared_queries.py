@@ -49,6 +49,7 @@ from txconsul.language.go.strconv import atoi, parse_bool
 from txconsul.records.catalog.prepared_queries import (
     PreparedQuery,
     PreparedQueryExecuteRequest,
+    PreparedQueryExplainResponse,
     PreparedQueryRequest,
     PreparedQuerySpecificRequest,
 )
@@ -157,7 +158,7 @@ def _client_address(request: Request) -> str:
     return request.client.rpartition(":")[0].strip("[]")
 
 
-def _render_query(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_query(api: API, call: Call, result: ReadResponse[object]) -> Response:
     head = meta_head(result) + consistency_head(call.prepared.record.options, result)
     return json_value(api.settings, result.value, call.pretty, head)
 
@@ -177,7 +178,7 @@ def _with_query_meta(call: Call, result: ReadResponse[R], **changes: object) -> 
     return meta_head(replace(result, index=result.index or 1)) + consistency_head(options, result), value
 
 
-def _render_explanation(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_explanation(api: API, call: Call, result: ReadResponse[PreparedQueryExplainResponse]) -> Response:
     head, value = _with_query_meta(call, result)
     return json_value(api.settings, value, call.pretty, head)
 

@@ -108,7 +108,7 @@ def _render_entries(api: API, call: Call, result: ReadResponse[Sequence[DirEntry
     return cached_json_response(api, call, rows, lambda: rows, meta_head(result))
 
 
-def _render_keys(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_keys(api: API, call: Call, result: ReadResponse[Sequence[bytes]]) -> Response:
     keys = result.value
     if not keys and call.prepared.record.prefix:
         return empty_response(api.settings, 404, meta_head(result))

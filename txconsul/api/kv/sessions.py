@@ -144,7 +144,7 @@ def _list_request(api: API, target: Target, rest: bytes) -> SessionSpecificReque
     return SessionSpecificRequest(options=options_of(api, target), datacenter=datacenter(api, target))
 
 
-def _render_renewal(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_renewal(api: API, call: Call, result: ReadResponse[object]) -> Response:
     if not result.value:
         raise NotFound(f"Session id '{decode_path(call.path_suffix)}' not found")
     return json_value(api.settings, result.value, call.pretty)

@@ -89,7 +89,7 @@ def _with_token(api: API, call: Call, request: Request) -> LeafRequest:
     return msgspec.structs.replace(leaf_request, token=token) if token else leaf_request
 
 
-def _render_leaf(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_leaf(api: API, call: Call, result: ReadResponse[object]) -> Response:
     assert result.cached is not None
     head = b"X-Consul-Index: %d\r\n" % result.index
     return json_value(api.settings, result.value, call.pretty, head + cache_head(result.cached))

@@ -116,9 +116,8 @@ def _delete_request(api: API, call: Call, request: Request) -> ConfigEntryReques
     return ConfigEntryRequest(datacenter=datacenter(api, call.target), op=f"delete{suffix}", entry=entry)
 
 
-def _render_deletion(api: API, call: Call, outcome: Any) -> Response:
+def _render_deletion(api: API, call: Call, result: ConfigEntryDeleteResponse) -> Response:
     """Only with C{?cas} does the response say whether it was deleted."""
-    result: ConfigEntryDeleteResponse = outcome
     return json_value(api.settings, result.deleted if call.target.get("cas") else {}, call.pretty)
 
 
@@ -141,7 +140,7 @@ def _serve_get(api: API, call: Call, request: Request) -> Response | Deferred[Re
     return respond(api, call, config_entries.get, call.prepared, _render_entry)
 
 
-def _render_entry(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_entry(api: API, call: Call, result: ReadResponse[object]) -> Response:
     if result.value is not None:
         return render_value(api, call, result)
     query: ConfigEntryQuery = call.prepared

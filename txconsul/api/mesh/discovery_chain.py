@@ -67,7 +67,7 @@ def _with_overrides(request: DiscoveryChainRequest, body: bytes) -> DiscoveryCha
     return replace(request, **{name: getattr(overrides, name) for name in overrides.__struct_fields__})
 
 
-def _render_chain(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_chain(api: API, call: Call, result: ReadResponse[list[CompiledDiscoveryChain]]) -> Response:
     head = meta_head(result) + consistency_head(call.prepared.options, result)
     return view_response(api, call, result, _chain_json, head)
 

@@ -6,6 +6,7 @@ Source: Consul's documentation of the intentions HTTP API.
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -164,16 +165,16 @@ def _for_json(intention: Intention) -> Intention:
     return replace(intention, **times) if times else intention
 
 
-def render_intentions(api: API, call: Call, result: ReadResponse) -> Response:
+def render_intentions(api: API, call: Call, result: ReadResponse[Iterable[Intention]]) -> Response:
     """Render a list of intentions, with the query metadata as headers."""
     return json_value(api.settings, each(_for_json, result.value), call.pretty, meta_head(result))
 
 
-def _render_intention(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_intention(api: API, call: Call, result: ReadResponse[Sequence[Intention]]) -> Response:
     return json_value(api.settings, _for_json(result.value[0]), call.pretty)
 
 
-def _render_matches(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_matches(api: API, call: Call, result: ReadResponse[Iterable[Iterable[Intention]]]) -> Response:
     names = call.target.query["name"]
     matches = {
         name: [_for_json(intention) for intention in group] or None
@@ -256,7 +257,7 @@ def _authorize(api: API, call: Call, request: Request) -> Response | Deferred[Re
     return respond(api, call, intentions.authorize, authorize_request, _render_authorization)
 
 
-def _render_authorization(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_authorization(api: API, call: Call, result: ReadResponse[object]) -> Response:
     head = b"" if result.cached is None else cache_head(result.cached)
     return json_value(api.settings, result.value, call.pretty, head)
 

@@ -131,7 +131,7 @@ def _usage_request(api: API, call: Call, request: Request) -> OperatorUsageReque
     return msgspec.structs.replace(prepared, token=call.context.token)
 
 
-def _render_usage(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_usage(api: API, call: Call, result: ReadResponse[object]) -> Response:
     options = call.prepared.options
     body = {"Usage": result.value, **meta_fields(result, consistency_mode(options, result))}
     return json_value(api.settings, body, call.pretty, meta_head(result) + consistency_head(options, result))

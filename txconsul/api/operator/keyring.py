@@ -18,7 +18,7 @@ from txconsul.errors import BadRequest, InvalidRequest, several
 from txconsul.http.request import Request
 from txconsul.http.response import Response
 from txconsul.language.go.strconv import atoi, parse_bool
-from txconsul.records.operator.keyring import KeyBody, KeyringRequest, KeyringResponse
+from txconsul.records.operator.keyring import KeyBody, KeyringRequest, KeyringResponse, KeyringResponses
 
 #: The most members that may relay a copy of a response, as in Consul.
 RELAY_FACTOR_MAX = 5
@@ -89,13 +89,13 @@ def _raise_pool_errors(responses: Sequence[KeyringResponse]) -> None:
         raise InvalidRequest(several(problems))
 
 
-def _render_keys(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_keys(api: API, call: Call, result: ReadResponse[KeyringResponses]) -> Response:
     responses = result.value.responses or ()
     _raise_pool_errors(responses)
     return json_value(api.settings, responses, call.pretty)
 
 
-def _render_change(api: API, call: Call, result: ReadResponse) -> Response:
+def _render_change(api: API, call: Call, result: ReadResponse[KeyringResponses]) -> Response:
     _raise_pool_errors(result.value.responses or ())
     return render_nothing(api, call, result)
 
