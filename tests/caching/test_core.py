@@ -23,7 +23,7 @@ from txconsul.caching.entry import (
 
 POLLED = CachedType("polled")
 SIMPLE = CachedType("simple", refreshes=False, blocks=False)
-BRIEF = CachedType("brief", kept_seconds=60.0)
+BRIEF = CachedType("brief", retention_seconds=60.0)
 BROKEN = RuntimeError("no servers")
 
 
@@ -48,7 +48,7 @@ class Source:
             if isinstance(wish, Fetch):
                 self.fetches.append(wish)
             elif isinstance(wish, Deliver):
-                self.given += [(one, wish.found) for one in wish.waiters]
+                self.given += [(one, wish.response) for one in wish.waiters]
             elif isinstance(wish, DeliverError):
                 self.given += [(one, wish.error) for one in wish.waiters]
             elif isinstance(wish, Changed):
@@ -66,14 +66,14 @@ class Source:
     def answer(self, now: float, index: int, value: Any, size: int = 10) -> Fetch:
         """Answer the oldest fetch."""
         fetch = self.fetches.pop(0)
-        self.cache.fetched(fetch.entry, fetch.number, index, value, size, now)
+        self.cache.on_fetched(fetch.entry, fetch.number, index, value, size, now)
         self.carry_out()
         return fetch
 
     def fail(self, now: float, error: Exception = BROKEN, refused: bool = False) -> None:
         """Let the oldest fetch fail."""
         fetch = self.fetches.pop(0)
-        self.cache.failed(fetch.entry, fetch.number, error, refused, now)
+        self.cache.on_fetch_failed(fetch.entry, fetch.number, error, refused, now)
         self.carry_out()
 
     def wake(self, now: float) -> None:
@@ -158,12 +158,12 @@ class RefreshingTests(SynchronousTestCase):
         """
         source = Source()
         waiter = source.ask(0.0)
-        self.assertIsNone(source.cache.time_up(waiter, 5.0))
+        self.assertIsNone(source.cache.on_timeout(waiter, 5.0))
         source.answer(6.0, 7, "a")
         waiter = source.ask(6.0, min_index=7)
-        self.assertEqual(source.cache.time_up(waiter, 9.0), CachedResponse(7, "a", False, 0.0))
+        self.assertEqual(source.cache.on_timeout(waiter, 9.0), CachedResponse(7, "a", False, 0.0))
         gone = source.ask(9.0, min_index=7)
-        source.cache.gone(gone)
+        source.cache.remove_waiter(gone)
         source.answer(10.0, 8, "b")
         self.assertEqual(source.took(), [])
 
@@ -281,8 +281,8 @@ class RefreshingTests(SynchronousTestCase):
         source.wake(60.0)
         self.assertEqual(source.forgotten, [late.number])
         source.ask(61.0, kind=BRIEF)
-        source.cache.fetched(late.entry, late.number, 9, "late", 1, 62.0)
-        source.cache.failed(late.entry, late.number, BROKEN, True, 62.0)
+        source.cache.on_fetched(late.entry, late.number, 9, "late", 1, 62.0)
+        source.cache.on_fetch_failed(late.entry, late.number, BROKEN, True, 62.0)
         source.carry_out()
         self.assertEqual((source.took(), len(source.cache)), (["a"], 1))
 
@@ -434,9 +434,9 @@ class LimitTests(SynchronousTestCase):
         entry = source.cache.ask("c", SIMPLE, "c", CacheOptions(revalidate=True), 1.0)
         assert isinstance(entry, Waiter)
         source.carry_out()
-        source.cache.grown(entry.entry, "old", 50, 1.0)
+        source.cache.on_growth(entry.entry, "old", 50, 1.0)
         self.assertEqual(len(source.cache), 2)
-        source.cache.grown(entry.entry, entry.entry.value, 50, 1.0)
+        source.cache.on_growth(entry.entry, entry.entry.value, 50, 1.0)
         self.assertEqual((len(source.cache), source.cache.size), (1, 90))
         source.answer(1.0, 1, "d", 20)
         self.assertEqual(source.cache.size, 20)
@@ -557,7 +557,7 @@ class RandomTests(SynchronousTestCase):
                 elif action < 0.9 and waiting:
                     waiter = rng.choice(sorted(waiting, key=id))
                     waiting.discard(waiter)
-                    source.cache.time_up(waiter, now)
+                    source.cache.on_timeout(waiter, now)
                 elif action < 0.95:
                     source.cache.watch(key, "somebody")
                 deadline = source.cache.next_deadline()

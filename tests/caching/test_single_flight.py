@@ -30,11 +30,11 @@ class Servers:
                 if isinstance(wish, SendQuery):
                     self.calls.append(wish)
                 elif isinstance(wish, CancelQuery):
-                    self.calls.remove(wish.ask)
+                    self.calls.remove(wish.call)
                 elif isinstance(wish, Deliver):
-                    self.given += [(one, wish.answer) for one in wish.askers]
+                    self.given += [(one, wish.response) for one in wish.waiters]
                 elif isinstance(wish, DeliverError):
-                    self.given += [(one, wish.failure) for one in wish.askers]
+                    self.given += [(one, wish.failure) for one in wish.waiters]
 
     def ask(self, min_index: int, until: float = 60.0, key: str = "web") -> Waiter:
         """Send a query in its own turn."""
@@ -46,7 +46,7 @@ class Servers:
         """Answer a call. @return: the queries that it has served."""
         self.calls.remove(ask)
         self.given.clear()
-        self.sharing.answered(ask, index, answer or f"at {index}")
+        self.sharing.on_response(ask, index, answer or f"at {index}")
         self.turn()
         return [asker for asker, _ in self.given]
 
@@ -67,7 +67,7 @@ class SharingTests(SynchronousTestCase):
         """A single query gives the same call as without sharing: its own index and timeout."""
         asker = self.servers.ask(7, 60.0)
         (ask,) = self.servers.calls
-        self.assertEqual((ask.min_index, ask.until, ask.question.asked), (7, 60.0, "web"))
+        self.assertEqual((ask.min_index, ask.until, ask.query.request), (7, 60.0, "web"))
         self.assertEqual(self.servers.answer(ask, 8), [asker])
         self.assertEqual((self.servers.calls, len(self.servers.sharing)), ([], 0))
 
@@ -114,11 +114,11 @@ class SharingTests(SynchronousTestCase):
         self.servers.ask(7)
         late = self.servers.ask(7)
         self.servers.answer(self.servers.calls[1], 7)
-        self.servers.sharing.time_up(late)
+        self.servers.sharing.on_timeout(late)
         self.servers.turn()
         self.assertEqual(self.servers.indexes, [7, 0])
         self.assertEqual(self.servers.answer(self.servers.calls[1], 7), [late])
-        self.servers.sharing.time_up(late)
+        self.servers.sharing.on_timeout(late)
         self.servers.turn()
         self.assertEqual(self.servers.indexes, [7])
 
@@ -130,7 +130,7 @@ class SharingTests(SynchronousTestCase):
         self.servers.answer(self.servers.calls[1], 7)
         self.assertEqual(self.servers.answer(waits, 7), [first])
         (ask,) = self.servers.calls
-        self.assertEqual((ask.min_index, ask.until, list(ask.askers)), (7, 90.0, [second]))
+        self.assertEqual((ask.min_index, ask.until, list(ask.waiters)), (7, 90.0, [second]))
 
     def test_indexGoesBack(self) -> None:
         """After a restore, indexes are smaller; all waiting queries return, since their index may never be reached."""
@@ -154,10 +154,10 @@ class SharingTests(SynchronousTestCase):
         """The call is cancelled with its last query, and not before."""
         askers = [self.servers.ask(7) for _ in range(3)]
         for asker in askers[:2]:
-            self.servers.sharing.gone(asker)
+            self.servers.sharing.remove_waiter(asker)
             self.servers.turn()
             self.assertIn(7, self.servers.indexes)
-        self.servers.sharing.gone(askers[2])
+        self.servers.sharing.remove_waiter(askers[2])
         self.servers.turn()
         self.assertEqual((self.servers.calls, len(self.servers.sharing)), ([], 0))
 
@@ -166,10 +166,10 @@ class SharingTests(SynchronousTestCase):
         first, second = self.servers.ask(7), self.servers.ask(7)
         waits = self.servers.calls[0]
         self.servers.answer(self.servers.calls[1], 7)
-        self.servers.sharing.failed(waits, "lost")
+        self.servers.sharing.on_failure(waits, "lost")
         self.servers.turn()
         self.assertEqual(self.servers.given, [(first, "lost")])
-        self.assertEqual(list(self.servers.calls[-1].askers), [second])
+        self.assertEqual(list(self.servers.calls[-1].waiters), [second])
 
     def test_distinct(self) -> None:
         """Different queries have different calls."""
@@ -205,7 +205,7 @@ class _Run:
 
     def go(self) -> None:
         """Do random steps, then end all queries."""
-        steps = [self.ask, self.ask, self.write, self.look, self.arrive, self.time_up, self.leave, self.fail]
+        steps = [self.ask, self.ask, self.write, self.look, self.arrive, self.on_timeout, self.leave, self.fail]
         for _ in range(150):
             self.random.choice(steps)()
             self.check()
@@ -246,27 +246,27 @@ class _Run:
                 asked_at, wanted = self.waiting.pop(asker)
                 self.case.assertGreaterEqual(index, asked_at)
                 if index <= wanted and asker not in self.timed_out:
-                    self.case.assertIn(asker, ask.askers)
+                    self.case.assertIn(asker, ask.waiters)
                     self.case.assertLessEqual(index, ask.min_index)
 
-    def time_up(self) -> None:
+    def on_timeout(self) -> None:
         if self.waiting:
             asker = self.random.choice([*self.waiting])
             self.timed_out.add(asker)
-            self.servers.sharing.time_up(asker)
+            self.servers.sharing.on_timeout(asker)
 
     def leave(self) -> None:
         if self.waiting:
             asker = self.random.choice([*self.waiting])
             del self.waiting[asker]
-            self.servers.sharing.gone(asker)
+            self.servers.sharing.remove_waiter(asker)
 
     def fail(self) -> None:
         if self.servers.calls and self.random.random() < 0.3:
             ask = self.servers.calls.pop(self.random.randrange(len(self.servers.calls)))
             self.answers.pop(ask, None)
             self.servers.given.clear()
-            self.servers.sharing.failed(ask, "lost")
+            self.servers.sharing.on_failure(ask, "lost")
             self.servers.turn()
             for asker, _ in self.servers.given:
                 del self.waiting[asker]

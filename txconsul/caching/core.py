@@ -8,7 +8,7 @@ that has lost its permission does not get the response from the cache.
 
 Source: Consul's page on agent caching (its two types, and the meaning of C{Age}).
 Departures: C{stale-if-error} works as on that page (Consul 1.21 returns the error); a refusal removes an entry (Consul
-keeps its value); if an index decreases, after a restore, all waiting requests are answered.
+keeps its value); if an index decreases, after a restore, all waiting requests get the response.
 """
 
 from __future__ import annotations
@@ -37,18 +37,18 @@ ENTRIES_MAX = 16384
 #: The approximate size limit of all values in bytes. Beyond that, entries are removed likewise.
 BYTES_MAX = 64 << 20
 #: How many entries that are in use are skipped in the search for one to remove.
-PASSED_OVER_MAX = 16
+SKIPPED_MAX = 16
 
 #: A response without changes that arrives sooner than this was not from a blocking query.
 QUICK_SECONDS = 1.0
 
 _FETCH, _CONNECTED = 0, 1
-_Due = tuple[float, int, int, Entry, int]
+_Timer = tuple[float, int, int, Entry, int]
 
 
 class Fetch(Struct, frozen=True):
     """
-    Send an entry's request, and report the result to L{Cache.fetched} or L{Cache.failed}.
+    Send an entry's request, and report the result to L{Cache.on_fetched} or L{Cache.on_fetch_failed}.
 
     @ivar number: to be passed with the result.
     @ivar min_index: wait for a higher index; 0 for no wait.
@@ -63,7 +63,7 @@ class Deliver(Struct, frozen=True):
     """Respond to these waiting requests."""
 
     waiters: tuple[Waiter, ...]
-    found: CachedResponse
+    response: CachedResponse
 
 
 class DeliverError(Struct, frozen=True):
@@ -106,10 +106,10 @@ class Cache:
         self._bytes_max = bytes_max
         self._entries: dict[Hashable, Entry] = {}
         #: By retention time: the entries in the order of their last use, which is that of their expiration.
-        self._ends: dict[float, OrderedDict[Entry, None]] = {}
+        self._by_retention: dict[float, OrderedDict[Entry, None]] = {}
         #: A heap of timers: time, a number for a unique order, the action, the entry, and the number of its fetch.
         #: Outdated timers stay until they are due.
-        self._soon: list[_Due] = []
+        self._timers: list[_Timer] = []
         self._numbers = 0
         self._output: list[object] = []
 
@@ -128,22 +128,22 @@ class Cache:
         @param request: for the source, if there is no entry yet.
         """
         entry = self._entry(key, kind, request, now)
-        if entry.serves(options, now):
+        if entry.satisfies(options, now):
             self.counts["hit", kind.name] += 1
-            return entry.found(True, now)
+            return entry.response(True, now)
         self.counts["miss_block" if kind.blocks and options.min_index else "miss_new", kind.name] += 1
         waiter = Waiter(entry, options)
         entry.waiters[waiter] = None
         self._schedule_fetch(entry, now, now)
         return waiter
 
-    def time_up(self, waiter: Waiter, now: float) -> CachedResponse | None:
+    def on_timeout(self, waiter: Waiter, now: float) -> CachedResponse | None:
         """A waiting request timed out: return the present response, if there is one."""
         waiter.entry.waiters.pop(waiter, None)
-        return waiter.entry.found(False, now) if waiter.entry.index else None
+        return waiter.entry.response(False, now) if waiter.entry.index else None
 
-    def gone(self, waiter: Waiter) -> None:
-        """A waiting request was cancelled."""
+    def remove_waiter(self, waiter: Waiter) -> None:
+        """Remove a waiting request that was cancelled."""
         waiter.entry.waiters.pop(waiter, None)
 
     def waiting(self) -> list[Waiter]:
@@ -178,9 +178,9 @@ class Cache:
 
     # ---- responses ----
 
-    def fetched(self, entry: Entry, number: int, index: int, value: object, size: int, now: float) -> None:
+    def on_fetched(self, entry: Entry, number: int, index: int, value: object, size: int, now: float) -> None:
         """
-        The source responded.
+        Store the response to a fetch, and deliver it to the requests that wait for it.
 
         @param index: that of the value; 0 if the source has none. Such a source, and one that did not wait although
             requested, is retried with pauses like a failing one, so that there is no busy loop.
@@ -207,17 +207,17 @@ class Cache:
         self._deliver(entry, served, now)
         if kind.refreshes or entry.waiters:
             self._schedule_fetch(entry, now + backoff(entry.failures, self._rng), now)
-        self._fit(now)
+        self._evict_to_size(now)
 
-    def grown(self, entry: Entry, value: object, more: int, now: float) -> None:
-        """The value has grown by this many bytes, because a derived form was cached with it."""
+    def on_growth(self, entry: Entry, value: object, size: int, now: float) -> None:
+        """Add to the size of an entry, because an encoded form of its value was cached with it."""
         if entry.value is value and self._entries.get(entry.key) is entry:
-            self._set_size(entry, entry.size + more)
-            self._fit(now)
+            self._set_size(entry, entry.size + size)
+            self._evict_to_size(now)
 
-    def failed(self, entry: Entry, number: int, error: Exception, refused: bool, now: float) -> None:
+    def on_fetch_failed(self, entry: Entry, number: int, error: Exception, refused: bool, now: float) -> None:
         """
-        The fetch failed.
+        Handle a failed fetch: fail the waiting requests or give them a stale value, and retry if the type refreshes.
 
         @param refused: whether the source responded with a refusal.
         """
@@ -235,8 +235,8 @@ class Cache:
             entry.lost_at = now if entry.lost_at is None else entry.lost_at
         else:
             age = entry.age(now)
-            patient = [waiter for waiter in entry.waiters if entry.index and waiter.options.stale_if_error > age]
-            self._deliver(entry, patient, now, hit=True)
+            accept_stale = [waiter for waiter in entry.waiters if entry.index and waiter.options.stale_if_error > age]
+            self._deliver(entry, accept_stale, now, hit=True)
         self._deliver_error(entry, error)
         if kind.refreshes:
             self._schedule_fetch(entry, now + backoff(entry.failures, self._rng), now)
@@ -245,29 +245,29 @@ class Cache:
 
     def wake(self, now: float) -> None:
         """Do what is due at C{now}: repeat fetches, consider a connection as established, remove unused entries."""
-        while self._soon and self._soon[0][0] <= now:
-            alive = self._is_valid(self._soon[0])
-            _, _, what, entry, _ = heappop(self._soon)
-            if alive and what == _FETCH:
-                self._start(entry, now)
+        while self._timers and self._timers[0][0] <= now:
+            alive = self._is_valid(self._timers[0])
+            _, _, action, entry, _ = heappop(self._timers)
+            if alive and action == _FETCH:
+                self._start_fetch(entry, now)
             elif alive:
                 entry.lost_at = None
-        for kept_seconds, queue in self._ends.items():
+        for retention_seconds, queue in self._by_retention.items():
             while queue:
                 entry = next(iter(queue))
-                if entry.used_at + kept_seconds > now:
+                if entry.used_at + retention_seconds > now:
                     break
-                if not self._is_wanted(entry, now):
+                if not self._renew_if_used(entry, now):
                     self.counts["evict_expired", ""] += 1
                     self._drop(entry, None)
 
     def next_deadline(self) -> float | None:
         """When L{wake} has work next."""
-        deadlines = [next(iter(queue)).used_at + seconds for seconds, queue in self._ends.items() if queue]
-        while self._soon and not self._is_valid(self._soon[0]):
-            heappop(self._soon)
-        if self._soon:
-            deadlines.append(self._soon[0][0])
+        deadlines = [next(iter(queue)).used_at + seconds for seconds, queue in self._by_retention.items() if queue]
+        while self._timers and not self._is_valid(self._timers[0]):
+            heappop(self._timers)
+        if self._timers:
+            deadlines.append(self._timers[0][0])
         return min(deadlines, default=None)
 
     def take_output(self) -> list[object]:
@@ -283,16 +283,16 @@ class Cache:
             self._use(entry, now)
             return entry
         if len(self._entries) >= self._entries_max:
-            self._make_room(now)
+            self._evict_one(now)
         entry = self._entries[key] = Entry(key, kind, request, self.limits, now)
-        self._ends.setdefault(kind.kept_seconds, OrderedDict())[entry] = None
+        self._by_retention.setdefault(kind.retention_seconds, OrderedDict())[entry] = None
         return entry
 
     def _use(self, entry: Entry, now: float) -> None:
         entry.used_at = now
-        self._ends[entry.kind.kept_seconds].move_to_end(entry)
+        self._by_retention[entry.kind.retention_seconds].move_to_end(entry)
 
-    def _is_wanted(self, entry: Entry, now: float) -> bool:
+    def _renew_if_used(self, entry: Entry, now: float) -> bool:
         """
         Whether to keep an entry at the end of its retention. Its watchers may use the response without requesting it:
         they are notified to request it again, and the entry is kept once more for that.
@@ -307,26 +307,28 @@ class Cache:
         self.size += size - entry.size
         entry.size = size
 
-    def _fit(self, now: float) -> None:
-        while self.size > self._bytes_max and self._make_room(now):
+    def _evict_to_size(self, now: float) -> None:
+        while self.size > self._bytes_max and self._evict_one(now):
             pass
 
-    def _make_room(self, now: float) -> bool:
+    def _evict_one(self, now: float) -> bool:
         """
         Remove one unused entry, if one is found soon. Waiting requests are limited by the number of connections.
 
         @return: whether an entry was removed.
         """
-        for _ in range(min(PASSED_OVER_MAX, len(self._entries))):
-            oldest = min((next(iter(queue)) for queue in self._ends.values() if queue), key=lambda entry: entry.used_at)
-            if not self._is_wanted(oldest, now):
+        for _ in range(min(SKIPPED_MAX, len(self._entries))):
+            oldest = min(
+                (next(iter(queue)) for queue in self._by_retention.values() if queue), key=lambda entry: entry.used_at
+            )
+            if not self._renew_if_used(oldest, now):
                 self._drop(oldest, None)
                 return True
         return False
 
     def _drop(self, entry: Entry, error: Exception | None) -> None:
         del self._entries[entry.key]
-        del self._ends[entry.kind.kept_seconds][entry]
+        del self._by_retention[entry.kind.retention_seconds][entry]
         self._set_size(entry, 0)
         if entry.fetch:
             self._output.append(CancelFetch(entry.fetch))
@@ -344,34 +346,34 @@ class Cache:
             return
         when = max(when, entry.ready_at(self.limits, now))
         if when <= now:
-            self._start(entry, now)
+            self._start_fetch(entry, now)
         elif entry.fetch_at is None or when < entry.fetch_at:
             entry.fetch_at = when
-            self._later(when, _FETCH, entry, 0)
+            self._add_timer(when, _FETCH, entry, 0)
 
-    def _start(self, entry: Entry, now: float) -> None:
+    def _start_fetch(self, entry: Entry, now: float) -> None:
         entry.take_token(self.limits, now)
         entry.started_at = now
         entry.fetch_at = None
         self._numbers += 1
         entry.fetch = self._numbers
         if entry.lost_at is not None and entry.index and entry.kind.blocks:
-            self._later(now + CONNECTED_SECONDS, _CONNECTED, entry, entry.fetch)
+            self._add_timer(now + CONNECTED_SECONDS, _CONNECTED, entry, entry.fetch)
         self._output.append(Fetch(entry, entry.fetch, entry.index if entry.kind.blocks else 0))
 
-    def _later(self, when: float, what: int, entry: Entry, number: int) -> None:
+    def _add_timer(self, when: float, action: int, entry: Entry, number: int) -> None:
         self._numbers += 1
-        heappush(self._soon, (when, self._numbers, what, entry, number))
+        heappush(self._timers, (when, self._numbers, action, entry, number))
 
-    def _is_valid(self, due: _Due) -> bool:
-        when, _, what, entry, number = due
-        return entry.fetch_at == when if what == _FETCH else entry.fetch == number
+    def _is_valid(self, timer: _Timer) -> bool:
+        when, _, action, entry, number = timer
+        return entry.fetch_at == when if action == _FETCH else entry.fetch == number
 
     def _deliver(self, entry: Entry, waiters: list[Waiter], now: float, hit: bool = False) -> None:
         if waiters:
             for waiter in waiters:
                 del entry.waiters[waiter]
-            self._output.append(Deliver(tuple(waiters), entry.found(hit, now)))
+            self._output.append(Deliver(tuple(waiters), entry.response(hit, now)))
 
     def _deliver_error(self, entry: Entry, error: Exception) -> None:
         if entry.waiters:

@@ -14,7 +14,7 @@ from typing import Any
 from msgspec import Struct
 
 #: The default retention after the last use, in seconds: an agent without contact to the servers for a weekend still
-#: responses.
+#: responds.
 KEPT_SECONDS = 72 * 3600.0
 #: A fetch that has waited this long counts as a blocking query that has reached its server: yamux detects a dead
 #: connection within 30 s.
@@ -34,14 +34,14 @@ class CachedType(Struct, frozen=True):
         when a request finds them missing or too old.
     @ivar blocks: whether the source supports blocking queries.
     @ivar by_token: whether responses depend on the token.
-    @ivar kept_seconds: the retention after the last use.
+    @ivar retention_seconds: the retention after the last use.
     """
 
     name: str
     refreshes: bool = True
     blocks: bool = True
     by_token: bool = True
-    kept_seconds: float = KEPT_SECONDS
+    retention_seconds: float = KEPT_SECONDS
 
 
 class CacheOptions(Struct, frozen=True):
@@ -79,12 +79,12 @@ class Waiter(Struct, eq=False):
     """
     A request that waits for an entry.
 
-    @ivar asker: the driver's data for answering it.
+    @ivar client: the driver's data for responding to it.
     """
 
     entry: Entry
     options: CacheOptions
-    asker: Any = None
+    client: Any = None
 
 
 class FetchLimits(Struct, frozen=True):
@@ -96,6 +96,8 @@ class FetchLimits(Struct, frozen=True):
 
 class Entry:
     """
+    One cached response, with the state of its fetches and the requests that wait for it.
+
     @ivar request: for the source.
     @ivar index: that of the value; 0 while there is none.
     @ivar size: the approximate size of the value in bytes.
@@ -146,8 +148,8 @@ class Entry:
         self._tokens = float(limits.burst)
         self._tokens_at = now
 
-    def serves(self, options: CacheOptions, now: float) -> bool:
-        """Whether the value meets the requirements."""
+    def satisfies(self, options: CacheOptions, now: float) -> bool:
+        """Whether the cached value is new enough for a request's options."""
         if not self.index:
             return False
         kind = self.kind
@@ -164,21 +166,21 @@ class Entry:
             return now - self.fetched_at
         return 0.0 if self.lost_at is None else now - self.lost_at
 
-    def found(self, hit: bool, now: float) -> CachedResponse:
-        """The present value."""
+    def response(self, hit: bool, now: float) -> CachedResponse:
+        """The cached value with its index and age."""
         return CachedResponse(self.index, self.value, hit, self.age(now))
 
     def ready_at(self, limits: FetchLimits, now: float) -> float:
         """When the rate limit allows a fetch."""
-        self._fill(limits, now)
+        self._refill_tokens(limits, now)
         return now if self._tokens >= 1.0 else now + (1.0 - self._tokens) / limits.rate
 
     def take_token(self, limits: FetchLimits, now: float) -> None:
-        """A fetch starts."""
-        self._fill(limits, now)
+        """Count the start of a fetch against the entry's rate limit."""
+        self._refill_tokens(limits, now)
         self._tokens = max(self._tokens - 1.0, 0.0)
 
-    def _fill(self, limits: FetchLimits, now: float) -> None:
+    def _refill_tokens(self, limits: FetchLimits, now: float) -> None:
         if limits.rate == math.inf:
             self._tokens = float(max(limits.burst, 1))
         else:

@@ -7,7 +7,7 @@ whose response may already be on its way and be older.
 Rule 1: the response to a call is for the queries that arrived before the call started.
 Rule 2: for later queries there is one more call, which does not block; queries that arrive during that one wait for the
 next. So there are at most two calls at a time for any number of equal queries.
-Rule 3: a query that has found no news in this way is then answered by the next change.
+Rule 3: a query that has found no news in this way then gets the response after the next change.
 
 Nothing is cached: a shared query is dropped when nothing waits for it.
 
@@ -26,24 +26,28 @@ class SharedQuery(Struct, eq=False):
     """
     Several equal queries.
 
-    @ivar asked: the driver's data for sending the query.
-    @ivar index: the highest index of a response. C{patient} queries wait for a higher one.
+    @ivar request: the driver's data for sending the query.
+    @ivar index: the highest index of a response. C{unchanged} queries wait for a higher one.
     """
 
     key: Hashable
-    asked: Any
+    request: Any
     index: int = 0
     #: Queries that arrived since the last call started.
     new: dict[Waiter, None] = {}
     #: Queries for which there was no news after their arrival.
-    patient: dict[Waiter, None] = {}
+    unchanged: dict[Waiter, None] = {}
     #: The blocking call that waits for news, and the call that checks for news at once.
-    asking: SendQuery | None = None
-    looking: SendQuery | None = None
+    blocking_call: SendQuery | None = None
+    immediate_call: SendQuery | None = None
 
     def groups(self) -> list[dict[Waiter, None]]:
         """All waiting queries."""
-        return [self.new, self.patient, *(call.askers for call in (self.asking, self.looking) if call is not None)]
+        return [
+            self.new,
+            self.unchanged,
+            *(call.waiters for call in (self.blocking_call, self.immediate_call) if call is not None),
+        ]
 
 
 class Waiter(Struct, eq=False):
@@ -52,56 +56,56 @@ class Waiter(Struct, eq=False):
 
     @ivar min_index: it needs a newer response.
     @ivar until: its deadline, on the driver's clock.
-    @ivar person: the driver's data for answering it.
+    @ivar client: the driver's data for responding to it.
     """
 
-    question: SharedQuery
+    query: SharedQuery
     min_index: int
     until: float
-    person: Any = None
+    client: Any = None
 
 
 class SendQuery(Struct, eq=False):
     """
-    Output: call a server, and report the result to L{SingleFlight.answered} or L{SingleFlight.failed}.
+    Output: call a server, and report the result to L{SingleFlight.on_response} or L{SingleFlight.on_failure}.
 
     @ivar min_index: the server waits for a higher index; 0 for no wait.
     @ivar until: the deadline for that.
-    @ivar askers: the queries that get the response.
+    @ivar waiters: the queries that get the response.
     """
 
-    question: SharedQuery
+    query: SharedQuery
     min_index: int
     until: float
-    askers: dict[Waiter, None]
+    waiters: dict[Waiter, None]
 
 
 class CancelQuery(Struct, frozen=True):
     """Output: the response to this call is no longer needed."""
 
-    ask: SendQuery
+    call: SendQuery
 
 
 class Deliver(Struct, frozen=True):
     """Output: respond to these queries."""
 
-    askers: tuple[Waiter, ...]
-    answer: Any
+    waiters: tuple[Waiter, ...]
+    response: Any
 
 
 class DeliverError(Struct, frozen=True):
     """Output: fail these queries."""
 
-    askers: tuple[Waiter, ...]
+    waiters: tuple[Waiter, ...]
     failure: Any
 
 
 class SingleFlight:
-    """All shared queries."""
+    """Combines equal blocking queries into at most two calls to a server at a time."""
 
     def __init__(self) -> None:
         self._queries: dict[Hashable, SharedQuery] = {}
-        self._touched: dict[SharedQuery, None] = {}
+        self._changed: dict[SharedQuery, None] = {}
         self._output: list[object] = []
 
     def __len__(self) -> int:
@@ -109,95 +113,95 @@ class SingleFlight:
 
     # ---- queries ----
 
-    def ask(self, key: Hashable, asked: object, min_index: int, until: float) -> Waiter:
+    def ask(self, key: Hashable, request: object, min_index: int, until: float) -> Waiter:
         """
         Add a query for a newer response than an index.
 
         @param key: queries with equal keys have equal responses.
-        @param asked: see L{SharedQuery}.
+        @param request: see L{SharedQuery}.
         @return: the waiter, which a later L{Deliver} or L{DeliverError} contains.
         """
-        question = self._queries.get(key)
-        if question is None:
-            question = self._queries[key] = SharedQuery(key, asked)
-        asker = Waiter(question, min_index, until)
-        question.new[asker] = None
-        self._touched[question] = None
-        return asker
+        query = self._queries.get(key)
+        if query is None:
+            query = self._queries[key] = SharedQuery(key, request)
+        waiter = Waiter(query, min_index, until)
+        query.new[waiter] = None
+        self._changed[query] = None
+        return waiter
 
-    def time_up(self, asker: Waiter) -> None:
+    def on_timeout(self, waiter: Waiter) -> None:
         """A query has reached its deadline: it gets the present response."""
-        if self.gone(asker):
-            asker.min_index = 0
-            asker.question.new[asker] = None
+        if self.remove_waiter(waiter):
+            waiter.min_index = 0
+            waiter.query.new[waiter] = None
 
-    def gone(self, asker: Waiter) -> bool:
+    def remove_waiter(self, waiter: Waiter) -> bool:
         """
-        A query was cancelled.
+        Remove a query that was cancelled.
 
-        @return: whether it was still unanswered.
+        @return: whether it was still waiting.
         """
-        for group in asker.question.groups():
-            if asker in group:
-                del group[asker]
-                self._touched[asker.question] = None
+        for group in waiter.query.groups():
+            if waiter in group:
+                del group[waiter]
+                self._changed[waiter.query] = None
                 return True
         return False
 
     # ---- responses ----
 
-    def answered(self, ask: SendQuery, index: int, answer: object) -> None:
+    def on_response(self, call: SendQuery, index: int, response: object) -> None:
         """
-        A server responded.
+        Deliver a server's response to the queries for which it is new enough.
 
         @param index: that of the response.
         """
-        question = ask.question
-        if not self._ends(ask):
+        query = call.query
+        if not self._end_call(call):
             return
         served = []
-        for asker in ask.askers:
+        for waiter in call.waiters:
             # A response without news: the query's deadline has passed, or the server had a reason not to wait longer.
-            if index > asker.min_index or index <= ask.min_index:
-                served.append(asker)
+            if index > waiter.min_index or index <= call.min_index:
+                served.append(waiter)
             else:
-                question.patient[asker] = None
-        if index > question.index:
-            question.index = index
-            for asker in [asker for asker in question.patient if asker.min_index < index]:
-                del question.patient[asker]
-                served.append(asker)
+                query.unchanged[waiter] = None
+        if index > query.index:
+            query.index = index
+            for waiter in [waiter for waiter in query.unchanged if waiter.min_index < index]:
+                del query.unchanged[waiter]
+                served.append(waiter)
         if served:
-            self._output.append(Deliver(tuple(served), answer))
-        if index < ask.min_index:
+            self._output.append(Deliver(tuple(served), response))
+        if index < call.min_index:
             # After a restore, indexes are lower and may never exceed those of the queries. They get this response.
-            question.index = index
-            for asker in question.patient:
-                asker.min_index = 0
-        waits = question.asking
-        if waits is not None and any(
-            asker.min_index < waits.min_index for asker in ask.askers if asker in question.patient
+            query.index = index
+            for waiter in query.unchanged:
+                waiter.min_index = 0
+        blocking = query.blocking_call
+        if blocking is not None and any(
+            waiter.min_index < blocking.min_index for waiter in call.waiters if waiter in query.unchanged
         ):
             # The call waits for a later index than these queries.
-            self._output.append(CancelQuery(waits))
-            question.new.update(waits.askers)
-            question.asking = None
+            self._output.append(CancelQuery(blocking))
+            query.new.update(blocking.waiters)
+            query.blocking_call = None
 
-    def failed(self, ask: SendQuery, failure: object) -> None:
-        """The call failed."""
-        if self._ends(ask) and ask.askers:
-            self._output.append(DeliverError(tuple(ask.askers), failure))
+    def on_failure(self, call: SendQuery, failure: object) -> None:
+        """Fail the queries that waited for a call that failed."""
+        if self._end_call(call) and call.waiters:
+            self._output.append(DeliverError(tuple(call.waiters), failure))
 
-    def _ends(self, ask: SendQuery) -> bool:
-        """@return: whether the response was still needed."""
-        question = ask.question
-        if question.asking is ask:
-            question.asking = None
-        elif question.looking is ask:
-            question.looking = None
+    def _end_call(self, call: SendQuery) -> bool:
+        """Forget a call that has ended, and return whether its result was still needed."""
+        query = call.query
+        if query.blocking_call is call:
+            query.blocking_call = None
+        elif query.immediate_call is call:
+            query.immediate_call = None
         else:
             return False
-        self._touched[question] = None
+        self._changed[query] = None
         return True
 
     # ---- time and outputs ----
@@ -210,30 +214,30 @@ class SingleFlight:
 
     def take_output(self) -> list[object]:
         """Return the outputs since the last call, to be carried out in this order."""
-        touched, self._touched = self._touched, {}
-        for question in touched:
-            self._consider(question)
+        changed, self._changed = self._changed, {}
+        for query in changed:
+            self._update_calls(query)
         output, self._output = self._output, []
         return output
 
-    def _consider(self, question: SharedQuery) -> None:
-        """Start the calls that are needed now."""
-        if not any(question.groups()):
-            for ask in (question.asking, question.looking):
-                if ask is not None:
-                    self._output.append(CancelQuery(ask))
-            question.asking = question.looking = None
-            self._queries.pop(question.key, None)
-        elif question.asking is None:
-            askers = {**question.patient, **question.new}
-            if askers:
-                question.patient, question.new = {}, {}
-                question.asking = self._start(question, askers, min(asker.min_index for asker in askers))
-        elif question.new and question.looking is None:
-            askers, question.new = question.new, {}
-            question.looking = self._start(question, askers, 0)
+    def _update_calls(self, query: SharedQuery) -> None:
+        """Start the calls that a shared query needs now, or cancel them if nothing waits."""
+        if not any(query.groups()):
+            for call in (query.blocking_call, query.immediate_call):
+                if call is not None:
+                    self._output.append(CancelQuery(call))
+            query.blocking_call = query.immediate_call = None
+            self._queries.pop(query.key, None)
+        elif query.blocking_call is None:
+            waiters = {**query.unchanged, **query.new}
+            if waiters:
+                query.unchanged, query.new = {}, {}
+                query.blocking_call = self._start(query, waiters, min(waiter.min_index for waiter in waiters))
+        elif query.new and query.immediate_call is None:
+            waiters, query.new = query.new, {}
+            query.immediate_call = self._start(query, waiters, 0)
 
-    def _start(self, question: SharedQuery, askers: dict[Waiter, None], min_index: int) -> SendQuery:
-        ask = SendQuery(question, min_index, max(asker.until for asker in askers), askers)
-        self._output.append(ask)
-        return ask
+    def _start(self, query: SharedQuery, waiters: dict[Waiter, None], min_index: int) -> SendQuery:
+        call = SendQuery(query, min_index, max(waiter.until for waiter in waiters), waiters)
+        self._output.append(call)
+        return call

@@ -1,5 +1,5 @@
 """
-What the ACL methods need of their server.
+The settings and helpers of a server that the ACL methods use.
 """
 
 from __future__ import annotations
@@ -47,10 +47,10 @@ class AuthMethods(Protocol):
 
     @property
     def types(self) -> list[str]:
-        """The names of the types, in their order."""
+        """The names of the supported types of auth methods, in order."""
 
     def check(self, method: ACLAuthMethod) -> Deferred[None]:
-        """Check a new auth method. It fails with L{InvalidRequest} if it cannot work."""
+        """Validate a new auth method. It fails with L{InvalidRequest} if the method cannot work."""
 
     def empty_identity(self, method: ACLAuthMethod) -> Identity:
         """
@@ -64,7 +64,7 @@ class AuthMethods(Protocol):
 
 
 class _NoMethods:
-    """No types at all."""
+    """The default for a server without types of auth methods: it refuses every method."""
 
     types: list[str] = []
 
@@ -76,14 +76,14 @@ class _NoMethods:
 
 class ACLContext:
     """
-    What the ACL methods need of their server, beside its state.
+    The ACL settings of a server, and its replication and auth methods.
 
-    @ivar default_policy: C{allow} or C{deny}: what holds where no rule matches.
+    @ivar default_policy: C{allow} or C{deny}: the decision where no rule matches.
     @ivar down_policy: what client agents do when no server can be reached.
-    @ivar replicates_tokens: outside the primary datacenter: whether the tokens of that one are copied here.
+    @ivar replicates_tokens: outside the primary datacenter: whether its tokens are replicated here.
     @ivar replication_token: the secret for requests to the primary datacenter; empty for none.
     @ivar reset_index: the index with which an operator allows a second bootstrap; 0 for none.
-    @ivar forget_reset: makes that index void.
+    @ivar forget_reset: deletes that index, so that it works only once.
     @ivar methods: the types of auth methods.
     @ivar replication: returns the status of the replication from the primary datacenter.
     """
@@ -117,32 +117,32 @@ class ACLContext:
         return self._is_primary or (self.replicates_tokens and bool(self.replication_token()))
 
 
-def enabled(request: T, server: ServerContext) -> T:
+def require_acls(request: T, server: ServerContext) -> T:
     """
-    The request, if ACLs are enabled. See L{txconsul.door.method_registry.Directed}.
+    Return the request unchanged if ACLs are enabled. This is a L{txconsul.door.method_registry.Redirect}.
 
-    @raise ACLDisabled: they are not.
+    @raise ACLDisabled: ACLs are disabled.
     """
     if server.token_resolver is None:
         raise ACLDisabled()
     return request
 
 
-def at_tokens(request: R, server: ServerContext) -> R:
-    """The request, sent to the primary datacenter if this one has no tokens."""
-    enabled(request, server)
+def redirect_to_tokens(request: R, server: ServerContext) -> R:
+    """Address an ACL request to the primary datacenter if this one stores no tokens."""
+    require_acls(request, server)
     if server.acl.has_tokens or request.datacenter == server.primary:
         return request
     return replace(request, datacenter=server.primary)
 
 
-def with_tokens(request: R, server: ServerContext) -> R:
+def require_tokens(request: R, server: ServerContext) -> R:
     """
-    The request, unchanged.
+    Return an ACL request unchanged if its datacenter stores tokens.
 
     @raise InvalidRequest: it is for this datacenter, which has no tokens.
     """
-    enabled(request, server)
+    require_acls(request, server)
     if not server.acl.has_tokens and request.datacenter in ("", server.status.datacenter):
         raise InvalidRequest("Token replication is required for auth methods to function")
     return request

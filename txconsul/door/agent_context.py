@@ -1,5 +1,5 @@
 """
-What endpoints need of the agent around the server.
+The parts of an agent that endpoints use: gossip pools, local services, events, tokens and certificates.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from txconsul.serf.keyring_queries import KeyResults
 
 
 class Pool(Protocol):
-    """One pool; L{txconsul.gossip.pool.GossipPool} implements it."""
+    """One gossip pool; L{txconsul.gossip.pool.GossipPool} implements it."""
 
     def fire(self, name: str, payload: bytes, *, coalesce: bool = True) -> None:
         """
@@ -66,7 +66,7 @@ class Pools(Protocol):
         """
         Join a pool by these addresses.
 
-        @return: fires with the number of members that answered; fails if none did.
+        @return: fires with the number of members that responded; fails if none did.
         """
 
     def force_leave(self, name: str, *, wan: bool = False, prune: bool = False) -> Deferred[None]:
@@ -85,28 +85,28 @@ class EventBuffer(Protocol):
     """The last user events for this agent; L{txconsul.agent.pools.recent_user_events.UserEvents} implements it."""
 
     def new_id(self) -> str:
-        """A random UUID's text."""
+        """A random UUID for a new event."""
 
     def recent(self, name: str = "") -> list[UserEvent]:
-        """The events, the oldest first; only those of a name, if one is given."""
+        """The buffered user events, the oldest first; only those with a name, if one is given."""
 
-    def watch(self, woken: Callable[[], object]) -> Callable[[], None]:
+    def watch(self, on_change: Callable[[], object]) -> Callable[[], None]:
         """
         Call back at each new event.
 
-        @return: call this to stop that.
+        @return: a function that cancels the watch.
         """
 
 
 class AgentIntrospection(Protocol):
-    """What C{/v1/agent/self} and its neighbours say of an agent and its machine."""
+    """The data about an agent and its machine for C{/v1/agent/self} and similar routes."""
 
     def document(self) -> Mapping[str, object]:
-        """Its configuration, and statistics."""
+        """The agent's configuration and statistics, for C{/v1/agent/self}."""
 
     def members(self, wan: bool = False) -> Iterable[dict[str, Any]] | None:
         """
-        The members of its gossip pool, itself included.
+        The members of the agent's gossip pool, itself included.
 
         @param wan: those of the WAN pool; None without one.
         """
@@ -115,16 +115,16 @@ class AgentIntrospection(Protocol):
         """The version of the program."""
 
     def host(self) -> Awaitable[Mapping[str, object]]:
-        """The machine: memory, processors, disk."""
+        """The memory, processors and disk of the agent's machine."""
 
     def metrics(self) -> Mapping[str, object]:
-        """All metrics."""
+        """All metrics of the agent, for C{/v1/agent/metrics}."""
 
     def exposed_metrics(self) -> list[Exposed]:
-        """The same for Prometheus: counters are sums since the start."""
+        """All metrics for Prometheus: counters are sums since the start."""
 
     def follow_metrics(self) -> Iterator[bytes | Deferred[bytes]]:
-        """All metrics, after each interval of ten seconds; as L{follow_log}."""
+        """Stream all metrics every ten seconds, as the body of a response; see L{follow_log}."""
 
     def follow_log(self, level: str, json: bool) -> Iterator[bytes | Deferred[bytes]]:
         """
@@ -158,16 +158,16 @@ class LocalPermissions(Protocol):
         """@param resolve: returns the permissions of a sidecar's token."""
 
     def deregister_service(self, id: str, authorizer: Authorizer) -> None:
-        """For a service with its checks and its sidecar."""
+        """Authorize the removal of a service with its checks and its sidecar."""
 
     def register_check(self, definition: CheckDefinition, authorizer: Authorizer) -> None:
-        """For a new check, and the one that it replaces."""
+        """Authorize a new check, and the removal of the one that it replaces."""
 
     def change_check(self, id: str, authorizer: Authorizer) -> None:
-        """For an update or a deregistration."""
+        """Authorize the update or deregistration of a check."""
 
     def set_maintenance(self, service_id: str, authorizer: Authorizer) -> None:
-        """For a service; for the node if the ID is empty."""
+        """Authorize maintenance mode of a service; of the node if the ID is empty."""
 
 
 #: The result of a change: a Deferred that fires when it is in the data directory; None if there is nothing to store.
@@ -176,7 +176,7 @@ Stored = Deferred[None] | None
 
 class LocalServices(Protocol):
     """
-    The services and checks of an agent; L{txconsul.agent.local.registrations.Registrations} is one.
+    The services and checks of an agent; L{txconsul.agent.local.registrations.Registrations} implements it.
 
     @ivar node: the node's name.
     """
@@ -194,13 +194,13 @@ class LocalServices(Protocol):
         """All checks, by id."""
 
     def unmerged(self, service_id: str) -> NodeService | None:
-        """A proxy without the values of config entries; None if no entries apply to it."""
+        """A proxy as it was registered, without the values of config entries; None if no entries apply to it."""
 
-    def watch(self, service_id: str, woken: Callable[[], object]) -> Callable[[], None]:
+    def watch(self, service_id: str, on_change: Callable[[], object]) -> Callable[[], None]:
         """
         Call back at each change of a service.
 
-        @return: call this to stop that.
+        @return: a function that cancels the watch.
         """
 
     def register_service(self, definition: ServiceDefinition, token: str, replace_checks: bool) -> Stored:
@@ -226,10 +226,10 @@ class LocalServices(Protocol):
 
 
 class OwnTokens(Protocol):
-    """The tokens of an agent's own requests; L{txconsul.agent.tokens.AgentTokens} is one."""
+    """The tokens of an agent's own requests; L{txconsul.agent.tokens.AgentTokens} implements it."""
 
     def set(self, name: str, token: str) -> Stored:
-        """Replace the token for one purpose."""
+        """Replace one of the agent's own tokens, such as C{default} or C{agent}."""
 
 
 class Leaves(Protocol):
@@ -252,7 +252,7 @@ class Examiner(Protocol):
     """Collects reports for a diagnosis; L{txconsul.agent.introspection.operator_doctor.Examiner} implements it."""
 
     def report(self) -> Deferred[AgentReport]:
-        """What this agent knows of itself and of its connections."""
+        """This agent's state and that of its connections, for C{operator doctor}."""
 
     def examine(self, token: str) -> Deferred[Examination]:
         """
@@ -264,10 +264,10 @@ class Examiner(Protocol):
 
 class Introduction(msgspec.Struct, frozen=True):
     """
-    How an agent recognizes servers.
+    The TLS settings with which a client agent verifies servers.
 
-    @ivar authorities: who signed their certificates, as PEM.
-    @ivar verify_server_hostname: whether those bear the name of a server.
+    @ivar authorities: the CA certificates, as PEM.
+    @ivar verify_server_hostname: whether their certificates must have a server's name.
     """
 
     authorities: tuple[str, ...]
@@ -277,11 +277,11 @@ class Introduction(msgspec.Struct, frozen=True):
 P = TypeVar("P")
 
 
-def needed(part: P | None, problem: str) -> P:
+def require_part(part: P | None, problem: str) -> P:
     """
-    A part of the agent.
+    Return a part of the agent that may be missing or not started yet.
 
-    @raise Unavailable: it has none, or not yet; C{problem} says so.
+    @raise Unavailable: the part is None; C{problem} is the message.
     """
     if part is None:
         raise Unavailable(problem)
@@ -291,7 +291,7 @@ def needed(part: P | None, problem: str) -> P:
 @dataclass(frozen=True, slots=True)
 class AgentContext:
     """
-    One agent. What it does not have is None.
+    The parts of one agent. Those that it does not have are None.
 
     @ivar pools: the gossip pools that it belongs to.
     @ivar services: the services and checks that it runs.
@@ -299,7 +299,7 @@ class AgentContext:
     @ivar tokens: those that it uses for its own requests.
     @ivar cache: its cache, as an L{ICaller}.
     @ivar leaves: the certificates of its services.
-    @ivar introduction: what client agents get with their first certificate; None where this agent gives them none.
+    @ivar introduction: returns the TLS settings for a client agent's first certificate; None if none are signed.
     @ivar intention_policy: C{allow} or C{deny}: whether others may connect to its services where no intention matches;
         empty where C{acl.default_policy} decides.
     @ivar synced: a Deferred that fires when its last changes are in the catalog, or cannot be written soon; None where

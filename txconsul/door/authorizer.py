@@ -1,7 +1,7 @@
 """
 What a token permits. Every endpoint gets an authorizer, checks it before it acts, and filters its response by it.
 
-The questions are those of Consul's rules, C{authorizer.require("write", "key", key)}; L{txconsul.acl.authorizer} has
+The checks are those of Consul's rules, C{authorizer.require("write", "key", key)}; L{txconsul.acl.authorizer} has
 the list.
 """
 
@@ -31,7 +31,7 @@ class Authorizer:
 
     @ivar accessor: the accessor ID of the token; empty for none. C{description}: what it is for.
     @ivar secret: the token itself, for requests to other servers.
-    @ivar reads_all: whether everything may be read, so that answers can be shared.
+    @ivar reads_all: whether everything may be read, so that responses can be shared.
     @ivar default: whether something is allowed that no rule matches.
     @ivar decision: the same object for all tokens with the same permissions; None if everything is allowed.
     @ivar filtered: whether rows were left out of the response.
@@ -45,26 +45,26 @@ class Authorizer:
 
     @property
     def hidden(self) -> bool:
-        """Whether the response says that rows were left out."""
+        """Whether the response reports that ACLs filtered its rows."""
         return self.filtered and self.reports_filtered
 
     def may(self, verb: str, resource: str, name: str | bytes = "") -> bool:
-        """Whether this is allowed. See L{txconsul.acl.authorizer.Authorizer.may}."""
+        """Whether the token has a permission. See L{txconsul.acl.authorizer.Authorizer.may}."""
         return True
 
     def require(self, verb: str, resource: str, name: str | bytes = "") -> None:
-        """@raise PermissionDenied: this is not allowed."""
+        """@raise PermissionDenied: the token lacks this permission."""
 
-    def permitted(self, rows: list[R], visible: Callable[[Authorizer, R], bool]) -> list[R]:
+    def filter_readable(self, rows: list[R], visible: Callable[[Authorizer, R], bool]) -> list[R]:
         """
-        The rows that may be read. C{filtered} is set if some are left out.
+        Return the rows that the token may read, and set C{filtered} if some are left out.
 
         @param visible: decides for one row; see L{txconsul.endpoints.acl.filters}.
         """
         return rows
 
-    def for_answer(self) -> Authorizer:
-        """The same permissions, with a C{filtered} of its own for one response."""
+    def for_response(self) -> Authorizer:
+        """An authorizer with the same permissions and its own C{filtered} flag, for one response."""
         return self
 
     def for_imported(self) -> Authorizer:
@@ -72,7 +72,7 @@ class Authorizer:
         return self
 
     def require_key_list(self, prefix: bytes) -> None:
-        """May keys under this prefix be listed? Checked only if C{acl.enable_key_list_policy} is set."""
+        """Require the C{list} permission for a key prefix, if C{acl.enable_key_list_policy} is set."""
 
 
 #: The authorizer of all requests while ACLs are disabled.
@@ -109,13 +109,13 @@ class TokenAuthorizer(Authorizer):
         self._for_imported: TokenAuthorizer | None = None
 
     def may(self, verb: str, resource: str, name: str | bytes = "") -> bool:
-        return self.decision.may(verb, resource, _text(name))
+        return self.decision.may(verb, resource, _to_string(name))
 
     def require(self, verb: str, resource: str, name: str | bytes = "") -> None:
         if not self.may(verb, resource, name):
             raise self.refusal(verb, resource, name)
 
-    def permitted(self, rows: list[R], visible: Callable[[Authorizer, R], bool]) -> list[R]:
+    def filter_readable(self, rows: list[R], visible: Callable[[Authorizer, R], bool]) -> list[R]:
         if self.reads_all:
             return rows
         readable = [row for row in rows if visible(self, row)]
@@ -123,7 +123,7 @@ class TokenAuthorizer(Authorizer):
             self.filtered = True
         return readable
 
-    def for_answer(self) -> Authorizer:
+    def for_response(self) -> Authorizer:
         if self.reads_all:
             return self
         return TokenAuthorizer(self.accessor, self.decision, False, secret=self.secret, key_lists=self.key_lists)
@@ -134,9 +134,13 @@ class TokenAuthorizer(Authorizer):
         them. Others need the permission to read all nodes and services.
         """
         if self._for_imported is None:
-            runs = self.decision.may_some("write", "service")
-            seen = [what for what in ("node", "service") if runs or self.decision.may_every("read", what)]
-            self._for_imported = TokenAuthorizer(self.accessor, _reading(*seen), secret=self.secret)
+            writes_service = self.decision.may_some("write", "service")
+            resources = [
+                resource
+                for resource in ("node", "service")
+                if writes_service or self.decision.may_every("read", resource)
+            ]
+            self._for_imported = TokenAuthorizer(self.accessor, _read_only_decision(*resources), secret=self.secret)
         return self._for_imported
 
     def require_key_list(self, prefix: bytes) -> None:
@@ -146,26 +150,27 @@ class TokenAuthorizer(Authorizer):
     def refusal(self, verb: str, resource: str, name: str | bytes) -> PermissionDenied:
         """Consul's error for a missing permission."""
         anonymous = self.accessor == ANONYMOUS
-        who = "anonymous token" if anonymous else f"token with AccessorID '{self.accessor}'"
-        what = "write" if verb == _WRITE_PREFIX else verb
-        on = f' on "{_text(name)}"' if name else ""
+        subject = "anonymous token" if anonymous else f"token with AccessorID '{self.accessor}'"
+        access = "write" if verb == _WRITE_PREFIX else verb
+        on = f' on "{_to_string(name)}"' if name else ""
         hint = ". The anonymous token is used implicitly when a request does not specify a token." if anonymous else ""
-        return PermissionDenied(f"Permission denied: {who} lacks permission '{resource}:{what}'{on}{hint}")
+        return PermissionDenied(f"Permission denied: {subject} lacks permission '{resource}:{access}'{on}{hint}")
 
 
 @cache
-def _reading(*what: str) -> Decision:
-    """The permission to read everything of these kinds, and nothing else."""
+def _read_only_decision(*resources: str) -> Decision:
+    """The permission to read everything of these resource types, and nothing else."""
     return Decision(
-        (read_rules("".join([f'{resource}_prefix "" {{ policy = "read" }} ' for resource in what])),), default=False
+        (read_rules("".join([f'{resource}_prefix "" {{ policy = "read" }} ' for resource in resources])),),
+        default=False,
     )
 
 
-def _text(name: str | bytes) -> str:
+def _to_string(name: str | bytes) -> str:
     return name.decode("utf-8", "surrogateescape") if isinstance(name, bytes) else name
 
 
-def recovery(node: str, token: str) -> TokenAuthorizer:
+def recovery_authorizer(node: str, token: str) -> TokenAuthorizer:
     """The permissions of the recovery token: write to the agent of a node, and read all nodes."""
     rules = f'agent {quote(node)} {{ policy = "write" }} node_prefix "" {{ policy = "read" }}'
     return TokenAuthorizer(f"agent-recovery:{node}", Decision((read_rules(rules),), default=False), secret=token)

@@ -23,29 +23,29 @@ from txconsul.records.query import ReadRequest
 from txconsul.state.db.watches import Wait
 
 if TYPE_CHECKING:
-    from txconsul.door.cached_reads import Found
+    from txconsul.door.cached_reads import ReadResult
     from txconsul.door.door_context import DoorContext
     from txconsul.door.server_context import ServerContext
     from txconsul.records.query import Context
 
 R = TypeVar("R")
 
-#: The random part of a wait, at most, as a share of it.
+#: The random part of a wait, at most, as a fraction of it.
 JITTER_SHARE = 1 / 16
 
 
-def bounded_seconds(asked: int, default: float, longest: float) -> float:
+def bounded_seconds(requested: int, default: float, longest: float) -> float:
     """
     How long a blocking query is to wait, in seconds.
 
-    @param asked: the request's C{wait} in ns; zero or less asks for the default.
+    @param requested: the request's C{wait} in ns; zero or less asks for the default.
     """
-    return min(asked / SECOND if asked > 0 else default, longest)
+    return min(requested / SECOND if requested > 0 else default, longest)
 
 
-def wait_seconds(asked: int, default: float, longest: float, rng: Random) -> float:
-    """The same with its random part."""
-    wait = bounded_seconds(asked, default, longest)
+def wait_seconds(requested: int, default: float, longest: float, rng: Random) -> float:
+    """How long a blocking query waits, in seconds: L{bounded_seconds} plus random jitter."""
+    wait = bounded_seconds(requested, default, longest)
     return wait + rng.random() * wait * JITTER_SHARE
 
 
@@ -54,21 +54,21 @@ class BlockingQuery:
     One read that waits. C{done} fires with a L{ReadResponse}; cancelling it frees everything.
 
     After each change it reads again: a response whose index is greater than C{min_query_index} is returned; otherwise
-    it waits on. When the time is up, the server stops, or the whole state was replaced, the present response is
-    returned.
+    it continues to wait. When the time is up, the server stops, or the whole state was replaced, the current response
+    is returned.
     """
 
     __slots__ = (
         "_absent",
         "_context",
         "_endpoint",
-        "_handle",
         "_min_index",
         "_reading",
         "_request",
         "_server",
         "_tables",
         "_timer",
+        "_watch",
         "done",
     )
 
@@ -79,11 +79,11 @@ class BlockingQuery:
         request: ReadRequest,
         context: Context,
         absent: bool,
-        reading: Deferred[Found] | None = None,
+        reading: Deferred[ReadResult] | None = None,
     ) -> None:
         """
         @param absent: the present response says that there is nothing.
-        @param reading: gives that answer, if it is still being read.
+        @param reading: fires with that response, if it is still being read.
         """
         options = request.options
         self._server = server
@@ -93,28 +93,28 @@ class BlockingQuery:
         self._min_index: int = options.min_query_index
         self._absent = absent
         self._tables = server.store.tables
-        self._handle: Wait | None = None
-        self._reading: Deferred[Found] | None = None
-        self.done: Deferred[ReadResponse[object]] = Deferred(self._cancelled)
+        self._watch: Wait | None = None
+        self._reading: Deferred[ReadResult] | None = None
+        self.done: Deferred[ReadResponse[object]] = Deferred(self._on_cancel)
         wait = wait_seconds(options.max_query_time, server.default_query_time, server.max_query_time, server.rng)
-        self._timer: IDelayedCall | None = server.clock.callLater(wait, self._time_up)
+        self._timer: IDelayedCall | None = server.clock.callLater(wait, self._on_timeout)
         server.blocking += 1
         if reading is None:
-            self._park()
+            self._start_watch()
         else:
-            self._follow(reading, False)
+            self._await_read(reading, False)
 
-    def _park(self) -> None:
+    def _start_watch(self) -> None:
         store = self._server.store
-        self._handle = store.watches.wait(self._endpoint.watch_keys(store, self._request), self._on_change)
+        self._watch = store.watches.wait(self._endpoint.watch_keys(store, self._request), self._on_change)
 
     def _on_change(self) -> None:
-        self._handle = None
+        self._watch = None
         if self._server.closing or self._server.store.tables is not self._tables:
             self._finish()
             return
         if self._reading is not None:
-            return  # the read under way may be outdated: it is repeated at its end
+            return  # the running read may be outdated: it is repeated at its end
         if self._request.options.require_consistent:
             waiting = self._server.consensus.verify()
             if waiting is not None:
@@ -122,11 +122,11 @@ class BlockingQuery:
                 return
         self._read(False)
 
-    def _read(self, anyway: bool) -> None:
+    def _read(self, force: bool) -> None:
         """
         Read again. The token's permissions may have changed since the request came.
 
-        @param anyway: return the response even if it is no newer.
+        @param force: return the response even if it is no newer.
         """
         if self.done.called:
             return
@@ -135,36 +135,36 @@ class BlockingQuery:
             authorizer = server.authorize(self._context, self._endpoint)
             result = server.views.read(self._endpoint, self._request, authorizer)
         except TokenUnresolved as error:
-            error.known.addCallbacks(lambda _: self._read(anyway), self._fail)
+            error.known.addCallbacks(lambda _: self._read(force), self._fail)
             return
         except TxconsulError as error:
             self._fail(error)
             return
         if not isinstance(result, tuple):
-            self._follow(result, anyway)
-        elif anyway or self._is_new(result):
+            self._await_read(result, force)
+        elif force or self._is_new(result):
             self._respond(result)
         else:
-            self._park()
+            self._start_watch()
 
-    def _follow(self, reading: Deferred[Found], anyway: bool) -> None:
-        """Wait for a long read, and for changes meanwhile."""
+    def _await_read(self, reading: Deferred[ReadResult], force: bool) -> None:
+        """Wait for a read that runs in steps, and watch for changes meanwhile."""
         self._reading = reading
-        if self._handle is None:
-            self._park()
-        reading.addCallbacks(self._on_result, self._fail, callbackArgs=(anyway,))
+        if self._watch is None:
+            self._start_watch()
+        reading.addCallbacks(self._on_result, self._fail, callbackArgs=(force,))
 
-    def _on_result(self, found: Found, anyway: bool) -> None:
+    def _on_result(self, result: ReadResult, force: bool) -> None:
         self._reading = None
         if self.done.called:
             return
-        if anyway or self._is_new(found):
-            self._respond(found)
-        elif self._handle is None:  # it changed during the read
+        if force or self._is_new(result):
+            self._respond(result)
+        elif self._watch is None:  # it changed during the read
             self._read(False)
 
-    def _is_new(self, found: Found) -> bool:
-        index, value, _, _ = found
+    def _is_new(self, result: ReadResult) -> bool:
+        index, value, _, _ = result
         absent = self._endpoint.absent
         if absent is not None and absent(value):
             if self._absent:
@@ -172,41 +172,41 @@ class BlockingQuery:
             self._absent = True
         return index > self._min_index or self._server.closing
 
-    def _time_up(self) -> None:
-        self._unpark()
+    def _on_timeout(self) -> None:
+        self._cancel_watch()
         self._finish()
 
     def _finish(self) -> None:
-        """Return the present response."""
+        """End the wait and respond with the current value, even if it has not changed."""
         self._read(True)
 
-    def _respond(self, found: Found) -> None:
-        self._unpark()
+    def _respond(self, result: ReadResult) -> None:
+        self._cancel_watch()
         self._end()
         if not self.done.called:
-            self.done.callback(self._server.answer(*found))
+            self.done.callback(self._server.read_response(*result))
 
     def _fail(self, reason: Failure | TxconsulError) -> None:
-        self._unpark()
+        self._cancel_watch()
         self._end()
         if not self.done.called:
             self.done.errback(reason)
 
     def _end(self) -> None:
-        """Stop waiting."""
+        """Cancel the timeout, and stop counting this query as waiting."""
         timer, self._timer = self._timer, None
         if timer is not None:
             self._server.blocking -= 1
             if timer.active():
                 timer.cancel()
 
-    def _unpark(self) -> None:
-        if self._handle is not None:
-            self._server.store.watches.cancel(self._handle)
-            self._handle = None
+    def _cancel_watch(self) -> None:
+        if self._watch is not None:
+            self._server.store.watches.cancel(self._watch)
+            self._watch = None
 
-    def _cancelled(self, _: object) -> None:
-        self._unpark()
+    def _on_cancel(self, _: object) -> None:
+        self._cancel_watch()
         self._end()
         if self._reading is not None:
             self._reading.addErrback(lambda _: None)  # its result is not needed any more
@@ -215,7 +215,7 @@ class BlockingQuery:
 
 class AgentQuery(Generic[R]):
     """
-    One request about the agent itself that waits. C{done} fires with the response; cancelling it frees everything.
+    A blocking query for the agent's own data. C{done} fires with the response; cancelling it frees everything.
 
     The response is returned when it is new, when the time is up, or when the server stops.
     """
@@ -236,10 +236,10 @@ class AgentQuery(Generic[R]):
         self._read = read
         self._is_new = is_new
         self.done: Deferred[R] = Deferred(lambda _: self._end())
-        self._stop = watch(self._look)
-        self._timer = server.clock.callLater(seconds, self._look, True)
+        self._stop = watch(self._check_for_change)
+        self._timer = server.clock.callLater(seconds, self._check_for_change, True)
 
-    def _look(self, anyway: bool = False) -> None:
+    def _check_for_change(self, force: bool = False) -> None:
         if self.done.called:
             return
         try:
@@ -248,7 +248,7 @@ class AgentQuery(Generic[R]):
             self._end()
             self.done.errback(error)
         else:
-            if anyway or self._server.closing or self._is_new(response):
+            if force or self._server.closing or self._is_new(response):
                 self._end()
                 self.done.callback(response)
 

@@ -1,7 +1,7 @@
 """
 Views: values of reads, cached until something that they were made from changes.
 
-All clients that ask the same, and all blocking queries for the same, share one value and its renderings. A view is
+All clients and blocking queries with the same request share one value and its renderings. A view is
 dropped in the turn of the write that changes it, before any blocking query is woken. So a view never returns a value
 that an uncached read would not return.
 """
@@ -43,48 +43,48 @@ class View:
     @ivar index: the index of the state that they are from.
     @ivar filtered: whether rows were left out for the tokens that share this view.
     @ivar size: about how many bytes it takes, with its renderings.
-    @ivar making: the requests that wait for the value; None when it is there.
+    @ivar waiters: the requests that wait for the value; None when it is there.
     """
 
-    __slots__ = ("__weakref__", "_grown", "_renderings", "filtered", "index", "making", "size", "value", "wait")
+    __slots__ = ("__weakref__", "_on_growth", "_renderings", "filtered", "index", "size", "value", "wait", "waiters")
 
-    def __init__(self, value: Sized, grown: Callable[[View, int], object]) -> None:
+    def __init__(self, value: Sized, on_growth: Callable[[View, int], object]) -> None:
         self.value = value
         self.index = 0
         self.filtered = False
         self.size = len(value) * _ROW_BYTES
-        self.making: list[Deferred[View]] | None = None
+        self.waiters: list[Deferred[View]] | None = None
         self.wait: Wait | None = None
-        self._grown = grown
+        self._on_growth = on_growth
         self._renderings: dict[Hashable, bytes | Rendering] = {}
 
-    def rendering(self, how: Hashable, render: Callable[[Any], bytes | Iterator[bytes]]) -> bytes | Rendering:
+    def rendering(self, form: Hashable, render: Callable[[Any], bytes | Iterator[bytes]]) -> bytes | Rendering:
         """
-        The value as bytes, made once.
+        The value encoded in one form, such as JSON. Each form is rendered once and cached.
 
-        @param how: identifies this rendering.
+        @param form: identifies this rendering.
         @param render: C{value -> bytes}, or an iterator of pieces, which may be called again.
         """
-        data = self._renderings.get(how)
+        data = self._renderings.get(form)
         if data is None:
-            rendered, value, grown, me = render(self.value), self.value, self._grown, ref(self)
+            rendered, value, on_growth, weak_view = render(self.value), self.value, self._on_growth, ref(self)
             if isinstance(rendered, bytes):
-                data = self._renderings[how] = rendered
-                grown(self, len(rendered))
+                data = self._renderings[form] = rendered
+                on_growth(self, len(rendered))
             else:
 
-                def more(size: int) -> None:
-                    view = me()
+                def add_size(size: int) -> None:
+                    view = weak_view()
                     if view is not None:
-                        grown(view, size)
+                        on_growth(view, size)
 
-                data = Rendering(rendered, lambda: render(value), more)  # type: ignore[arg-type, return-value]
-                self._renderings[how] = data
+                data = Rendering(rendered, lambda: render(value), add_size)  # type: ignore[arg-type, return-value]
+                self._renderings[form] = data
         return data
 
 
 #: C{(index, value, view, hidden)}: the view is None if the value is not cached; C{hidden} says that rows were left out.
-Found = tuple[int, Any, View | None, bool]
+ReadResult = tuple[int, Any, View | None, bool]
 _RunSteps = Callable[[Generator[None, None, object]], object]
 
 
@@ -114,14 +114,14 @@ class Views:
         endpoint: Read,
         request: Any,
         authorizer: Authorizer,
-        work: _RunSteps | None = None,
-    ) -> Found | Deferred[Found]:
+        run_steps: _RunSteps | None = None,
+    ) -> ReadResult | Deferred[ReadResult]:
         """
         Run a read, or take its value from a view. There is one view for all tokens that may read everything, and one
         for each other set of permissions.
 
-        @param work: runs a long read; by default, in time slices.
-        @return: what is found; a Deferred for a long read.
+        @param run_steps: runs a long read; by default, in time slices.
+        @return: the result; a Deferred for a long read.
         """
         store = self._store
         if endpoint.of_peer and request.peer_name:
@@ -131,90 +131,95 @@ class Views:
             index = 0 if authorizer.reads_all else -index
         if not index:
             if not authorizer.reads_all:
-                authorizer = authorizer.for_answer()
-            found = endpoint.function(store, request, authorizer)
-            if type(found) is GeneratorType:
-                found = (work or self._slices.result)(found)
-                if type(found) is Deferred:
-                    return found.addCallback(lambda result: (*result, None, authorizer.hidden))
-            index, value = found
+                authorizer = authorizer.for_response()
+            outcome = endpoint.function(store, request, authorizer)
+            if type(outcome) is GeneratorType:
+                outcome = (run_steps or self._slices.result)(outcome)
+                if type(outcome) is Deferred:
+                    return outcome.addCallback(lambda result: (*result, None, authorizer.hidden))
+            index, value = outcome
             return index, value, None, authorizer.filtered and authorizer.reports_filtered
         # A weak reference, so that the view does not keep the rules of a deleted token in memory.
         permissions = None if authorizer.reads_all else ref(authorizer.decision)
-        question = (endpoint.name, _without_options(request), permissions)
-        view = self._views.get(question)
+        view_key = (endpoint.name, _without_options(request), permissions)
+        view = self._views.get(view_key)
         if view is None:
-            view = self._make(question, endpoint, store, request, authorizer.for_answer(), work or self._slices.result)
+            view = self._create_view(
+                view_key, endpoint, store, request, authorizer.for_response(), run_steps or self._slices.result
+            )
             index = view.index
-        if view.making is not None:
+        if view.waiters is not None:
             waiting: Deferred[View] = Deferred()
-            view.making.append(waiting)
+            view.waiters.append(waiting)
             return waiting.addCallback(
-                lambda answer: (answer.index, answer.value, answer, answer.filtered and authorizer.reports_filtered)
+                lambda complete: (
+                    complete.index,
+                    complete.value,
+                    complete,
+                    complete.filtered and authorizer.reports_filtered,
+                )
             )
         return index, view.value, view, view.filtered and authorizer.reports_filtered
 
-    def _make(
+    def _create_view(
         self,
-        question: Hashable,
+        view_key: Hashable,
         endpoint: Read,
         store: Store,
         request: ReadRequest,
         authorizer: Authorizer,
-        work: _RunSteps,
+        run_steps: _RunSteps,
     ) -> View:
-        """
-        Make a view. A change drops it also while it is being made, so that a later request does not get an older value.
-        """
-        view = self._views[question] = View((), self._grown)
-        view.making = []
+        """Run a read and cache its value. A write drops the view even during the read, so it is never outdated."""
+        view = self._views[view_key] = View((), self._on_growth)
+        view.waiters = []
         keys = list(endpoint.watch_keys(self._store, request))
         if endpoint.order_keys is not None:
             keys.extend(endpoint.order_keys(request))
-        view.wait = store.derived.wait(keys, lambda: self._drop(question))
+        view.wait = store.derived.wait(keys, lambda: self._drop(view_key))
         try:
             result = endpoint.function(store, request, authorizer)
             if type(result) is GeneratorType:
-                result = work(result)
+                result = run_steps(result)
         except Exception:
-            if self._views.get(question) is view:
-                self._drop(question)
+            if self._views.get(view_key) is view:
+                self._drop(view_key)
             raise
         if type(result) is Deferred:
             result.addCallbacks(
-                self._finish_view, self._not_made, callbackArgs=(view, authorizer), errbackArgs=(view, question)
+                self._finish_view, self._on_read_failed, callbackArgs=(view, authorizer), errbackArgs=(view, view_key)
             )
         else:
             self._finish_view(result, view, authorizer)
         return view
 
-    def _finish_view(self, found: tuple[int, Sized], view: View, authorizer: Authorizer) -> None:
-        view.index, view.value = found
+    def _finish_view(self, result: tuple[int, Sized], view: View, authorizer: Authorizer) -> None:
+        view.index, view.value = result
         view.filtered = authorizer.filtered
-        waiting, view.making = view.making, None
-        self._grown(view, len(view.value) * _ROW_BYTES)
+        waiting, view.waiters = view.waiters, None
+        self._on_growth(view, len(view.value) * _ROW_BYTES)
         for waiter in waiting or ():
             waiter.callback(view)
 
-    def _not_made(self, failure: Failure, view: View, question: Hashable) -> None:
-        if self._views.get(question) is view:
-            self._drop(question)
-        waiting, view.making = view.making, None
+    def _on_read_failed(self, failure: Failure, view: View, view_key: Hashable) -> None:
+        if self._views.get(view_key) is view:
+            self._drop(view_key)
+        waiting, view.waiters = view.waiters, None
         for waiter in waiting or ():
             waiter.errback(failure)
 
-    def _grown(self, view: View, more: int) -> None:
+    def _on_growth(self, view: View, size: int) -> None:
         if view.wait is not None:
-            view.size += more
-            self.size += more
+            view.size += size
+            self.size += size
             self._make_room()
 
     def _make_room(self) -> None:
         while self._views and (len(self._views) > self._views_max or self.size > self._bytes_max):
             self._drop(next(iter(self._views)))
 
-    def _drop(self, question: Hashable) -> None:
-        view = self._views.pop(question)
+    def _drop(self, view_key: Hashable) -> None:
+        view = self._views.pop(view_key)
         self.size -= view.size
         if view.wait is not None:
             self._store.derived.cancel(view.wait)
@@ -222,7 +227,7 @@ class Views:
 
 
 def _without_options(request: ReadRequest) -> ReadRequest:
-    """The request without what says how, and not what, to read."""
+    """The request without its query options, except the filter: these do not change the value."""
     options = request.options
     if options == DEFAULT:
         return request

@@ -13,58 +13,58 @@ BYTES_MAX = 128 << 20
 
 class Rendering:
     """
-    Pieces that are cached as long as this object exists.
+    The bytes of a long response, in pieces that are cached as long as this object exists.
 
     If there is no more room, the rest is made again for each client, and not cached. So slow clients need no more
     memory, however many they are.
 
-    @param pieces: all of them.
-    @param again: makes the same again.
-    @param grown: called with the size of each new piece.
+    @param pieces: the bytes of the response, rendered on demand.
+    @param render_again: returns a new iterator of the same pieces.
+    @param on_growth: called with the size of each new piece.
     @cvar held: bytes of all renderings.
     """
 
-    __slots__ = ("_again", "_grown", "_pieces", "_rest", "_size")
+    __slots__ = ("_on_growth", "_pieces", "_render_again", "_rest", "_size")
 
     held: ClassVar[int] = 0
 
     def __init__(
         self,
         pieces: Iterator[bytes],
-        again: Callable[[], Iterator[bytes]],
-        grown: Callable[[int], object],
+        render_again: Callable[[], Iterator[bytes]],
+        on_growth: Callable[[int], object],
     ) -> None:
-        self._again = again
-        self._grown = grown
+        self._render_again = render_again
+        self._on_growth = on_growth
         self._pieces: list[bytes] = []
         self._rest: Iterator[bytes] | None = pieces
         self._size = 0
 
     def __iter__(self) -> Iterator[bytes]:
-        at, pieces = 0, self._pieces
+        position, pieces = 0, self._pieces
         while True:
-            if at < len(pieces):
-                yield pieces[at]
+            if position < len(pieces):
+                yield pieces[position]
             elif self._rest is None:
                 return
             elif Rendering.held >= BYTES_MAX:
-                for number, piece in enumerate(self._again()):
-                    yield piece if number >= at else b""  # making a piece takes time, even if it was sent already
+                for number, piece in enumerate(self._render_again()):
+                    yield piece if number >= position else b""  # making a piece takes time, even if it was sent already
                 return
             else:
                 new = next(self._rest, None)
                 if new is None:
                     self._rest = None
                     return
-                self._take(new)
+                self._store(new)
                 yield new
-            at += 1
+            position += 1
 
-    def _take(self, piece: bytes) -> None:
+    def _store(self, piece: bytes) -> None:
         self._pieces.append(piece)
         self._size += len(piece)
         Rendering.held += len(piece)
-        self._grown(len(piece))
+        self._on_growth(len(piece))
 
     def __del__(self) -> None:
         Rendering.held -= self._size

@@ -46,13 +46,13 @@ class MeasuredDoor(Door):
             (self._calls.get(key) or self._sample(*key)).add((self._seconds() - started) * 1000)
         return result
 
-    def _sample(self, method: str, failed: bool, internal: bool, leads: bool) -> Sample:
-        sample = self._calls[method, failed, internal, leads] = self.context.metrics.sample(
+    def _sample(self, method: str, failed: bool, internal: bool, is_leader: bool) -> Sample:
+        sample = self._calls[method, failed, internal, is_leader] = self.context.metrics.sample(
             CALL,
             method=method,
             errored=str(failed).lower(),
             request_type=self._kinds[method],
             rpc_type="internal" if internal else "net/rpc",
-            leader=str(leads).lower(),
+            leader=str(is_leader).lower(),
         )
         return sample

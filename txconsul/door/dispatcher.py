@@ -1,9 +1,9 @@
 """
-The one way in: every request, from HTTP, DNS, RPC or the agent itself, is a call of the door.
+The single entry point: every request, from HTTP, DNS, RPC or the agent itself, is a call of the door.
 
-place -> check the token -> read or write -> add what is known of the response. Consistency modes, blocking queries,
-retries while there is no leader, and the encoding of commands are here and nowhere else. What can be answered now is
-returned; only what must wait is a Deferred.
+Route -> check the token -> read or write -> add the response's metadata. Consistency modes, blocking queries,
+retries while there is no leader, and the encoding of commands are here and nowhere else. A response that is available
+is returned directly; only a request that must wait gets a Deferred.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from zope.interface import implementer
 
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.blocking_query import BlockingQuery
-from txconsul.door.cached_reads import Found
+from txconsul.door.cached_reads import ReadResult
 from txconsul.door.door_context import SLICE_SECONDS, DoorContext
 from txconsul.door.method_registry import Endpoint, NoCommit, Read, ReadResponse, Rule, ServerMethod, T, Write
-from txconsul.door.request_metrics import RequestMetrics, measured
+from txconsul.door.request_metrics import RequestMetrics, with_timer
 from txconsul.door.request_routing import Destination, place
 from txconsul.door.retries import Retry, blocking_seconds, may_repeat
 from txconsul.door.server_context import ServerContext
@@ -51,7 +51,7 @@ from txconsul.state.db.watches import Key, table
 # Enum members that each request needs: looking them up in their class is slow.
 _READ, _PRIMARY, _HERE = Rule.READ, Rule.PRIMARY, Destination.HERE
 
-#: What a response here needs may be there soon: the request waits. Users do not see these errors.
+#: The state or token that a request needs is not there yet, so it waits. Users do not see these errors.
 _NOT_YET = (NotCaughtUp, NotYetWritten, TokenUnresolved)
 
 #: Permissions depend on these, and so do responses.
@@ -61,7 +61,7 @@ _ACL_KEYS = (table("acl-tokens"), table("acl-policies"), table("acl-roles"))
 @implementer(ICaller)
 class Door:
     """
-    The door of one agent, server or client.
+    Runs or forwards all calls of methods in one agent, server or client.
 
     @param methods: every method by its name.
     @ivar counts: the metrics of the door.
@@ -85,7 +85,7 @@ class Door:
         for name, timer in self._timers.items():
             endpoint = methods[name]
             if isinstance(endpoint, Read):
-                methods[name] = measured(endpoint, timer, self._seconds)
+                methods[name] = with_timer(endpoint, timer, self._seconds)
 
     def call(self, method: str, request: object, context: Context) -> Any:
         """
@@ -97,27 +97,27 @@ class Door:
         if endpoint is None:
             raise UnknownMethod(method)
         self.asked[method] += 1
-        return self._place(endpoint, request, context, None)
+        return self._route(endpoint, request, context, None)
 
-    def watch(self, asked: Iterable[tuple[str, Any]], callback: Callable[[], object]) -> Callable[[], None] | None:
+    def watch(self, calls: Iterable[tuple[str, Any]], callback: Callable[[], object]) -> Callable[[], None] | None:
         """
         Call back, once, when the response to any of some reads may have changed.
 
-        @param asked: methods and requests, as they were called.
+        @param calls: methods and requests, as they were called.
         @param callback: called in the turn of the change. It must not raise.
         @return: call this to cancel. None if it cannot be known whether a response has changed.
         """
         keys: list[Key] = []
-        for method, request in asked:
+        for method, request in calls:
             endpoint = self._methods[method]
-            touching: Iterable[Key] | None = None
+            call_keys: Iterable[Key] | None = None
             if isinstance(endpoint, Read):
-                touching = endpoint.watch_keys(self.context.store, request)
+                call_keys = endpoint.watch_keys(self.context.store, request)
             elif isinstance(endpoint, ServerMethod) and endpoint.watch is not None:
-                touching = endpoint.watch(self.context, request)
-            if touching is None:
+                call_keys = endpoint.watch(self.context, request)
+            if call_keys is None:
                 return None
-            keys.extend(touching)
+            keys.extend(call_keys)
         if self.context.token_resolver is not None:
             keys.extend(_ACL_KEYS)
         watches = self.context.store.watches
@@ -126,7 +126,7 @@ class Door:
 
     def leader_changed(self) -> None:
         """
-        Place the requests again that wait for a leader. Call this also when the server has caught up, after the
+        Retry the requests that wait for a leader. Call this also when the server has caught up, after the
         server's C{status} has changed.
         """
         waiting, self._waiting = self._waiting, []
@@ -135,23 +135,24 @@ class Door:
                 waiter.callback(None)
 
     def close(self) -> None:
-        """The server stops: blocking queries are answered at once, and no new ones wait."""
+        """The server stops: blocking queries return at once, and no new ones wait."""
         self.context.closing = True
         self.leader_changed()
         self.context.store.watches.wake_all()
         if isinstance(self.context, ServerContext) and self.context.kv_events is not None:
             self.context.kv_events.wake_all()
 
-    # ---- placing ----
+    # ---- routing ----
 
-    def _place(self, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None) -> object:
+    def _route(self, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None) -> object:
+        """Run a request here, or forward it to the server that must run it."""
         if endpoint.redirect is not None and self.context.status.is_server:
-            directed = endpoint.redirect(request, self._server)
-            if directed is not request:  # it must not be forwarded as it came
-                request, context = directed, Context(token=context.token, source=context.source)
+            redirected = endpoint.redirect(request, self._server)
+            if redirected is not request:  # it must not be forwarded as it came
+                request, context = redirected, Context(token=context.token, source=context.source)
         stale = endpoint.rule is _READ and request.options.allow_stale
         if stale and request.options.max_stale_duration and type(context) is not Relayed and endpoint.group.max_stale:
-            return self._fresh_enough(endpoint, request, context, retry)
+            return self._read_with_max_stale(endpoint, request, context, retry)
         if endpoint.rule is _PRIMARY:
             request = replace(request, datacenter=self.context.primary)
         where = place(endpoint.rule, request.datacenter, stale, self.context.status)
@@ -163,19 +164,19 @@ class Door:
                     return self._read(endpoint, request, context, retry)
                 return self._run_timed(endpoint, request, self.context.authorize(context, endpoint))
             except _NOT_YET:
-                return self._try_again(Failure(), endpoint, request, context, retry)
+                return self._retry_when_ready(Failure(), endpoint, request, context, retry)
         return self._forward(endpoint, request, context, retry, where)
 
-    def _try_again(
+    def _retry_when_ready(
         self, failure: Failure, endpoint: Endpoint, request: Record, context: Context, retry: Retry | None
     ) -> object:
         """
-        Answer a request later.
+        Route a request again when its token is resolved, or the state has caught up.
 
         @param failure: one of L{_NOT_YET}.
         """
         if isinstance(failure.value, TokenUnresolved):
-            return failure.value.known.addCallback(lambda _: self._place(endpoint, request, context, retry))
+            return failure.value.known.addCallback(lambda _: self._route(endpoint, request, context, retry))
         return self._hold(endpoint, request, context, retry, failure)
 
     def _forward(
@@ -190,10 +191,9 @@ class Door:
         if where is Destination.NOWHERE:
             return self._hold(endpoint, request, context, retry)
         if where is Destination.DATACENTER and context.token and not self.context.status.caught_up:
-            return self._hold(
-                endpoint, request, context, retry
-            )  # it is not known yet whether the token exists only here
-        if where is Destination.DATACENTER and self._is_local(context.token):
+            # it is not known yet whether the token exists only here
+            return self._hold(endpoint, request, context, retry)
+        if where is Destination.DATACENTER and self._is_local_token(context.token):
             # other datacenters do not have this token, and would refuse any request with it
             context = Context(source=context.source)
             if getattr(request, "token", ""):
@@ -202,14 +202,14 @@ class Door:
         try:
             response = forwarder.send(where, endpoint.name, request, context)
         except TxconsulError as error:
-            return self._forward_failed(Failure(error), endpoint, request, context, retry, where, started)
-        return response.addErrback(self._forward_failed, endpoint, request, context, retry, where, started)
+            return self._on_forward_failed(Failure(error), endpoint, request, context, retry, where, started)
+        return response.addErrback(self._on_forward_failed, endpoint, request, context, retry, where, started)
 
-    def _is_local(self, secret: str) -> bool:
+    def _is_local_token(self, secret: str) -> bool:
         token = self.context.store.tables.acl.tokens.rows.get(secret)
         return token is not None and token.local
 
-    def _forward_failed(
+    def _on_forward_failed(
         self,
         failure: Failure,
         endpoint: Endpoint,
@@ -234,22 +234,24 @@ class Door:
             retry = Retry(started + server.hold_timeout + longest, server.hold_timeout)
         return self._hold(endpoint, request, context, retry, failure)
 
-    def _fresh_enough(self, endpoint: Endpoint, request: ReadRequest, context: Context, retry: Retry | None) -> object:
+    def _read_with_max_stale(
+        self, endpoint: Endpoint, request: ReadRequest, context: Context, retry: Retry | None
+    ) -> object:
         """Read from this server; if the response is older than the request allows, read from the leader."""
-        at_most = request.options.max_stale_duration / SECOND
+        max_stale = request.options.max_stale_duration / SECOND
         options = replace(request.options, max_stale_duration=0)
 
         def mark(response: object) -> object:
             return replace(response, from_leader=True) if type(response) is ReadResponse else response
 
         def check(response: object) -> object:
-            if type(response) is not ReadResponse or response.last_contact <= at_most:
+            if type(response) is not ReadResponse or response.last_contact <= max_stale:
                 return response
             fresh = replace(request, options=replace(options, allow_stale=False))
-            from_leader = self._place(endpoint, fresh, context, None)
+            from_leader = self._route(endpoint, fresh, context, None)
             return from_leader.addCallback(mark) if type(from_leader) is Deferred else mark(from_leader)
 
-        response = self._place(endpoint, replace(request, options=options), context, retry)
+        response = self._route(endpoint, replace(request, options=options), context, retry)
         return response.addCallback(check) if type(response) is Deferred else check(response)
 
     def _hold(
@@ -261,7 +263,7 @@ class Door:
         failure: Failure | None = None,
     ) -> object:
         """
-        Try again when there is a leader, until the deadline.
+        Hold a request until there is a leader, then route it again. It fails at the deadline.
 
         @param failure: why a first attempt failed. Then the request is also tried again after a pause.
         """
@@ -273,44 +275,44 @@ class Door:
             raise NoLeader()
         obstacle = self._obstacle()
         if obstacle and type(context) is Relayed:
-            raise self._no_leader()  # another server may be able to answer
+            raise self._no_leader_error()  # another server may be able to respond
         if now >= retry.until:
             if failure is not None and not (obstacle and failure.check(NoLeader)):
                 failure.raiseException()
-            raise self._no_leader()
-        led: Deferred[None] = Deferred(lambda d: self._waiting.remove(d) if d in self._waiting else None)
-        self._waiting.append(led)
+            raise self._no_leader_error()
+        wakeup: Deferred[None] = Deferred(lambda d: self._waiting.remove(d) if d in self._waiting else None)
+        self._waiting.append(wakeup)
         pause = retry.until - now
         if failure is None:
-            timer = clock.callLater(pause, led.cancel)
+            timer = clock.callLater(pause, wakeup.cancel)
         else:
-            timer = clock.callLater(min(pause, retry.pause(server.rng)), self._end_pause, led)
+            timer = clock.callLater(min(pause, retry.pause(server.rng)), self._end_pause, wakeup)
 
-        def woken(_: object) -> object:
+        def on_wake(_: object) -> object:
             if timer.active():
                 timer.cancel()
-            return self._place(endpoint, request, context, retry)
+            return self._route(endpoint, request, context, retry)
 
-        def given_up(reason: Failure) -> object:
+        def on_cancel(reason: Failure) -> object:
             if timer.active():
                 timer.cancel()
                 return reason  # the client cancelled the request
-            raise self._no_leader()
+            raise self._no_leader_error()
 
-        response: Deferred[object] = led.addCallbacks(woken, given_up)  # type: ignore[assignment]
+        response: Deferred[object] = wakeup.addCallbacks(on_wake, on_cancel)  # type: ignore[assignment]
         return response
 
     def _obstacle(self) -> str:
         """Why this server can neither lead nor apply entries; empty if it can, and in a client agent."""
         return self.context.consensus.obstacle if isinstance(self.context, ServerContext) else ""
 
-    def _no_leader(self) -> NoLeader:
+    def _no_leader_error(self) -> NoLeader:
         obstacle = self._obstacle()
         return NoLeader(f"{NoLeader.text}: {obstacle}" if obstacle else None)
 
-    def _end_pause(self, led: Deferred[None]) -> None:
-        self._waiting.remove(led)
-        led.callback(None)
+    def _end_pause(self, wakeup: Deferred[None]) -> None:
+        self._waiting.remove(wakeup)
+        wakeup.callback(None)
 
     # ---- reading ----
 
@@ -321,7 +323,7 @@ class Door:
         Read when the state here is as fresh as the request wants; forward the request if this server is no longer the
         leader.
         """
-        if not self.context.status.caught_up:  # only this server can answer it, but not yet
+        if not self.context.status.caught_up:  # only this server can handle it, but not yet
             raise NotCaughtUp()
         options = request.options
         consensus = self._server.consensus
@@ -332,9 +334,9 @@ class Door:
                 self.counts.consistent_reads.add((self._seconds() - started) * 1000)
             else:
                 waiting.addCallback(self._record_duration, self.counts.consistent_reads, started)
-                waiting.addTimeout(self._server.hold_timeout, self._server.clock, _not_ready)
+                waiting.addTimeout(self._server.hold_timeout, self._server.clock, _on_verify_timeout)
                 arguments = (endpoint, request, context, retry)
-                return waiting.addCallbacks(self._read_after_verify, self._verify_failed, arguments, {}, arguments)
+                return waiting.addCallbacks(self._read_after_verify, self._on_verify_failed, arguments, {}, arguments)
         return self._evaluate(endpoint, request, context)
 
     def _read_after_verify(
@@ -343,16 +345,17 @@ class Door:
         try:
             return self._evaluate(endpoint, request, context)
         except _NOT_YET:
-            return self._try_again(Failure(), endpoint, request, context, retry)
+            return self._retry_when_ready(Failure(), endpoint, request, context, retry)
 
-    def _verify_failed(
+    def _on_verify_failed(
         self, failure: Failure, endpoint: Endpoint, request: Record, context: Context, retry: Retry | None
     ) -> object:
-        """Another server may be the leader."""
+        """Leadership could not be verified: hold the read, since another server may be the leader."""
         failure.trap(NoLeader)
         return self._hold(endpoint, request, context, retry, failure)
 
     def _evaluate(self, endpoint: Read | ServerMethod, request: Any, context: Context) -> object:
+        """Authorize and run a read. It becomes a blocking query if its index is not new."""
         authorizer = self._server.authorize(context, endpoint)
         if isinstance(endpoint, ServerMethod):
             return self._run_timed(endpoint, request, authorizer)
@@ -363,19 +366,19 @@ class Door:
             outcome.addCallback(self._count_query, endpoint, request)
             if request.options.min_query_index > 0 and not server.closing:
                 return BlockingQuery(server, endpoint, request, context, False, outcome).done
-            return outcome.addCallback(lambda result: server.answer(*result))
+            return outcome.addCallback(lambda result: server.read_response(*result))
         index, value, view, hidden = outcome
         if endpoint.counted_as:
             self._queries[endpoint.counted_as].count(request, value)
         if 0 < request.options.min_query_index >= index and not server.closing:
             absent = endpoint.absent is not None and endpoint.absent(value)
             return BlockingQuery(server, endpoint, request, context, absent).done
-        return server.answer(index, value, view, hidden)
+        return server.read_response(index, value, view, hidden)
 
-    def _count_query(self, found: Found, endpoint: Read, request: Any) -> Found:
+    def _count_query(self, result: ReadResult, endpoint: Read, request: Any) -> ReadResult:
         if endpoint.counted_as:
-            self._queries[endpoint.counted_as].count(request, found[1])
-        return found
+            self._queries[endpoint.counted_as].count(request, result[1])
+        return result
 
     def _run_timed(self, endpoint: ServerMethod, request: Record, authorizer: Authorizer) -> object:
         """Run a server method, and measure it if it has a timer."""
@@ -392,26 +395,26 @@ class Door:
         server = self._server
         started = self._seconds()
         authorizer = self._server.authorize(context, endpoint)
-        asked = endpoint, request, context, retry
+        call = endpoint, request, context, retry
         prepared = endpoint.function(server.store, request, authorizer, server.leader)
         if type(prepared) is GeneratorType:
             prepared = self._slices(context).result(prepared)
             if type(prepared) is Deferred:
-                return prepared.addCallback(self._propose, authorizer, started, asked)
-        return self._propose(prepared, authorizer, started, asked)
+                return prepared.addCallback(self._propose, authorizer, started, call)
+        return self._propose(prepared, authorizer, started, call)
 
     def _propose(
         self,
         prepared: Record | NoCommit,
         authorizer: Authorizer,
         started: float,
-        asked: tuple[Write, Record, Context, Retry | None],
+        call: tuple[Write, Record, Context, Retry | None],
     ) -> object:
         if type(prepared) is NoCommit:
             return prepared.value
-        server, endpoint = self._server, asked[0]
+        server, endpoint = self._server, call[0]
         if endpoint.before is not None and (commands := endpoint.before(server.store, prepared)):
-            return self._propose_first(commands, asked)
+            return self._propose_first(commands, call)
         done = server.consensus.propose(encode_command(endpoint.command, prepared), prepared)
         if server.token_resolver is not None:
             done = self._record_pending(prepared, done)
@@ -419,28 +422,28 @@ class Door:
             after = endpoint.after
             done.addCallback(lambda result: after(prepared, result, server.leader))
         if endpoint.visible is not None:
-            shown = endpoint.visible
-            done.addCallback(lambda value: self._slices(asked[2]).result(shown(value, authorizer)))
+            filter_reply = endpoint.visible
+            done.addCallback(lambda value: self._slices(call[2]).result(filter_reply(value, authorizer)))
         done.addCallbacks(
             self._record_duration,
-            self._write_failed,
+            self._on_write_failed,
             callbackArgs=(self._timers.get(endpoint.name), started),
-            errbackArgs=asked,
+            errbackArgs=call,
         )
         return done
 
     def _propose_first(
-        self, commands: list[tuple[Command, Record]], asked: tuple[Write, Record, Context, Retry | None]
+        self, commands: list[tuple[Command, Record]], call: tuple[Write, Record, Context, Retry | None]
     ) -> Deferred[object]:
-        """Commit a part of a write, and then place it again. It continues if the caller cancels the request."""
+        """Commit a part of a write, and then route it again. It continues if the caller cancels the request."""
         propose = self._server.consensus.propose
         proposals = [propose(encode_command(command, record), record) for command, record in commands]
         committed = gatherResults(proposals, consumeErrors=True)
-        placed = committed.addCallbacks(
-            lambda _: self._place(*asked), lambda failure: self._write_failed(failure.value.subFailure, *asked)
+        repeated = committed.addCallbacks(
+            lambda _: self._route(*call), lambda failure: self._on_write_failed(failure.value.subFailure, *call)
         )
         done: Deferred[object] = Deferred()
-        placed.chainDeferred(done)
+        repeated.chainDeferred(done)
         return done
 
     def _record_pending(self, command: object, proposal: Deferred[object]) -> Deferred[object]:
@@ -466,7 +469,7 @@ class Door:
             timer.add((self._seconds() - started) * 1000)
         return result
 
-    def _write_failed(
+    def _on_write_failed(
         self, failure: Failure, endpoint: Write, request: Record, context: Context, retry: Retry | None
     ) -> object:
         if failure.check(NoLeader):  # it was not proposed, so it is safe to repeat
@@ -476,6 +479,6 @@ class Door:
         return failure
 
 
-def _not_ready(result: object, seconds: float) -> None:
-    """Leadership could not be verified in time."""
+def _on_verify_timeout(result: object, seconds: float) -> None:
+    """Fail a consistent read because leadership was not verified in time."""
     raise NotReadyForConsistentReads()

@@ -1,5 +1,5 @@
 """
-What the door needs in every agent, server or client: to place a request, to check its token, and to read.
+What the door needs in every agent, server or client: to route a request, to check its token, and to read.
 
 L{txconsul.door.server_context.ServerContext} adds what only a server has.
 """
@@ -44,10 +44,10 @@ _ONLY_INTENTIONS_DENY.default = False
 @dataclass(kw_only=True, eq=False, repr=False)
 class DoorContext:
     """
-    What every agent has. Methods that run in the agent itself (C{Rule.AGENT}) may use only this.
+    The state and settings that every agent has. Methods with C{Rule.AGENT} may use only these.
 
     @ivar status: replaced when the role changes.
-    @ivar ask: calls a method of the door around this context.
+    @ivar ask: calls a method of the door that has this context.
     @ivar store: the state. It stays empty in a client agent.
     @ivar default_query_time: seconds that a blocking query waits by default; C{max_query_time}: at most.
     @ivar hold_timeout: seconds that a request waits for a leader (Consul's C{rpc_hold_timeout}).
@@ -55,7 +55,7 @@ class DoorContext:
     @ivar initial_position: the network coordinate until gossip has one; None if C{disable_coordinates} is set.
     @ivar metrics: the agent's metrics.
     @ivar primary: the name of the primary datacenter; empty in that datacenter, and for clients.
-    @ivar forwarder: the way to other servers; None if there are none.
+    @ivar forwarder: forwards requests to other servers; None if there are none.
     @ivar other_datacenters: returns the names of the other datacenters, the nearest first.
     @ivar token_resolver: finds the permissions of a token; None while ACLs are disabled.
     @ivar acl_default_allow: whether C{acl.default_policy} is C{allow}. For intentions it counts also while ACLs are
@@ -118,7 +118,7 @@ class DoorContext:
 
     def authorize(self, context: Context, endpoint: Endpoint) -> Authorizer:
         """
-        What the token of a request permits.
+        The permissions of the token of a request to this method.
 
         @raise PermissionDenied: there is no such token, and it matters.
         """
@@ -126,6 +126,6 @@ class DoorContext:
             return ALLOW_ALL
         return self.authorizer(context.token)
 
-    def answer(self, index: int, value: T, view: View | None = None, hidden: bool = False) -> ReadResponse[T]:
-        """The response to a read. Its index is at least 1."""
+    def read_response(self, index: int, value: T, view: View | None = None, hidden: bool = False) -> ReadResponse[T]:
+        """Wrap the value of a read in a response with its metadata. The index is at least 1."""
         return ReadResponse(index or 1, value, 0.0, self.status.leader_known, view, None, False, hidden)

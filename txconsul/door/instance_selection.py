@@ -1,5 +1,5 @@
 """
-Which instances of a service a prepared query wants, by their health, tags and metadata.
+Which instances of a service a prepared query selects, by their health, tags and metadata.
 
 Source: Consul's documentation of the prepared query HTTP API.
 """
@@ -16,7 +16,7 @@ from txconsul.records.health import CRITICAL, PASSING
 Instances = list[CheckServiceNode]
 
 #: The most cached results. Each takes eight bytes an instance, and keeps its view.
-SELECTIONS_KEPT = 256
+SELECTIONS_MAX = 256
 
 
 class Selections:
@@ -24,27 +24,27 @@ class Selections:
     Results of prepared queries, cached as long as the query and the view of the service's health are the same objects.
     """
 
-    def __init__(self, selections_kept: int = SELECTIONS_KEPT) -> None:
-        self._kept: dict[int, tuple[ServiceQuery, Sequence[CheckServiceNode], Instances]] = {}
-        self._selections_kept = selections_kept
+    def __init__(self, selections_max: int = SELECTIONS_MAX) -> None:
+        self._cached: dict[int, tuple[ServiceQuery, Sequence[CheckServiceNode], Instances]] = {}
+        self._selections_max = selections_max
 
     def __len__(self) -> int:
-        return len(self._kept)
+        return len(self._cached)
 
     def select(self, service: ServiceQuery, instances: Sequence[CheckServiceNode]) -> Steps[Instances]:
         """The instances that a query selects, as a new list in their order."""
-        kept = self._kept.get(id(service))
-        if kept is None or kept[0] is not service or kept[1] is not instances:
+        cached = self._cached.get(id(service))
+        if cached is None or cached[0] is not service or cached[1] is not instances:
             selected: Instances = []
-            for number, some in enumerate(in_steps(instances)):
+            for number, batch in enumerate(in_steps(instances)):
                 if number:
                     yield
-                selected += select(service, some)
-            if id(service) not in self._kept and len(self._kept) >= self._selections_kept:
-                del self._kept[next(iter(self._kept))]
+                selected += select(service, batch)
+            if id(service) not in self._cached and len(self._cached) >= self._selections_max:
+                del self._cached[next(iter(self._cached))]
             # both are referenced, so that their identities cannot be reused
-            kept = self._kept[id(service)] = (service, instances, selected)
-        return kept[2][:]
+            cached = self._cached[id(service)] = (service, instances, selected)
+        return cached[2][:]
 
 
 def select(service: ServiceQuery, instances: Iterable[CheckServiceNode]) -> Instances:
@@ -54,31 +54,33 @@ def select(service: ServiceQuery, instances: Iterable[CheckServiceNode]) -> Inst
         candidates = [
             instance
             for instance in candidates
-            if not _is_unfit(instance, service.only_passing, service.ignore_check_ids or ())
+            if not _is_unhealthy(instance, service.only_passing, service.ignore_check_ids or ())
         ]
     if service.node_meta:
-        wanted = service.node_meta.items()
+        required_meta = service.node_meta.items()
         candidates = [
             instance
             for instance in candidates
-            if instance.node is not None and wanted <= (instance.node.meta or {}).items()
+            if instance.node is not None and required_meta <= (instance.node.meta or {}).items()
         ]
     if service.service_meta:
-        wanted = service.service_meta.items()
+        required_meta = service.service_meta.items()
         candidates = [
             instance
             for instance in candidates
-            if instance.service is not None and wanted <= (instance.service.meta or {}).items()
+            if instance.service is not None and required_meta <= (instance.service.meta or {}).items()
         ]
     if service.tags:
         tags = [tag.lower() for tag in service.tags]
-        unwanted = {tag[1:] for tag in tags if tag.startswith("!")}
-        needed = {tag for tag in tags if not tag.startswith("!")}
-        candidates = [instance for instance in candidates if needed <= (own := _tags(instance)) and not unwanted & own]
+        excluded_tags = {tag[1:] for tag in tags if tag.startswith("!")}
+        required_tags = {tag for tag in tags if not tag.startswith("!")}
+        candidates = [
+            instance for instance in candidates if required_tags <= (own := _tags(instance)) and not excluded_tags & own
+        ]
     return candidates
 
 
-def _is_unfit(instance: CheckServiceNode, only_passing: bool, ignored: tuple[str, ...]) -> bool:
+def _is_unhealthy(instance: CheckServiceNode, only_passing: bool, ignored: tuple[str, ...]) -> bool:
     for check in instance.checks or ():
         status = check.status
         if (status != PASSING if only_passing else status == CRITICAL) and check.check_id not in ignored:

@@ -22,14 +22,14 @@ class SessionTimers(Protocol):
         """Restart the TTL of a session; nothing happens for a session without one."""
 
     def forget(self, session_id: str) -> None:
-        """The session was destroyed."""
+        """Stop the TTL timer of a session that was destroyed."""
 
 
 class Positions(Protocol):
     """Writes network coordinates to the catalog."""
 
     def take(self, coordinate: Coordinate) -> None:
-        """Write this coordinate soon. It is dropped if there are too many."""
+        """Queue a coordinate for the next batch. It is dropped if there are too many."""
 
 
 class ExpirySupport(Protocol):
@@ -58,7 +58,7 @@ class LockDelays:
             self._sweep_at = max(_SWEEP_MIN, 2 * len(self._until))
 
     def holds(self, key: bytes, now: float) -> bool:
-        """Whether the key may not be locked yet."""
+        """Whether a lock delay still prevents locking this key."""
         until = self._until.get(key)
         if until is None:
             return False
@@ -70,7 +70,7 @@ class LockDelays:
 
 class LeaderContext:
     """
-    The leader's side of a write.
+    The clock, ID generator and unreplicated state that the leader uses to prepare a write.
 
     @ivar now: monotonic seconds.
     @ivar timers: the TTL timers of sessions.
@@ -110,7 +110,7 @@ class LeaderContext:
 
     def fresh_id(self, is_known: Callable[[str], bool]) -> str:
         """
-        A new ID.
+        A random UUID that is not in use.
 
         @param is_known: whether an ID is in use.
         """

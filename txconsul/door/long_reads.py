@@ -38,42 +38,42 @@ _SORTED_ROWS = 1000
 
 #: Long work, with the type of its result.
 Steps = Generator[None, None, R]
-#: The same for a read: C{(index, value)}.
+#: A long read, with the type of its value. It returns C{(index, value)}.
 Rows = Steps[tuple[int, R]]
 _Stored = list[R] | Range[R]
 _Visible = Callable[[Authorizer, R], bool]
 
 
 def in_steps(rows: Iterable[R]) -> Iterator[list[R]]:
-    """The same rows, in lists for one step each."""
+    """Split rows into lists of L{STEP_ROWS}, one for each step."""
     rest = iter(rows)
-    while some := [*islice(rest, STEP_ROWS)]:
-        yield some
+    while batch := [*islice(rest, STEP_ROWS)]:
+        yield batch
 
 
 def gather(rows: Iterable[R]) -> Steps[list[R]]:
-    """A list of rows that are made as they are needed."""
-    gathered: list[R] = []
-    for some in in_steps(rows):
-        gathered += some
-        if len(some) == STEP_ROWS:
+    """Collect the rows of a lazy iterable in a list, in steps."""
+    collected: list[R] = []
+    for batch in in_steps(rows):
+        collected += batch
+        if len(batch) == STEP_ROWS:
             yield
-    return gathered
+    return collected
 
 
 def make(convert: Callable[[T], R], rows: Iterable[T]) -> Steps[list[R]]:
-    """The result of a function for each row."""
+    """Apply a function to each row, in steps, and return the results."""
     if isinstance(rows, list) and len(rows) <= STEP_ROWS:
         return [*map(convert, rows)]
     results: list[R] = []
-    for some in in_steps(rows):
-        results += map(convert, some)
+    for batch in in_steps(rows):
+        results += map(convert, batch)
         yield
     return results
 
 
 def ordered(rows: list[R], key: Callable[[R], SupportsRichComparison]) -> Steps[list[R]]:
-    """As C{sorted}."""
+    """Return a sorted copy of the rows; long lists are sorted in steps."""
     if len(rows) <= _SORTED_ROWS:
         return sorted(rows, key=key)
     runs = []
@@ -84,12 +84,12 @@ def ordered(rows: list[R], key: Callable[[R], SupportsRichComparison]) -> Steps[
 
 
 def shuffle(rows: list[R], rng: Random) -> Steps[None]:
-    """As C{rng.shuffle}."""
+    """Shuffle the rows in place, in steps."""
     random = rng.random
-    for place in range(1, len(rows)):
-        other = int(random() * (place + 1))
-        rows[place], rows[other] = rows[other], rows[place]
-        if place % _SORTED_ROWS == 0:
+    for position in range(1, len(rows)):
+        other = int(random() * (position + 1))
+        rows[position], rows[other] = rows[other], rows[position]
+        if position % _SORTED_ROWS == 0:
             yield
 
 
@@ -98,32 +98,32 @@ def by_id(services: Range[NodeService]) -> Steps[dict[str, NodeService]]:
     if len(services) <= STEP_ROWS:
         return {row.id: row for row in services.rows()}
     services_by_id: dict[str, NodeService] = {}
-    for some in in_steps(services):
-        services_by_id.update([(service.id, service) for service in some])
+    for batch in in_steps(services):
+        services_by_id.update([(service.id, service) for service in batch])
         yield
     return services_by_id
 
 
 @overload
-def permitted(authorizer: Authorizer, rows: list[R], visible: _Visible[R]) -> Steps[list[R]]: ...
+def filter_readable(authorizer: Authorizer, rows: list[R], visible: _Visible[R]) -> Steps[list[R]]: ...
 @overload
-def permitted(authorizer: Authorizer, rows: _Stored[R], visible: _Visible[R]) -> Steps[_Stored[R]]: ...
+def filter_readable(authorizer: Authorizer, rows: _Stored[R], visible: _Visible[R]) -> Steps[_Stored[R]]: ...
 @overload
-def permitted(authorizer: Authorizer, rows: Iterable[R], visible: _Visible[R]) -> Steps[Iterable[R]]: ...
-def permitted(authorizer: Authorizer, rows: Iterable[R], visible: _Visible[R]) -> Steps[Iterable[R]]:
-    """The rows that may be read; see L{Authorizer.permitted}. The order stays."""
+def filter_readable(authorizer: Authorizer, rows: Iterable[R], visible: _Visible[R]) -> Steps[Iterable[R]]: ...
+def filter_readable(authorizer: Authorizer, rows: Iterable[R], visible: _Visible[R]) -> Steps[Iterable[R]]:
+    """Return the rows that a token may read, in their order; see L{Authorizer.filter_readable}."""
     if authorizer.reads_all:
         return rows
     readable: list[R] = []
-    for some in in_steps(rows):
-        readable += authorizer.permitted(some, visible)
+    for batch in in_steps(rows):
+        readable += authorizer.filter_readable(batch, visible)
         yield
     return readable
 
 
 def filter_of(request: ReadRequest, record: type[Record]) -> Filter | None:
     """
-    The request's filter, for rows of this class.
+    Compile the request's C{?filter} expression for rows of this class; None if there is none.
 
     @raise BadExpression: it is not valid. As in Consul, this is checked before anything is read.
     """
@@ -131,48 +131,48 @@ def filter_of(request: ReadRequest, record: type[Record]) -> Filter | None:
     return filter_for(expression, record) if expression else None
 
 
-def choose(chosen: Filter | None, rows: Iterable[R]) -> Steps[list[R]]:
-    """The rows that a filter selects."""
-    if chosen is None:
+def apply_filter(row_filter: Filter | None, rows: Iterable[R]) -> Steps[list[R]]:
+    """Return the rows that a C{?filter} expression selects; all rows for None."""
+    if row_filter is None:
         if isinstance(rows, list):
             return rows
         return rows.rows() if isinstance(rows, Range) else [*rows]
     matches: list[R] = []
-    for some in chosen.selecting(in_steps(rows), lambda row: row):
-        matches += some
+    for batch in row_filter.selecting(in_steps(rows), lambda row: row):
+        matches += batch
         yield
     return matches
 
 
-def choose_values(chosen: Filter | None, rows: dict[str, R]) -> Steps[dict[str, R]]:
-    """The same for rows by their names."""
-    if chosen is None:
+def apply_filter_to_values(row_filter: Filter | None, rows: dict[str, R]) -> Steps[dict[str, R]]:
+    """Return the items whose values a C{?filter} expression selects; all items for None."""
+    if row_filter is None:
         return rows
     matches: dict[str, R] = {}
-    for some in chosen.selecting(in_steps(rows.items()), itemgetter(1)):
-        matches.update(some)
+    for batch in row_filter.selecting(in_steps(rows.items()), itemgetter(1)):
+        matches.update(batch)
         yield
     return matches
 
 
-def nearest(
-    store: Store, request: DCSpecificRequest, chosen: Filter | None, rows: Iterable[R], node: Callable[[R], str]
+def filter_and_sort(
+    store: Store, request: DCSpecificRequest, row_filter: Filter | None, rows: Iterable[R], node: Callable[[R], str]
 ) -> Steps[list[R]]:
     """
     The rows that a filter selects, the nearest to the request's C{source} first; see L{txconsul.door.rtt_sort}.
     """
-    matches = yield from choose(chosen, rows)
+    matches = yield from apply_filter(row_filter, rows)
     distance = distance_of(store, request.source, request.datacenter) if request.source.node else None
     return (yield from by_distance(distance, matches, node))
 
 
 def by_distance(distance: Callable[[str], float] | None, rows: list[R], node: Callable[[R], str]) -> Steps[list[R]]:
     """
-    The rows, the nearest first.
+    Sort rows by the round-trip time to their nodes, the nearest first.
 
     @param distance: see L{distance_of}; None keeps the order.
     """
     if distance is None:
         return rows
-    measured = yield from make(lambda row: (distance(node(row)), row), rows)
-    return [row for _, row in (yield from ordered(measured, itemgetter(0)))]
+    with_distances = yield from make(lambda row: (distance(node(row)), row), rows)
+    return [row for _, row in (yield from ordered(with_distances, itemgetter(0)))]

@@ -62,8 +62,8 @@ T = TypeVar("T")
 Request = TypeVar("Request", contravariant=True)
 Result = TypeVar("Result", covariant=True)
 Prepared = TypeVar("Prepared", covariant=True)
-#: C{(request, server) -> request}: called before a request is placed. It may choose the datacenter, or refuse.
-Directed = Callable[[T, "ServerContext"], T]
+#: C{(request, server) -> request}: called before a request is routed. It may choose the datacenter, or refuse.
+Redirect = Callable[[T, "ServerContext"], T]
 
 
 class Rule(Enum):
@@ -90,13 +90,13 @@ class CacheStatus(msgspec.Struct, frozen=True):
 
 class ReadResponse(msgspec.Struct, Generic[Value], frozen=True):
     """
-    What a read returns.
+    The value of a read, with its index and other metadata.
 
     @ivar index: the index of the state that the value is from.
     @ivar last_contact: seconds since the responding server's last contact with its leader.
     @ivar view: has the value and its renderings, if they are cached.
     @ivar hidden: rows were left out that the token may not read.
-    @ivar from_leader: the leader was asked because another server's response was too old.
+    @ivar from_leader: the leader responded because another server's response was too old.
     """
 
     index: int
@@ -117,7 +117,7 @@ class ReadResponse(msgspec.Struct, Generic[Value], frozen=True):
 
 class AgentResponse(msgspec.Struct, Generic[Value], frozen=True):
     """
-    What an agent returns about itself.
+    Data of the agent itself, which has no index.
 
     @ivar hidden: something was left out that the token may not read.
     """
@@ -137,7 +137,7 @@ class Group(NamedTuple):
     """
     What the methods of one group (C{KVS}, C{Catalog}) have in common.
 
-    @ivar max_stale: C{?max_stale} holds: the leader is asked if a response is older. In other groups, as in
+    @ivar max_stale: C{?max_stale} applies: the leader is called if a response is older. In other groups, as in
         Consul, an old response is better than none while there is no leader.
     @ivar rate_limited: C{limits.request_limits} applies.
     @ivar feature: C{connect} or C{peering}: the feature without which these methods refuse.
@@ -148,7 +148,7 @@ class Group(NamedTuple):
     feature: str = ""
 
 
-_PLAIN = Group()
+_DEFAULT_GROUP = Group()
 #: Groups that differ from the default.
 GROUPS = {
     "Catalog": Group(max_stale=True),
@@ -166,7 +166,7 @@ GROUPS = {
 }
 
 
-def _undeclared(*arguments: object) -> NoReturn:
+def _raise_undeclared(*arguments: object) -> NoReturn:
     raise TypeError("a method is called before its decorator got the function")
 
 
@@ -195,8 +195,8 @@ class Row(NamedTuple):
 Reply = Rows | Row | type[Any]
 
 
-def _deferring(function: Callable[..., Coroutine[Deferred[T], object, T]]) -> Callable[..., Deferred[T]]:
-    """A coroutine function as one that returns a Deferred."""
+def _returning_deferred(function: Callable[..., Coroutine[Deferred[T], object, T]]) -> Callable[..., Deferred[T]]:
+    """Wrap a coroutine function so that it returns a Deferred."""
     return lambda *arguments: Deferred.fromCoroutine(function(*arguments))
 
 
@@ -234,10 +234,10 @@ def call_method(
 @dataclass(frozen=True, slots=True)
 class Declaration(Generic[Declared]):
     """
-    What is known of every method. An instance is the decorator that declares it.
+    The properties that all kinds of methods have. An instance is the decorator that declares one.
 
     @ivar name: as in Consul's RPC, C{Group.Method}.
-    @ivar redirect: see L{Directed}.
+    @ivar redirect: see L{Redirect}.
     @ivar checks_token: whether the token is looked up first. Otherwise the method can be called without one, and with
         one that does not exist: agents and monitoring do so before they have a token.
     @ivar timer: the metric that measures how long a call takes; empty for none. Of reads, only long ones can have it.
@@ -250,18 +250,18 @@ class Declaration(Generic[Declared]):
     name: str
     request: type[Declared]
     _: KW_ONLY
-    redirect: Directed[Declared] | None = None
+    redirect: Redirect[Declared] | None = None
     checks_token: bool = True
     timer: str = ""
     cached_as: CachedType | None = None
     reply: Reply | None = None
-    function: Callable[..., Any] = field(default=_undeclared, repr=False)
+    function: Callable[..., Any] = field(default=_raise_undeclared, repr=False)
 
     def _declare(self, function: Any) -> WriteMethod[Declared, Never, Never]:
         """Add a function to L{METHODS}. It is not wrapped, so that a call costs nothing more."""
         if self.name in METHODS:
             raise ValueError(f"two methods are named {self.name}")
-        called = _deferring(function) if iscoroutinefunction(function) else function
+        called = _returning_deferred(function) if iscoroutinefunction(function) else function
         METHODS[self.name] = cast("Endpoint", replace(self, function=called))
         function.name = self.name
         return cast("WriteMethod[Declared, Never, Never]", function)
@@ -269,18 +269,18 @@ class Declaration(Generic[Declared]):
     @property
     def group(self) -> Group:
         """The properties of the method's group."""
-        return GROUPS.get(self.name.partition(".")[0], _PLAIN)
+        return GROUPS.get(self.name.partition(".")[0], _DEFAULT_GROUP)
 
 
 @dataclass(frozen=True, slots=True)
 class Read(Declaration[Query]):
     """
-    C{(store, request, authorizer) -> (index, value)}. Where that may take long, a generator that returns it: see
-    L{txconsul.door.long_reads}.
+    Declares a read: C{(store, request, authorizer) -> (index, value)}. Where that may take long, a generator that
+    returns it: see L{txconsul.door.long_reads}.
 
     @ivar watch: C{request -> keys}: the parts of the state that the response depends on.
     @ivar watch_state: C{(store, request) -> keys}: further ones, which depend on the state itself.
-    @ivar absent: whether a value says that there is nothing. As in Consul, a blocking query that found nothing twice
+    @ivar absent: whether a value says that there is nothing. As in Consul, a blocking query that got no result twice
         continues to wait though the index has grown.
     @ivar view_index: C{(store, request) -> index}: the value, which has a length, is cached as a L{View}; this is its
         present index. 0 if this value is not to be cached; negative if it is worth that only for tokens that may not
@@ -317,7 +317,7 @@ class Read(Declaration[Query]):
         return store.seen_of_peer(request.peer_name) if self.of_peer else store
 
     def watch_keys(self, store: Store, request: Query) -> Iterable[Key]:
-        """Everything that the response depends on now."""
+        """The watch keys of all state that the response to a request depends on now."""
         store = self.source(store, request)
         keys = self.watch(request)
         if self.watch_state is not None:
@@ -329,14 +329,14 @@ class Read(Declaration[Query]):
 @dataclass(frozen=True, slots=True)
 class Write(Declaration[Declared], Generic[Declared, Outcome]):
     """
-    C{(store, request, authorizer, leader) -> request | NoCommit}; it may raise. Where that may take long, a generator
-    that returns it, as for a read.
+    Declares a write: C{(store, request, authorizer, leader) -> request | NoCommit}; it may raise. Where that may take
+    long, a generator that returns it, as for a read.
 
     @ivar before: C{(store, request) -> [(command, record)]}: commands that do a part of a large write. They are
         committed first, and then the write is authorized and prepared again.
     @ivar after: C{(request, result, leader) -> value}: makes the reply when the request is committed.
     @ivar visible: C{(value, authorizer) -> steps}: these return what of the reply the token may read.
-    @ivar refusal: how the error begins for a command that the state refused; empty for its own text alone.
+    @ivar refusal: the prefix of the error for a command that the state refused; empty for no prefix.
     @ivar rule: L{Rule.PRIMARY} for what all datacenters share.
     """
 
@@ -360,10 +360,10 @@ class Write(Declaration[Declared], Generic[Declared, Outcome]):
 @dataclass(frozen=True, slots=True)
 class ServerMethod(Declaration[Declared]):
     """
-    C{(server, request, authorizer) -> value | Deferred}, or a coroutine function, where C{server} is the door's
-    L{ServerContext}.
+    Declares any other method: C{(server, request, authorizer) -> value | Deferred}, or a coroutine function, where
+    C{server} is the door's L{ServerContext}.
 
-    @ivar rule: with L{Rule.WRITE}, it runs on the leader; with L{Rule.READ}, it is placed as a read is, and sees
+    @ivar rule: with L{Rule.WRITE}, it runs on the leader; with L{Rule.READ}, it is routed as a read is, and sees
         as fresh a state, but responds at once.
     @ivar watch: C{(server, request) -> keys}: what changes the response. None, itself or what it returns, where that is
         not known.
@@ -405,7 +405,7 @@ read, write, server = Read, Write, ServerMethod
 
 
 def without(methods: dict[str, Endpoint], feature: str, error: type[TxconsulError]) -> dict[str, Endpoint]:
-    """The same methods, where those that need a feature refuse with an error: it is switched off."""
+    """Copy a table of methods, and make those of a disabled feature raise an error."""
 
     def refuse(server: object, request: object, authorizer: Authorizer) -> NoReturn:
         raise error()

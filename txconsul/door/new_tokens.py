@@ -19,7 +19,7 @@ _TOKENS = (table("acl-tokens"),)
 
 
 class NewTokens:
-    """Asks the leader for tokens that are not in this server's state."""
+    """Waits for tokens that the leader has, but that are not in this server's state yet."""
 
     def __init__(self, server: ServerContext) -> None:
         self._server = server
@@ -27,7 +27,7 @@ class NewTokens:
 
     def arrival(self, secret: str) -> Deferred[None] | None:
         """
-        Ask for one. Concurrent requests with the same secret share the response.
+        Wait for a token that the leader may have. Concurrent requests with the same secret share one call.
 
         @return: fires when the token is in this server's state, and fails if the leader does not have it or cannot be
             asked. None if this is the leader, or none is known.
@@ -35,14 +35,14 @@ class NewTokens:
         status = self._server.status
         if status.is_leader or not status.leader_known:
             return None
-        known: Deferred[None] = Deferred()
+        waiter: Deferred[None] = Deferred()
         if secret in self._waiting:
-            self._waiting[secret].append(known)
+            self._waiting[secret].append(waiter)
         else:
-            self._waiting[secret] = [known]
+            self._waiting[secret] = [waiter]
             arrival = Deferred.fromCoroutine(self._wait(secret))
             arrival.addTimeout(self._server.hold_timeout, self._server.clock).addBoth(self._notify_waiters, secret)
-        return known
+        return waiter
 
     async def _wait(self, secret: str) -> None:
         server = self._server
@@ -50,9 +50,9 @@ class NewTokens:
         request = ACLTokenGetRequest(datacenter=server.status.datacenter, token_id=secret, token_id_type=BY_SECRET)
         await server.forwarder.send(Destination.LEADER, "ACL.TokenRead", request, Context(token=secret, source="acl"))
         while secret not in server.store.tables.acl.tokens.rows:
-            await self._change()
+            await self._next_token_change()
 
-    def _change(self) -> Deferred[None]:
+    def _next_token_change(self) -> Deferred[None]:
         """Fires when any token changes."""
         watches = self._server.store.watches
         changed: Deferred[None] = Deferred(lambda _: watches.cancel(wait))
@@ -60,5 +60,5 @@ class NewTokens:
         return changed
 
     def _notify_waiters(self, result: object, secret: str) -> None:
-        for known in self._waiting.pop(secret):
-            known.callback(result)  # type: ignore[arg-type]
+        for waiter in self._waiting.pop(secret):
+            waiter.callback(result)  # type: ignore[arg-type]

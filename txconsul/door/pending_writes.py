@@ -47,7 +47,7 @@ class CheckOwner(NamedTuple):
 
     @classmethod
     def of(cls, check: HealthCheck) -> CheckOwner:
-        """The fields of this check."""
+        """The owner fields of a health check."""
         return cls(check.node, check.service_id, check.service_name)
 
 
@@ -58,7 +58,7 @@ class PendingWrites:
         self._values: dict[tuple[str, ...], Counter[str | CheckOwner]] = {}
 
     def get(self, *key: str) -> list[Any]:
-        """The distinct values for a kind of entry and its key, in any letter case."""
+        """The distinct names that pending writes give to a row, by kind of entry and key, in any letter case."""
         return [*self._values.get(_key(*key), ())] if self._values else []
 
     def changes_node(self, store: Store, node: Node, skip_update: bool = False) -> bool:
@@ -86,7 +86,7 @@ class PendingWrites:
         return entries
 
     def remove(self, entries: Iterable[Entry]) -> None:
-        """The command was applied, or this server is no longer waiting for it."""
+        """Forget a command that was applied, or for which this server no longer waits."""
         for key, value in entries:
             values = self._values[key]
             values[value] -= 1

@@ -50,7 +50,7 @@ class TokenBucket:
         self._at = now
 
     def take(self, now: float) -> bool:
-        """Take a token, if there is one."""
+        """Take one token from the bucket; False if it is empty."""
         if self.rate == math.inf:
             return True
         tokens = min(self._tokens + (now - self._at) * self.rate, self.burst)
@@ -63,15 +63,11 @@ class TokenBucket:
 
 
 class RateLimit(Protocol):
-    """
-    One limit.
-
-    @ivar on: whether it limits anything.
-    """
+    """One rate limit for requests."""
 
     @property
     def on(self) -> bool:
-        """See above."""
+        """Whether the limit is enabled."""
 
     def check(self, method: str, context: Context) -> None:
         """@raise TxconsulError: the request exceeds the limit. Nothing was done."""
@@ -81,7 +77,7 @@ class ClientRateLimit:
     """C{limits.rpc_rate}: how often this agent calls servers, or the server that it is."""
 
     def __init__(self, methods: Mapping[str, Endpoint], seconds: Callable[[], float], metrics: Metrics) -> None:
-        self._own = frozenset(name for name, method in methods.items() if method.rule is Rule.AGENT)
+        self._agent_methods = frozenset(name for name, method in methods.items() if method.rule is Rule.AGENT)
         self._seconds = seconds
         self._exceeded = metrics.counter("client.rpc.exceeded")
         self._bucket = TokenBucket(math.inf, 0, 0.0)
@@ -92,7 +88,7 @@ class ClientRateLimit:
 
     def change(self, rate: float, burst: int) -> None:
         """
-        Set another limit. The same limit keeps its state.
+        Set a new rate and burst. An unchanged limit keeps its state.
 
         @param rate: requests a second; 0 or infinity for no limit.
         """
@@ -102,7 +98,7 @@ class ClientRateLimit:
 
     def check(self, method: str, context: Context) -> None:
         """See L{RateLimit}. Methods of the agent itself call no server."""
-        if method not in self._own and not self._bucket.take(self._seconds()):
+        if method not in self._agent_methods and not self._bucket.take(self._seconds()):
             self._exceeded.add()
             raise TooManyRequests("RPC rate limit exceeded")
 
@@ -117,7 +113,7 @@ class ServerRateLimits:
         seconds: Callable[[], float],
         metrics: Metrics,
     ) -> None:
-        self._kinds = {name: kind for name, method in methods.items() if (kind := _kind(method))}
+        self._kinds = {name: kind for name, method in methods.items() if (kind := _limit_name(method))}
         self._is_leader = is_leader
         self._seconds = seconds
         self._exceeded = metrics.counters("rpc.rate_limit.exceeded", "limit_type", "op", "mode")
@@ -132,7 +128,7 @@ class ServerRateLimits:
 
     def change(self, mode: str, read_rate: float, write_rate: float) -> None:
         """
-        Set other limits. The same limit keeps its state.
+        Set a new mode and rates. An unchanged limit keeps its state.
 
         @param mode: C{disabled}, C{permissive} or C{enforcing}.
         """
@@ -169,8 +165,8 @@ class ServerRateLimits:
 _READ, _WRITE = "global/read", "global/write"
 
 
-def _kind(method: Endpoint) -> str:
-    """The limit of a method; empty for none."""
+def _limit_name(method: Endpoint) -> str:
+    """The name of the limit that applies to a method; empty for none."""
     if method.rule is Rule.AGENT or not method.group.rate_limited:
         return ""
     return _WRITE if method.writes else _READ
@@ -194,7 +190,7 @@ class RateLimiter:
         self.update()
 
     def update(self) -> None:
-        """Apply changed limits."""
+        """Check the limits that are enabled now. Call this after any of them has changed."""
         self._on = [limit.check for limit in self._limits if limit.on]
         self.call = self._call_within_limits if self._on else self._door.call
 

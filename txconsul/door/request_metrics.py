@@ -26,8 +26,8 @@ if TYPE_CHECKING:
     from txconsul.state.store import Store
 
 
-def measured(read: Read, timer: Sample, seconds: Callable[[], float]) -> Read:
-    """The same long read, which also measures how long it takes. Other reads have no cost from this."""
+def with_timer(read: Read, timer: Sample, seconds: Callable[[], float]) -> Read:
+    """Wrap a long read so that a timer measures its duration. Reads without a timer pay nothing."""
 
     def function(store: Store, request: object, authorizer: Authorizer) -> Rows[object]:
         started = seconds()
@@ -54,9 +54,9 @@ class ServiceQueries:
         )
 
     def count(self, request: ServiceSpecificRequest, rows: object) -> None:
-        """Count a request and its result."""
-        asked = self._connect if request.connect else self._ingress if request.ingress else self._service
-        query, query_tags, not_found = asked
+        """Count a read of a service by its name and tags, and whether it found no instances."""
+        families = self._connect if request.connect else self._ingress if request.ingress else self._service
+        query, query_tags, not_found = families
         name = request.service_name
         query.add(name)
         if request.service_tags:
@@ -86,9 +86,9 @@ class RequestMetrics:
         self.consistent_reads = metrics.sample("rpc.consistentRead")
         self.queries = {kind: ServiceQueries(metrics, kind) for kind in ("catalog", "health")}
         reads = [name for name, method in methods.items() if method.rule is Rule.READ]
-        distant = [name for name, method in methods.items() if method.rule is not Rule.AGENT]
+        remote = [name for name, method in methods.items() if method.rule is not Rule.AGENT]
         metrics.counted("rpc.query", lambda: self._sum(reads))
-        metrics.counted("client.rpc", lambda: self._sum(distant))
+        metrics.counted("client.rpc", lambda: self._sum(remote))
 
     def _sum(self, methods: list[str]) -> int:
         asked = self.asked

@@ -43,10 +43,10 @@ _AGENT, _SERVER, _READ, _HERE = Rule.AGENT, Rule.SERVER, Rule.READ, Destination.
 
 def place(rule: Rule, datacenter: str, allow_stale: bool, status: AgentStatus) -> Destination:
     """
-    Where a request goes next.
+    Decide whether a request runs here, on the leader, on any server or in another datacenter.
 
     @param datacenter: the one that the request names; empty for this one.
-    @param allow_stale: it is a read that any server may answer.
+    @param allow_stale: it is a read that any server may handle.
     """
     if rule is _AGENT:
         return _HERE

@@ -1,8 +1,8 @@
 """
 Retries of requests that failed: which may be repeated, and when.
 
-A request that was certainly not carried out may be repeated. So may a read whose answer was lost, but not a write that
-may have been carried out.
+A request that was certainly not carried out may be repeated. So may a read whose response was lost, but not a write
+that may have been carried out.
 
 Source: Consul's documentation of C{rpc_hold_timeout}, and its growing, jittered pauses.
 """
@@ -26,11 +26,11 @@ if TYPE_CHECKING:
 PAUSES = 16
 
 #: Errors of requests that were certainly not carried out.
-_NOT_DONE = (NoLeader, Unreachable, LeaderNotTracked)
+_NOT_CARRIED_OUT = (NoLeader, Unreachable, LeaderNotTracked)
 
 
 class RequestForwarder(Protocol):
-    """The way to other servers; L{txconsul.rpc_api.forwarder.Forwarder} implements it."""
+    """Sends requests to other servers; L{txconsul.rpc_api.forwarder.Forwarder} implements it."""
 
     def send(self, where: Destination, method: str, request: Record, context: Context) -> Deferred[Any]:
         """
@@ -74,7 +74,7 @@ def may_repeat(error: Exception, where: Destination, reads: bool) -> bool:
     """
     if where is Destination.DATACENTER or isinstance(error, SenderLeads):
         return False
-    if isinstance(error, _NOT_DONE):
+    if isinstance(error, _NOT_CARRIED_OUT):
         return True
     if isinstance(error, RetryLater):
         return where is Destination.LEADER

@@ -25,7 +25,7 @@ from txconsul.state.db.watches import Key, table
 from txconsul.state.store import Store
 
 #: The most nodes whose distances are cached. Each takes at most one number for each other node.
-SOURCES_KEPT = 16
+SOURCES_MAX = 16
 
 
 class _Distances(dict[str, float]):
@@ -40,12 +40,12 @@ class _Distances(dict[str, float]):
 
     def __missing__(self, node: str) -> float:
         here, there = closest_segment(self._source, self._coordinates.positions(node))
-        known = here is not None and there is not None and compatible(here, there)
-        self[node] = rtt = distance(here, there) if known else inf  # type: ignore[arg-type]
+        comparable = here is not None and there is not None and compatible(here, there)
+        self[node] = rtt = distance(here, there) if comparable else inf  # type: ignore[arg-type]
         return rtt
 
 
-class _Kept:
+class _DistanceCache:
     """The distances from the nodes that were named last, while no coordinate changes."""
 
     __slots__ = ("_by_source", "_index")
@@ -56,49 +56,50 @@ class _Kept:
 
     def distances(self, coordinates: Coordinates, node: str) -> _Distances | None:
         """The distances from a node; None if it has no coordinates."""
-        kept = self._by_source
+        cache = self._by_source
         if self._index != coordinates.index:
-            kept.clear()
+            cache.clear()
             self._index = coordinates.index
-        from_node = kept.pop(node, None)
+        from_node = cache.pop(node, None)
         if from_node is None:
             source = coordinates.positions(node)
             if not source:
                 return None
-            if len(kept) >= SOURCES_KEPT:
-                del kept[next(iter(kept))]
+            if len(cache) >= SOURCES_MAX:
+                del cache[next(iter(cache))]
             from_node = _Distances(coordinates, source)
-        kept[node] = from_node  # at the end: the least recently used is dropped first
+        cache[node] = from_node  # at the end: the least recently used is dropped first
         return from_node
 
 
 #: By the store's coordinates: a restore replaces them, and drops their distances.
-_KEPT: WeakKeyDictionary[Coordinates, _Kept] = WeakKeyDictionary()
+_CACHES: WeakKeyDictionary[Coordinates, _DistanceCache] = WeakKeyDictionary()
 
 
 def distance_of(store: Store, source: QuerySource, datacenter: str) -> Callable[[str], float] | None:
     """
-    The round trip between a node and the source of a request; None if the source is unknown, or in another datacenter.
+    A function from a node's name to its round-trip time from the request's source; None if the source is unknown, or in
+    another datacenter.
 
     @param datacenter: the name of this one: coordinates of different datacenters cannot be compared.
     """
     if not source.node or source.datacenter != datacenter:
         return None
     coordinates = store.coordinates
-    kept = _KEPT.get(coordinates)
-    if kept is None:
-        kept = _KEPT[coordinates] = _Kept()
-    distances = kept.distances(coordinates, source.node.lower())
+    cache = _CACHES.get(coordinates)
+    if cache is None:
+        cache = _CACHES[coordinates] = _DistanceCache()
+    distances = cache.distances(coordinates, source.node.lower())
     return None if distances is None else lambda node: distances[node.lower()]
 
 
 def order(request: DCSpecificRequest) -> tuple[Key, ...]:
-    """What changes the order of a response to a request with a C{source}."""
+    """The watch keys whose changes reorder the response to a request with C{?near}."""
     return (table("coordinates"),) if request.source.node else ()
 
 
 def node_name(row: Node) -> str:
-    """A node's own name."""
+    """The name of a node."""
     return row.node
 
 

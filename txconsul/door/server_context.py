@@ -82,10 +82,10 @@ class Autopilot(Protocol):
         """The last log index that a server reported; 0 if it reported none."""
 
     def reply(self) -> AutopilotHealthReply:
-        """The group's health."""
+        """The health of all servers, for C{/v1/operator/autopilot/health}."""
 
     def state(self) -> AutopilotState:
-        """Everything that is known of the group."""
+        """The state of all servers, for C{/v1/operator/autopilot/state}."""
 
 
 class Authority(Protocol):
@@ -99,7 +99,7 @@ class Authority(Protocol):
         @raise InvalidRequest: no such certificate can be signed.
         """
 
-    async def sign(self, wanted: LeafSubject) -> IssuedCert:
+    async def sign(self, subject: LeafSubject) -> IssuedCert:
         """Sign a leaf certificate."""
 
     async def sign_intermediate(self, csr: str) -> str:
@@ -115,13 +115,12 @@ class Authority(Protocol):
         """
         Make a certificate for this server itself, leader or not.
 
-        @return: certificate and key, as PEM.
-
         @param name: the DNS name in it.
+        @return: certificate and key, as PEM.
         @raise InvalidRequest: the authority is not initialized yet.
         """
 
-    def configure(self, wanted: CAConfiguration) -> Deferred[None]:
+    def configure(self, configuration: CAConfiguration) -> Deferred[None]:
         """Change the configuration. That may make a new root certificate."""
 
 
@@ -139,7 +138,7 @@ class PeeringTokens(Protocol):
         """
         Establish a peering with a token from the other cluster.
 
-        @raise InvalidRequest: the token is not valid, or the other cluster does not answer.
+        @raise InvalidRequest: the token is not valid, or the other cluster does not respond.
         """
 
     async def exchange_secret(self, request: ExchangeSecretRequest) -> str:
@@ -219,8 +218,8 @@ class ServerContext(DoorContext):
         self.selections = Selections()
         self.overview = Overview(self.clock.seconds())
 
-    def answer(self, index: int, value: T, view: View | None = None, hidden: bool = False) -> ReadResponse[T]:
-        """The response to a read, with what is known of its freshness. Its index is at least 1."""
+    def read_response(self, index: int, value: T, view: View | None = None, hidden: bool = False) -> ReadResponse[T]:
+        """Wrap the value of a read in a response with this server's freshness. The index is at least 1."""
         if self.status.is_leader:
             return ReadResponse(index or 1, value, 0.0, True, view, None, False, hidden)
         contact = self.consensus.last_contact() or 0.0

@@ -15,7 +15,7 @@ from twisted.python.failure import Failure
 
 from txconsul.acl.authorizer_cache import AuthorizerCache
 from txconsul.acl.token_policies import policies_of
-from txconsul.door.authorizer import Authorizer, TokenAuthorizer, TokenUnresolved, recovery
+from txconsul.door.authorizer import Authorizer, TokenAuthorizer, TokenUnresolved, recovery_authorizer
 from txconsul.errors import InvalidRequest, NotCaughtUp, NotYetWritten, PermissionDenied
 from txconsul.language.go.time import unpack_time
 from txconsul.metrics.metrics import Metrics
@@ -30,7 +30,7 @@ from txconsul.state.store import Store
 #: Secrets that had a meaning in old versions.
 _ROOTS = frozenset({"allow", "deny", "manage"})
 #: The most tokens whose permissions are cached; the oldest is dropped.
-HELD_MAX = 16384
+TOKENS_MAX = 16384
 _NOT_BOOTSTRAPPED = (
     "ACL system must be bootstrapped before making any requests that require authorization: ACL not found"
 )
@@ -44,12 +44,12 @@ class ACLNotFound(PermissionDenied):
 
 
 class RootDenied(InvalidRequest):
-    """The token is a word that meant something once."""
+    """The token is C{allow}, C{deny} or C{manage}, which named the root policies in old versions of Consul."""
 
     text = "Cannot resolve root ACL"
 
 
-class _Held(NamedTuple):
+class _CachedToken(NamedTuple):
     """
     @ivar until: when it expires, in ns since 1970.
     @ivar policy_version: how often policies and roles had changed when it was resolved.
@@ -62,7 +62,7 @@ class _Held(NamedTuple):
 
 class StateTokenResolver:
     """
-    See L{txconsul.door.authorizer.TokenResolver}.
+    A L{txconsul.door.authorizer.TokenResolver} that reads this server's state.
 
     @param node: the name of this server's node.
     @param default: whether something is allowed that no rule matches.
@@ -103,35 +103,37 @@ class StateTokenResolver:
         self._caught_up = caught_up
         self._arrival = arrival
         self._seconds = seconds
-        self._resolved = (metrics or Metrics()).sample("acl.ResolveToken")
-        self._held: dict[str, _Held] = {}
+        self._resolve_timer = (metrics or Metrics()).sample("acl.ResolveToken")
+        self._cache: dict[str, _CachedToken] = {}
         self._decisions = AuthorizerCache()
         self._policy_version = 0
-        self._followed: object = None
+        self._followed_table: object = None
         self._watch()
 
     def authorizer(self, token: str) -> Authorizer:
-        held = self._held.get(token)
-        if held is None or held.policy_version != self._policy_version:
+        cached = self._cache.get(token)
+        if cached is None or cached.policy_version != self._policy_version:
             started = self._seconds()
-            held = self._hold(token)
-            self._resolved.add((self._seconds() - started) * 1000)
-        if held.until is not None and held.until <= self._wall_ns():
+            cached = self._resolve(token)
+            self._resolve_timer.add((self._seconds() - started) * 1000)
+        if cached.until is not None and cached.until <= self._wall_ns():
             raise ACLNotFound()
-        return held.authorizer
+        return cached.authorizer
 
     def recover_with(self, token: str) -> None:
         self._recovery = token
-        self._held.clear()
+        self._cache.clear()
 
-    def _hold(self, shown: str) -> _Held:
-        self._held.pop(shown, None)
-        if same_secret(self._recovery, shown):
-            held = self._held[shown] = _Held(recovery(self._node, shown), None, self._policy_version)
-            return held
+    def _resolve(self, presented: str) -> _CachedToken:
+        self._cache.pop(presented, None)
+        if same_secret(self._recovery, presented):
+            cached = self._cache[presented] = _CachedToken(
+                recovery_authorizer(self._node, presented), None, self._policy_version
+            )
+            return cached
         if not self._caught_up():
             raise NotCaughtUp()
-        secret = shown or ANONYMOUS_SECRET
+        secret = presented or ANONYMOUS_SECRET
         token = self._store.tables.acl.tokens.rows.get(secret)
         if token is None and secret != ANONYMOUS_SECRET:
             if same_secret(self._initial, secret) and ANONYMOUS_SECRET not in self._store.tables.acl.tokens.rows:
@@ -144,25 +146,25 @@ class StateTokenResolver:
             if arrival is None:
                 raise refusal
             raise TokenUnresolved(arrival.addErrback(lambda _: Failure(refusal)))
-        known = token or _SYNTHESIZED
-        policies = tuple(policies_of(known, self._role, self._policy, self._datacenter))
+        effective = token or _SYNTHESIZED
+        policies = tuple(policies_of(effective, self._role, self._policy, self._datacenter))
         decision = self._decisions.of(policies, default=self._default)
-        until = unpack_time(known.expiration_time) if known.expiration_time and expires(known) else None
-        held = _Held(
+        until = unpack_time(effective.expiration_time) if effective.expiration_time and expires(effective) else None
+        cached = _CachedToken(
             TokenAuthorizer(
-                known.accessor_id,
+                effective.accessor_id,
                 decision,
-                secret=shown,
-                description=known.description,
+                secret=presented,
+                description=effective.description,
                 key_lists=self._key_lists,
             ),
             until,
             self._policy_version,
         )
-        if len(self._held) >= HELD_MAX:
-            del self._held[next(iter(self._held))]
-        self._held[shown] = held
-        return held
+        if len(self._cache) >= TOKENS_MAX:
+            del self._cache[next(iter(self._cache))]
+        self._cache[presented] = cached
+        return cached
 
     def _role(self, id: str) -> ACLRole | None:
         return self._store.tables.acl.roles.rows.get(digits(id))
@@ -172,19 +174,19 @@ class StateTokenResolver:
 
     def move(self, secret: str, before: ACLToken | None, after: ACLToken | None) -> None:
         """Drop a token that was changed or deleted; see L{txconsul.state.db.table.Follower}."""
-        self._held.pop(secret, None)
+        self._cache.pop(secret, None)
         if secret == ANONYMOUS_SECRET:
-            self._held.pop("", None)
+            self._cache.pop("", None)
 
     def _watch(self) -> None:
         tokens = self._store.tables.acl.tokens
-        if tokens is not self._followed:  # at the start, and after a restore
-            self._followed = tokens
-            self._held.clear()
+        if tokens is not self._followed_table:  # at the start, and after a restore
+            self._followed_table = tokens
+            self._cache.clear()
             tokens.follow(self)
-        self._store.derived.wait((table("acl-policies"), table("acl-roles")), self._changed)
+        self._store.derived.wait((table("acl-policies"), table("acl-roles")), self._on_policy_change)
 
-    def _changed(self) -> None:
-        """A policy or role changed: it may belong to any token."""
+    def _on_policy_change(self) -> None:
+        """Invalidate all cached tokens, since a changed policy or role may belong to any of them."""
         self._policy_version += 1
         self._watch()

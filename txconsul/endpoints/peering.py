@@ -46,7 +46,7 @@ class PeeringDisabled(InvalidRequest):
     text = "peering must be enabled to use this endpoint"
 
 
-def _check(name: str, meta: dict[str, str] | None) -> None:
+def _validate_name_and_meta(name: str, meta: dict[str, str] | None) -> None:
     check_peer_name(name)
     try:
         check_service_metadata("", meta)
@@ -58,27 +58,27 @@ def _check(name: str, meta: dict[str, str] | None) -> None:
 def generate_token(
     server: ServerContext, request: PeeringGenerateTokenRequest, authorizer: Authorizer
 ) -> Deferred[str]:
-    """Make a token, with which another cluster becomes a peer."""
+    """Generate a peering token, with which another cluster becomes a peer."""
     if request.partition not in ("", "default"):
         raise InvalidRequest("Partitions are a Consul Enterprise feature")
-    _check(request.peer_name, request.meta)
+    _validate_name_and_meta(request.peer_name, request.meta)
     authorizer.require("write", "peering")
     return server.peering.generate_token(request)
 
 
 @server("Peering.Establish", PeeringEstablishRequest, Rule.WRITE, reply=NoneType)
 async def establish(server: ServerContext, request: PeeringEstablishRequest, authorizer: Authorizer) -> None:
-    """Use one: this cluster calls the one that made it."""
+    """Establish a peering: this cluster dials the one that generated the peering token."""
     check_peer_name(request.peer_name)
     read_token(request.peering_token)
-    _check(request.peer_name, request.meta)
+    _validate_name_and_meta(request.peer_name, request.meta)
     authorizer.require("write", "peering")
     await server.peering.establish(request)
 
 
 @server("Peering.ExchangeSecret", ExchangeSecretRequest, Rule.WRITE, checks_token=False, reply=str)
 async def exchange_secret(server: ServerContext, request: ExchangeSecretRequest, authorizer: Authorizer) -> str:
-    """The other cluster shows the secret of its token, which is the only permission that it needs."""
+    """Exchange the one-time secret of a peering token for the stream's secret. It needs no ACL token."""
     return await server.peering.exchange_secret(request)
 
 
@@ -86,36 +86,36 @@ async def exchange_secret(server: ServerContext, request: ExchangeSecretRequest,
 def delete(
     store: Store, request: PeeringQuery, authorizer: Authorizer, leader: LeaderContext
 ) -> PeeringWriteRequest | NoCommit:
-    """End a peering. What came of it is forgotten by and by."""
+    """Mark a peering as deleted. The leader then removes its imported data."""
     authorizer.require("write", "peering")
-    present = store.peerings.named(request.name)
-    if present is None or present.state == DELETING:
+    existing = store.peerings.named(request.name)
+    if existing is None or existing.state == DELETING:
         return NoCommit(None)
-    ending = Peering(
-        id=present.id,
+    deleted = Peering(
+        id=existing.id,
         name=request.name,
         state=DELETING,
-        manual_server_addresses=present.manual_server_addresses,
-        peer_server_addresses=present.peer_server_addresses,
+        manual_server_addresses=existing.manual_server_addresses,
+        peer_server_addresses=existing.peer_server_addresses,
         deleted_at=pack_time(leader.wall()),
     )
-    return PeeringWriteRequest(peering=ending)
+    return PeeringWriteRequest(peering=deleted)
 
 
 @read(
     "Peering.Stored",
     PeeringQuery,
     lambda request: (table("peering"),),
-    absent=lambda found: not found,
+    absent=lambda peerings: not peerings,
     rule=Rule.AGENT,
 )
 def stored(store: Store, request: PeeringQuery, authorizer: Authorizer) -> tuple[int, list[Peering]]:
-    """One peering, or all, as the state has them; L{list_} asks for it."""
+    """One peering or all, from the state and without the status of their streams; L{list_} adds that."""
     authorizer.require("read", "peering")
     if not request.name:
         return store.peerings.index, store.peerings.all()
-    present = store.peerings.named(request.name)
-    return store.peerings.index, [] if present is None else [present]
+    existing = store.peerings.named(request.name)
+    return store.peerings.index, [] if existing is None else [existing]
 
 
 @read(
@@ -129,7 +129,7 @@ def trusted(store: Store, request: DCSpecificRequest, authorizer: Authorizer) ->
     The trust bundles of all peers, and the services that are exported to each, for tokens that may read imported
     services. Consul has no such method.
     """
-    bundles, shared = store.tables.trust_bundles.rows, exported(store)
+    bundles, exports = store.tables.trust_bundles.rows, exported(store)
     if not authorizer.for_imported().may("read", "service"):
         bundles = {}
     bundles_by_peer = [
@@ -138,8 +138,8 @@ def trusted(store: Store, request: DCSpecificRequest, authorizer: Authorizer) ->
             trust_domain=bundle.trust_domain,
             root_pems=bundle.root_pems,
             services=tuple(
-                authorizer.permitted(
-                    [name for name in sorted(shared) if bundle.peer_name in shared[name]], acl_filters.service_name
+                authorizer.filter_readable(
+                    [name for name in sorted(exports) if bundle.peer_name in exports[name]], acl_filters.service_name
                 )
             ),
         )
@@ -151,7 +151,7 @@ def trusted(store: Store, request: DCSpecificRequest, authorizer: Authorizer) ->
 
 @server("Peering.List", PeeringQuery, Rule.WRITE, changes=False, reply=Rows("Peerings", Peering))
 def list_(server: ServerContext, request: PeeringQuery, authorizer: Authorizer) -> Peerings | Deferred[Peerings]:
-    """One peering, or all, with what goes on at the moment, which only the leader knows. Nobody is woken by that."""
+    """One peering or all, with the status of their streams. Changes of that status wake no blocking query."""
     authorizer.require("read", "peering")
     response: Peerings | Deferred[Peerings] = server.ask(stored.name, request, ITSELF)
     if isinstance(response, Deferred):

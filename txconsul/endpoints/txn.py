@@ -42,7 +42,7 @@ _READ_ONLY = "cannot write in a read-only transaction"
 
 
 def writes(op: TxnOp) -> bool:
-    """Whether an operation's verb changes anything."""
+    """Whether an operation of a transaction changes anything."""
     if op.kv is not None:
         return op.kv.verb in WRITE_VERBS
     for operation in (op.node, op.service, op.check, op.session):
@@ -51,7 +51,7 @@ def writes(op: TxnOp) -> bool:
     return False
 
 
-class _Refused(RequestRefused):
+class _InvalidOperation(RequestRefused):
     """One operation is not valid."""
 
 
@@ -62,54 +62,56 @@ class _WriteContext(NamedTuple):
     permissions: WritePermissions
 
 
-def _prepare(store: Store, op: TxnOp, authorizer: Authorizer, writing: _WriteContext | None) -> TxnOp:
+def _prepare(store: Store, op: TxnOp, authorizer: Authorizer, write_context: _WriteContext | None) -> TxnOp:
     """
-    One operation, completed. Only its first field that is set is kept.
+    Validate, authorize and complete one operation of a transaction. Only its first field that is set is used.
 
-    @param writing: None in a transaction that only reads.
-    @raise RequestRefused: it is not valid; the text says why.
+    @param write_context: None in a transaction that only reads.
+    @raise RequestRefused: it is not valid; the message says why.
     """
     if op.kv is not None:
-        _validate_key_operation(store, op.kv, authorizer, None if writing is None else writing.leader)
+        _validate_key_operation(store, op.kv, authorizer, None if write_context is None else write_context.leader)
         return TxnOp(kv=op.kv)
     if op.node is not None:
-        if _changes("node", op.node.verb):
-            _authorize_node(op.node, _permissions(writing))
+        if _is_write_verb("node", op.node.verb):
+            _authorize_node(op.node, _permissions(write_context))
         return TxnOp(node=op.node)
     if op.service is not None:
-        changes = _changes("service", op.service.verb)
-        return TxnOp(service=_prepare_service(op.service, authorizer, _permissions(writing)) if changes else op.service)
+        changes = _is_write_verb("service", op.service.verb)
+        return TxnOp(
+            service=_prepare_service(op.service, authorizer, _permissions(write_context)) if changes else op.service
+        )
     if op.check is not None:
-        changes = _changes("check", op.check.verb)
-        return TxnOp(check=_prepare_check(op.check, _permissions(writing)) if changes else op.check)
+        changes = _is_write_verb("check", op.check.verb)
+        return TxnOp(check=_prepare_check(op.check, _permissions(write_context)) if changes else op.check)
     if op.session is None:
-        raise _Refused("unknown operation type")
+        raise _InvalidOperation("unknown operation type")
     if op.session.verb != "delete":
-        raise _Refused(f"unknown session operation: {op.session.verb}")
-    if writing is None:
-        raise _Refused(_READ_ONLY)
+        raise _InvalidOperation(f"unknown session operation: {op.session.verb}")
+    if write_context is None:
+        raise _InvalidOperation(_READ_ONLY)
     _, session = store.sessions.get(op.session.session.id)
     if session is not None:  # Consul checks nothing here: any client that knows the ID could destroy the session
         authorizer.require("write", "session", session.node)
     return TxnOp(session=op.session)
 
 
-def _permissions(writing: _WriteContext | None) -> WritePermissions:
-    if writing is None:
-        raise _Refused(_READ_ONLY)
-    return writing.permissions
+def _permissions(write_context: _WriteContext | None) -> WritePermissions:
+    if write_context is None:
+        raise _InvalidOperation(_READ_ONLY)
+    return write_context.permissions
 
 
 def _validate_key_operation(store: Store, op: TxnKVOp, authorizer: Authorizer, leader: LeaderContext | None) -> None:
     key = op.dir_ent.key
     if leader is None and op.verb in WRITE_VERBS:
-        raise _Refused(_READ_ONLY)
+        raise _InvalidOperation(_READ_ONLY)
     if not check_verb(op.verb, op.dir_ent, authorizer, leader):
-        raise _Refused(f"failed to lock key {quote(key)} due to lock delay")
+        raise _InvalidOperation(f"failed to lock key {quote(key)} due to lock delay")
     # clients drop a leading slash from the names that they read and delete
     is_unreachable = op.verb in STORING_VERBS and key.startswith(b"/") and store.kv.get(key)[1] is None
     if is_unreachable and leader is not None and not leader.any_key:
-        raise _Refused(
+        raise _InvalidOperation(
             f"Invalid key name {quote(key)}: it may not begin with '/'."
             " See disable_kv_key_validation in the agent configuration."
         )
@@ -142,11 +144,11 @@ def _prepare_check(op: TxnCheckOp, permissions: WritePermissions) -> TxnCheckOp:
     return msgspec.structs.replace(op, check=check)
 
 
-def _changes(kind: str, verb: str) -> bool:
+def _is_write_verb(kind: str, verb: str) -> bool:
     if verb in _CHANGES:
         return True
     if verb != "get":
-        raise _Refused(f"unknown {kind} operation: {verb}")
+        raise _InvalidOperation(f"unknown {kind} operation: {verb}")
     return False
 
 
@@ -155,16 +157,18 @@ def _prepare_all(
 ) -> tuple[tuple[TxnOp, ...], tuple[TxnError, ...]]:
     """The completed operations, and the errors of those that are not valid."""
     prepared, errors = [], []
-    writing = None if leader is None else _WriteContext(leader, WritePermissions(store, leader.pending, authorizer))
-    for place, op in enumerate(ops):
+    write_context = (
+        None if leader is None else _WriteContext(leader, WritePermissions(store, leader.pending, authorizer))
+    )
+    for position, op in enumerate(ops):
         try:
-            prepared.append(_prepare(store, op, authorizer, writing))
+            prepared.append(_prepare(store, op, authorizer, write_context))
         except RequestRefused as error:
-            errors.append(TxnError(op_index=place, what=str(error)))
+            errors.append(TxnError(op_index=position, what=str(error)))
     return tuple(prepared), tuple(errors)
 
 
-class _Seen:
+class _ReadableResults:
     """The results that the token may read: C{count} of them."""
 
     def __init__(self, results: Iterable[TxnResult], authorizer: Authorizer, count: int) -> None:
@@ -185,12 +189,14 @@ def _readable_response(response: TxnResponse, authorizer: Authorizer) -> long_re
     if results is None or authorizer.reads_all:
         return response
     if isinstance(results, tuple):
-        return TxnResponse(results=tuple((yield from long_reads.permitted(authorizer, results, acl_filters.result))))
+        return TxnResponse(
+            results=tuple((yield from long_reads.filter_readable(authorizer, results, acl_filters.result)))
+        )
     count = 0
-    for some in long_reads.in_steps(results):
-        count += len(authorizer.permitted(some, acl_filters.result))
+    for batch in long_reads.in_steps(results):
+        count += len(authorizer.filter_readable(batch, acl_filters.result))
         yield
-    readable: Any = _Seen(results, authorizer, count)
+    readable: Any = _ReadableResults(results, authorizer, count)
     return TxnResponse(results=readable)
 
 
@@ -208,7 +214,7 @@ def read_all(
     store: Store, request: TxnReadRequest, authorizer: Authorizer
 ) -> long_reads.Rows[tuple[TxnResponse, bool]]:
     """
-    Operations that only read; returns C{(response, whether they were carried out)}.
+    Run a read-only transaction; returns C{(response, whether the operations were carried out)}.
 
     Invalid ones are reported without reading; then nothing is known of the state.
     """

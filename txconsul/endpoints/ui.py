@@ -19,7 +19,7 @@ from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import Rows, Rule, read, server
 from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import filters as acl_filters
-from txconsul.endpoints.mesh.intentions import seen_intentions
+from txconsul.endpoints.mesh.intentions import readable_intentions
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
@@ -45,19 +45,19 @@ from txconsul.state.mesh.exported_services import EXPORTED, exported_to
 from txconsul.state.mesh.topology import service_neighbours, service_topology
 from txconsul.state.store import Store
 
-_EVERYTHING = (table("nodes"), table("services"), table("checks"))
-_WITH_ENTRIES = (*_EVERYTHING, table("config-entries"))
+_CATALOG_KEYS = (table("nodes"), table("services"), table("checks"))
+_CATALOG_AND_ENTRY_KEYS = (*_CATALOG_KEYS, table("config-entries"))
 
 
-def _everything(request: object) -> tuple[Key, ...]:
-    return _EVERYTHING
+def _catalog_keys(request: object) -> tuple[Key, ...]:
+    return _CATALOG_KEYS
 
 
-def _with_entries(request: object) -> tuple[Key, ...]:
-    return _WITH_ENTRIES
+def _catalog_and_entry_keys(request: object) -> tuple[Key, ...]:
+    return _CATALOG_AND_ENTRY_KEYS
 
 
-def _kept_filtered(store: Store, request: DCSpecificRequest) -> int:
+def _view_index(store: Store, request: DCSpecificRequest) -> int:
     """
     The index of a view. Rows are cached one by one anyway; only lists that a filter or a token has reduced are cached
     whole.
@@ -67,7 +67,7 @@ def _kept_filtered(store: Store, request: DCSpecificRequest) -> int:
 
 
 def node_rows(nodes: Iterable[NodeInfo]) -> list[Row]:
-    """The rows of nodes that another server returned."""
+    """Convert nodes, such as those that another server returned, to the rows of the UI's list."""
     by_name = {info.node: info for info in nodes}
     return [Row(name, by_name.get) for name in by_name]
 
@@ -82,16 +82,16 @@ class ServiceRows(Summaries):
         @param behind: the services behind all gateways.
         """
         by_name = self.by_name
-        leads = Counter([row.gateway.name for row in behind])
+        service_counts = Counter([row.gateway.name for row in behind])
         linked = {row.service.name for row in behind if row.gateway.name in by_name}
 
         def summary(name: str) -> ServiceSummary:
             # A row is made once. So the sums are freed one by one, and not all with the last row.
-            return listed(by_name.pop(name), name in linked, leads[name])
+            return listed(by_name.pop(name), name in linked, service_counts[name])
 
         rows = yield from long_reads.make(lambda name: Row(name, summary), sorted(by_name))
-        for some in long_reads.in_steps(rows):
-            for row in some:
+        for batch in long_reads.in_steps(rows):
+            for row in batch:
                 if by_name[row.name].size > STEP_CHECKS:  # rendering makes many rows in one step
                     yield from row.making()
                     yield
@@ -101,33 +101,33 @@ class ServiceRows(Summaries):
 
 def _visible_part(authorizer: Authorizer, info: NodeInfo) -> long_reads.Steps[NodeInfo]:
     """A node with those of its services and checks that the token may read."""
-    services = yield from long_reads.permitted(
+    services = yield from long_reads.filter_readable(
         authorizer, info.services or (), lambda authorizer, row: acl_filters.service_name(authorizer, row.service)
     )
-    checks = yield from long_reads.permitted(authorizer, info.checks or (), acl_filters.check)
+    checks = yield from long_reads.filter_readable(authorizer, info.checks or (), acl_filters.check)
     yield
     return replace(info, services=tuple(services), checks=tuple(checks))
 
 
 def _behind_gateways(store: Store, authorizer: Authorizer) -> list[GatewayService]:
-    return authorizer.permitted(store.tables.gateways.all_rows(), acl_filters.gateway_service)
+    return authorizer.filter_readable(store.tables.gateways.all_rows(), acl_filters.gateway_service)
 
 
-@read("UI.Nodes", DCSpecificRequest, _everything, view_index=_kept_filtered, of_peer=True)
+@read("UI.Nodes", DCSpecificRequest, _catalog_keys, view_index=_view_index, of_peer=True)
 def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[Row]]:
     """Rows of all nodes, each with its services and checks."""
-    selecting = long_reads.filter_of(request, NodeInfo)
+    row_filter = long_reads.filter_of(request, NodeInfo)
     yield from store.listings.nodes.making()
     index, rows = store.catalog.everything_index(), store.listings.nodes.rows()
     if not authorizer.reads_all:
         records = [row.record for row in rows if row.record is not None]
-        readable = yield from long_reads.permitted(authorizer, records, acl_filters.node)
+        readable = yield from long_reads.filter_readable(authorizer, records, acl_filters.node)
         rows = []
         for info in readable:
             rows += node_rows([(yield from _visible_part(authorizer, info))])
-    if selecting is not None:
-        chosen = yield from long_reads.choose_values(selecting, {row.name: row.record for row in rows})
-        rows = [row for row in rows if row.name in chosen]
+    if row_filter is not None:
+        matches = yield from long_reads.apply_filter_to_values(row_filter, {row.name: row.record for row in rows})
+        rows = [row for row in rows if row.name in matches]
     return index, rows
 
 
@@ -137,26 +137,30 @@ def node(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> 
     info = yield from store.listings.node(request.node)
     index = store.catalog.everything_index()
     if info is not None and not authorizer.reads_all:
-        info = (yield from _visible_part(authorizer, info)) if authorizer.permitted([info], acl_filters.node) else None
+        info = (
+            (yield from _visible_part(authorizer, info))
+            if authorizer.filter_readable([info], acl_filters.node)
+            else None
+        )
     return index, info
 
 
-@read("UI.Services", DCSpecificRequest, _everything, view_index=_kept_filtered, of_peer=True)
+@read("UI.Services", DCSpecificRequest, _catalog_keys, view_index=_view_index, of_peer=True)
 def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[Row]]:
     """Rows of all services, each a summary; a filter selects their instances."""
-    chosen = long_reads.filter_of(request, CheckServiceNode)
-    if chosen is None and authorizer.reads_all:
+    row_filter = long_reads.filter_of(request, CheckServiceNode)
+    if row_filter is None and authorizer.reads_all:
         yield from store.listings.services.making()
         return store.catalog.everything_index(), store.listings.services.rows()
     instances = yield from store.listings.instances()
     index, behind = store.catalog.everything_index(), _behind_gateways(store, authorizer)
-    readable = yield from long_reads.permitted(authorizer, instances, acl_filters.instance)
+    readable = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)
     summaries = ServiceRows()
-    yield from summaries.adding((yield from long_reads.choose(chosen, readable)))
+    yield from summaries.adding((yield from long_reads.apply_filter(row_filter, readable)))
     return index, (yield from summaries.rows(behind))
 
 
-def _topology_kept(store: Store, request: ServiceSpecificRequest) -> int:
+def _topology_index(store: Store, request: ServiceSpecificRequest) -> int:
     return max(store.catalog.everything_index(), store.config_entries.index)
 
 
@@ -167,38 +171,36 @@ def _neighbours(store: Store, request: ServiceSpecificRequest, authorizer: Autho
         return neighbours
     return replace(
         neighbours,
-        upstreams=tuple(authorizer.permitted([*(neighbours.upstreams or ())], acl_filters.instance)),
-        downstreams=tuple(authorizer.permitted([*(neighbours.downstreams or ())], acl_filters.instance)),
+        upstreams=tuple(authorizer.filter_readable([*(neighbours.upstreams or ())], acl_filters.instance)),
+        downstreams=tuple(authorizer.filter_readable([*(neighbours.downstreams or ())], acl_filters.instance)),
     )
 
 
-def topologies(found: ServiceNeighbours) -> list[ServiceTopology]:
-    """The neighbours that another server returned, in the form of L{topology}."""
-    return [service_topology(found)]
+def topologies(neighbours: ServiceNeighbours) -> list[ServiceTopology]:
+    """Summarize a service's upstreams and downstreams in the form of L{topology}."""
+    return [service_topology(neighbours)]
 
 
-@read("UI.Topology", ServiceSpecificRequest, _with_entries, view_index=_topology_kept)
+@read("UI.Topology", ServiceSpecificRequest, _catalog_and_entry_keys, view_index=_topology_index)
 def topology(
     store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
 ) -> tuple[int, list[ServiceTopology]]:
-    """
-    The neighbours of a service in the mesh, in short: one L{ServiceTopology}, in a list, so that it can be cached.
-    """
-    return _topology_kept(store, request), topologies(_neighbours(store, request, authorizer))
+    """A summary of a service's upstreams and downstreams, in a list, so that it can be cached."""
+    return _topology_index(store, request), topologies(_neighbours(store, request, authorizer))
 
 
-@read("Internal.ServiceTopology", ServiceSpecificRequest, _with_entries)
+@read("Internal.ServiceTopology", ServiceSpecificRequest, _catalog_and_entry_keys)
 def neighbours(store: Store, request: ServiceSpecificRequest, authorizer: Authorizer) -> tuple[int, ServiceNeighbours]:
     """The neighbours of a service in the mesh, with their instances."""
     if not request.service_name:
         raise InvalidRequest("Must provide a service name")
-    return _topology_kept(store, request), _neighbours(store, request, authorizer)
+    return _topology_index(store, request), _neighbours(store, request, authorizer)
 
 
-@read("Internal.ServiceDump", ServiceDumpBody, _with_entries, of_peer=True)
+@read("Internal.ServiceDump", ServiceDumpBody, _catalog_and_entry_keys, of_peer=True)
 def service_dump(store: Store, request: ServiceDumpBody, authorizer: Authorizer) -> long_reads.Rows[InstanceDump]:
     """The instances of all services, or of those of one kind, and the services behind gateways."""
-    chosen = long_reads.filter_of(request, CheckServiceNode)
+    row_filter = long_reads.filter_of(request, CheckServiceNode)
     instances = yield from store.listings.instances()
     index, entries_index = store.catalog.everything_index(), store.config_entries.index
     behind = () if request.nodes_only or request.peer_name else tuple(_behind_gateways(store, authorizer))
@@ -208,14 +210,19 @@ def service_dump(store: Store, request: ServiceDumpBody, authorizer: Authorizer)
             for instance in instances
             if instance.service is not None and instance.service.kind == request.service_kind
         ]
-    readable = yield from long_reads.permitted(authorizer, instances, acl_filters.instance)
-    nodes = tuple((yield from long_reads.choose(chosen, readable)))
+    readable = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)
+    nodes = tuple((yield from long_reads.apply_filter(row_filter, readable)))
     if request.nodes_only or request.peer_name:
         return index, InstanceDump(nodes=nodes)
     return max(index, entries_index), InstanceDump(nodes=nodes, gateways=behind or None)
 
 
-@read("Internal.GatewayServiceDump", ServiceSpecificRequest, _with_entries, reply=Rows("Dump", ServiceInfo, True))
+@read(
+    "Internal.GatewayServiceDump",
+    ServiceSpecificRequest,
+    _catalog_and_entry_keys,
+    reply=Rows("Dump", ServiceInfo, True),
+)
 def gateway_service_dump(
     store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
 ) -> tuple[int, list[ServiceInfo]]:
@@ -236,12 +243,12 @@ def gateway_service_dump(
         ]
         if not instances:
             rows.append(ServiceInfo(gateway_service=gateway_service))
-    return max(index, catalog.everything_index()), authorizer.permitted(rows, acl_filters.behind_gateway)
+    return max(index, catalog.everything_index()), authorizer.filter_readable(rows, acl_filters.behind_gateway)
 
 
 def behind_gateway(infos: Iterable[ServiceInfo], datacenter: str, domains: Sequence[str]) -> list[ServiceSummary]:
     """
-    The services behind a gateway, in short, with the addresses by which clients reach them through it.
+    Summarize the services behind a gateway, with the addresses by which clients reach them through it.
 
     @param domains: of DNS.
     """
@@ -250,19 +257,19 @@ def behind_gateway(infos: Iterable[ServiceInfo], datacenter: str, domains: Seque
         CheckServiceNode(node=info.node, service=info.service, checks=info.checks) for info in infos if info.service
     )
     addresses: dict[str, dict[str, None]] = {}
-    for way in (info.gateway_service for info in infos):
-        if way is not None:
-            name = way.service.name
-            hosts = way.hosts or [f"{name}.ingress.{datacenter}.{domain}" for domain in domains]
-            ways = [f"{host.rstrip('.')}:{way.port}" for host in hosts] if way.port else []
-            addresses.setdefault(name, {}).update(dict.fromkeys(ways))
+    for link in (info.gateway_service for info in infos):
+        if link is not None:
+            name = link.service.name
+            hosts = link.hosts or [f"{name}.ingress.{datacenter}.{domain}" for domain in domains]
+            endpoints = [f"{host.rstrip('.')}:{link.port}" for host in hosts] if link.port else []
+            addresses.setdefault(name, {}).update(dict.fromkeys(endpoints))
     return [
-        gathered.get(name, Gathered(name)).summary(gateway_config=GatewayConfig(addresses=tuple(ways) or None))
-        for name, ways in sorted(addresses.items())
+        gathered.get(name, Gathered(name)).summary(gateway_config=GatewayConfig(addresses=tuple(endpoints) or None))
+        for name, endpoints in sorted(addresses.items())
     ]
 
 
-@read("Internal.GatewayIntentions", ServiceSpecificRequest, _with_entries)
+@read("Internal.GatewayIntentions", ServiceSpecificRequest, _catalog_and_entry_keys)
 def gateway_intentions(
     store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
 ) -> tuple[int, list[Intention]]:
@@ -270,13 +277,13 @@ def gateway_intentions(
     authorizer.require("read", "service", request.service_name)
     names = dict.fromkeys([row.service.name for row in store.tables.gateways.rows(request.service_name)])
     # wildcard intentions are found for each service
-    found = {
+    intentions = {
         (str(intention), intention.id): intention
         for name in names
         for intention in store.intentions.about_destination(name)
     }
-    return max(store.catalog.everything_index(), store.config_entries.index), seen_intentions(
-        found.values(), authorizer
+    return max(store.catalog.everything_index(), store.config_entries.index), readable_intentions(
+        intentions.values(), authorizer
     )
 
 
@@ -291,7 +298,7 @@ def exported_services(
         return store.peerings.index, []
     names = [ServiceName(name=name) for name in exported_to(store, request.peer_name)]
     index = max(store.peerings.index, store.config_entries.index, store.catalog.services_index())
-    return index, authorizer.permitted(
+    return index, authorizer.filter_readable(
         names, lambda authorizer, service: authorizer.may("read", "service", service.name)
     )
 

@@ -15,7 +15,7 @@ from tests.endpoints.serving import Served
 from txconsul.door import rtt_sort
 from txconsul.door.agent_context import AgentContext
 from txconsul.door.long_reads import by_distance
-from txconsul.door.rtt_sort import SOURCES_KEPT, distance_of
+from txconsul.door.rtt_sort import SOURCES_MAX, distance_of
 from txconsul.driver import finish
 from txconsul.errors import NoPathToDatacenter, TxconsulError
 from txconsul.leader.catalog.coordinates import PERIOD_SECONDS, CoordinateUpdates
@@ -256,14 +256,14 @@ class NearestTests(SynchronousTestCase):
     def test_bounded(self) -> None:
         """Distances are cached only for a few nodes, and only until coordinates change."""
         store = self.near.served.store
-        names = [f"n{number}" for number in range(SOURCES_KEPT + 5)]
+        names = [f"n{number}" for number in range(SOURCES_MAX + 5)]
         self.near.register(*names)
         for name in names:
             self.near.place(name, at(1))
         for name in names:
             finish(by_distance(distance_of(store, source(name), "dc1"), ["a", "b"], str))
-        kept = rtt_sort._KEPT[store.coordinates]
-        self.assertEqual(len(kept._by_source), SOURCES_KEPT)
+        kept = rtt_sort._CACHES[store.coordinates]
+        self.assertEqual(len(kept._by_source), SOURCES_MAX)
         self.near.place("a", at(2))
         finish(by_distance(distance_of(store, source("b"), "dc1"), ["a"], str))
         self.assertEqual(list(kept._by_source), ["b"])

@@ -57,11 +57,11 @@ class PagesTests(SynchronousTestCase):
             rights = rng.choice((ALLOW_ALL, token(rules, default=rng.random() < 0.5)))
             prefix, limit, backwards = name(3), rng.randrange(1, 9), rng.random() < 0.5
             index, names = evaluated(
-                METHODS["KVS.ListKeys"], self.it.store, KeyListRequest(prefix=prefix), rights.for_answer()
+                METHODS["KVS.ListKeys"], self.it.store, KeyListRequest(prefix=prefix), rights.for_response()
             )
             wanted, found, last, more = [*names], list[bytes](), b"", True
             while more:
-                page = self.page(rights.for_answer(), prefix=prefix, limit=limit, reverse=backwards, after=last)
+                page = self.page(rights.for_response(), prefix=prefix, limit=limit, reverse=backwards, after=last)
                 more = page.more
                 self.assertEqual(page.count, len(wanted), f"seed {seed}")
                 self.assertEqual(len(page.entries), limit if more else len(wanted) - len(found), f"seed {seed}")
@@ -69,7 +69,7 @@ class PagesTests(SynchronousTestCase):
                 last = found[-1] if found else b""
             self.assertEqual(found, wanted[::-1] if backwards else wanted, f"seed {seed}")
             request = KeyPageRequest(prefix=prefix)
-            self.assertEqual(evaluated(METHODS["KVS.Page"], self.it.store, request, rights.for_answer())[0], index)
+            self.assertEqual(evaluated(METHODS["KVS.Page"], self.it.store, request, rights.for_response())[0], index)
 
     def test_hidden(self) -> None:
         """The answer says that rows were left out, as lists do."""
@@ -77,7 +77,7 @@ class PagesTests(SynchronousTestCase):
         self.it.kv("set", b"b/1")
         reader = token('key_prefix "a/" { policy = "read" }')
         for prefix, hidden in ((b"a/", False), (b"", True)):
-            rights = reader.for_answer()
+            rights = reader.for_response()
             self.page(rights, prefix=prefix)
             self.assertIs(rights.filtered, hidden)
 

@@ -1,7 +1,7 @@
 """
 The agent cache: one shared entry for each distinct request, however many clients send it.
 
-It stands in front of an L{ICaller} and is one itself, so that servers and clients use it alike. Its decisions are made
+It wraps an L{ICaller} and is one itself, so that servers and clients use it alike. Its decisions are made
 in L{txconsul.caching.core}; here are the clock, the door, and the clients that wait.
 """
 
@@ -50,7 +50,7 @@ class NothingKept(Unavailable):
 @implementer(ICaller)
 class AgentCache:
     """
-    Answers reads that allow it (C{options.use_cache}) from the cache, and passes on everything else.
+    Serves reads that allow it (C{options.use_cache}) from the cache, and passes on everything else.
 
     @ivar counts: see L{Cache}.
     """
@@ -68,7 +68,7 @@ class AgentCache:
         max_query_time: float,
     ) -> None:
         """
-        @param kinds: how answers are cached, by method.
+        @param kinds: how responses are cached, by method.
         @param default_query_time: seconds that a blocking query waits by default.
         @param max_query_time: seconds that it waits at most.
         """
@@ -85,12 +85,12 @@ class AgentCache:
             clock,
             {
                 Fetch: self._fetch,
-                Deliver: self._give,
-                DeliverError: self._refuse,
+                Deliver: self._deliver,
+                DeliverError: self._deliver_error,
                 Changed: self._notify_watchers,
-                CancelFetch: self._forget,
+                CancelFetch: self._cancel_fetch,
             },
-            failed=self._broke,
+            failed=self._on_internal_error,
         )
 
     @property
@@ -112,7 +112,7 @@ class AgentCache:
         """
         Call a method; see L{ICaller}.
 
-        @return: for a method whose answers are cached, a L{ReadResponse} with its C{cached} status, or a Deferred of
+        @return: for a method whose responses are cached, a L{ReadResponse} with its C{cached} status, or a Deferred of
             one.
         """
         kind = self._kinds.get(method)
@@ -134,53 +134,53 @@ class AgentCache:
         self._driver.drain()
         return waiting
 
-    def watch(self, asked: Iterable[tuple[str, Any]], callback: Callable[[], object]) -> Callable[[], None] | None:
+    def watch(self, calls: Iterable[tuple[str, Any]], callback: Callable[[], object]) -> Callable[[], None] | None:
         """
         Call back, once, when the response to any of some reads may have changed. For a cached response, that is when
         another one replaces it, when it is dropped, or when it must be requested again to stay in the cache.
 
-        @param asked: methods and requests, as they were called, without a token.
+        @param calls: methods and requests, as they were called, without a token.
         @param callback: called in the turn of the change. It must not raise.
         @return: call this to cancel. None if it cannot be known whether a response has changed.
         """
         keys: list[Hashable] = []
-        elsewhere: list[tuple[str, object]] = []
-        for method, request in asked:
+        uncached: list[tuple[str, object]] = []
+        for method, request in calls:
             if method in self._kinds and request.options.use_cache:
                 keys.append(self._key(method, request, ""))
             else:
-                elsewhere.append((method, request))
+                uncached.append((method, request))
         watcher = _Watcher(self._core, keys, callback)
-        known = all(self._core.watch(key, watcher) for key in keys)
-        if known and elsewhere:
-            stop = self._door.watch(elsewhere, watcher)
-            known = stop is not None
-            watcher.stop_elsewhere = stop or _nothing
-        if known:
+        watchable = all(self._core.watch(key, watcher) for key in keys)
+        if watchable and uncached:
+            stop = self._door.watch(uncached, watcher)
+            watchable = stop is not None
+            watcher.stop_uncached = stop or _do_nothing
+        if watchable:
             return watcher.stop
         watcher.stop()
         return None
 
     def close(self) -> None:
-        """The agent stops: drop everything, and answer all clients that wait."""
+        """The agent stops: drop everything, and respond to all clients that wait."""
         self._closed = True
         self._core.clear(NothingKept(), self._clock.seconds())
         self._driver.drain()
         self._driver.stop()
 
-    def _broke(self, failure: Failure) -> None:
-        """A bug in this program. The cache is switched off, and the door gets all requests."""
+    def _on_internal_error(self, failure: Failure) -> None:
+        """Disable the cache after a bug in it, and fail the waiting requests. The door gets all later ones."""
         self._log.failure("the cache failed, and is not used any more", failure)
         self._closed = True
         for waiter in self._core.waiting():
-            self._core.gone(waiter)
-            cancel(waiter.asker[1])
-            waiter.asker[0].errback(TxconsulError())
+            self._core.remove_waiter(waiter)
+            cancel(waiter.client[1])
+            waiter.client[0].errback(TxconsulError())
 
-    # ---- those who ask ----
+    # ---- waiting requests ----
 
     def _key(self, method: str, request: ReadRequest, token: str) -> tuple[str, bytes, str]:
-        """What makes a request distinct: everything except its options and the order of tags."""
+        """The cache key of a request: its method, token and fields, without options and the order of tags."""
         plain = msgspec.structs.replace(request, options=QueryOptions(filter=request.options.filter))
         tags = getattr(request, "service_tags", None)
         if tags:
@@ -189,32 +189,32 @@ class AgentCache:
 
     def _wait(self, waiter: Waiter, options: QueryOptions) -> Deferred[ReadResponse[object]]:
         """
-        Answer when a newer value comes, or when the time is up. A request without an index does not wait for a newer
+        Respond when a newer value comes, or when the time is up. A request without an index does not wait for a newer
         value.
         """
-        asked = options.max_query_time if options.min_query_index else 0
-        seconds = bounded_seconds(asked, self._default_query_time, self._max_query_time)
-        done: Deferred[ReadResponse[object]] = Deferred(lambda _: self._gone(waiter))
-        waiter.asker = (done, self._clock.callLater(seconds, self._time_up, waiter))
+        requested = options.max_query_time if options.min_query_index else 0
+        seconds = bounded_seconds(requested, self._default_query_time, self._max_query_time)
+        done: Deferred[ReadResponse[object]] = Deferred(lambda _: self._on_cancel(waiter))
+        waiter.client = (done, self._clock.callLater(seconds, self._on_timeout, waiter))
         return done
 
-    def _gone(self, waiter: Waiter) -> None:
-        self._core.gone(waiter)
-        cancel(waiter.asker[1])
+    def _on_cancel(self, waiter: Waiter) -> None:
+        self._core.remove_waiter(waiter)
+        cancel(waiter.client[1])
 
-    def _time_up(self, waiter: Waiter) -> None:
-        cached = self._core.time_up(waiter, self._clock.seconds())
+    def _on_timeout(self, waiter: Waiter) -> None:
+        cached = self._core.on_timeout(waiter, self._clock.seconds())
         if cached is None:
-            waiter.asker[0].errback(NothingKept())
+            waiter.client[0].errback(NothingKept())
         else:
-            waiter.asker[0].callback(_cached_response(cached))
+            waiter.client[0].callback(_cached_response(cached))
 
-    # ---- what the core wishes ----
+    # ---- the core's outputs ----
 
     def _fetch(self, fetch: Fetch) -> None:
         method, request, context = fetch.entry.request
         options = QueryOptions(
-            # A cached response may be behind the leader anyway, so any server may answer.
+            # A cached response may be behind the leader anyway, so any server may respond.
             allow_stale=True,
             min_query_index=fetch.min_index,
             max_query_time=FETCH_SECONDS * SECOND if fetch.min_index else 0,
@@ -223,37 +223,37 @@ class AgentCache:
         try:
             response = self._door.call(method, msgspec.structs.replace(request, options=options), context)
         except TxconsulError as error:
-            self._failed(Failure(error), fetch)
+            self._on_fetch_failed(Failure(error), fetch)
             return
         if type(response) is not Deferred:
-            self._fetched(response, fetch)
+            self._on_fetched(response, fetch)
             return
         self._fetches[fetch.number] = response
-        response.addBoth(self._arrived, fetch)
-        response.addCallbacks(self._fetched, self._failed, (fetch,), {}, (fetch,))
+        response.addBoth(self._end_fetch, fetch)
+        response.addCallbacks(self._on_fetched, self._on_fetch_failed, (fetch,), {}, (fetch,))
 
-    def _arrived(self, result: object, fetch: Fetch) -> object:
+    def _end_fetch(self, result: object, fetch: Fetch) -> object:
         self._fetches.pop(fetch.number, None)
         return result
 
-    def _fetched(self, result: object, fetch: Fetch) -> None:
+    def _on_fetched(self, result: object, fetch: Fetch) -> None:
         response: ReadResponse[object] = result if type(result) is ReadResponse else ReadResponse(1, result)
         view, size = None, ENTRY_BYTES
         if isinstance(response.value, Sized):
             # Its renderings are shared, and dropped with it.
-            view = View(response.value, lambda _, more: self._grown(fetch.entry, response, more))
+            view = View(response.value, lambda _, added: self._on_growth(fetch.entry, response, added))
             size += view.size
         else:
             size += ROW_BYTES * len(getattr(response.value, "nodes", None) or ())
         response = msgspec.structs.replace(response, view=view)
-        self._core.fetched(fetch.entry, fetch.number, response.index, response, size, self._clock.seconds())
+        self._core.on_fetched(fetch.entry, fetch.number, response.index, response, size, self._clock.seconds())
         self._driver.drain()
 
-    def _grown(self, entry: Entry, response: ReadResponse[object], more: int) -> None:
-        self._core.grown(entry, response, more, self._clock.seconds())
+    def _on_growth(self, entry: Entry, response: ReadResponse[object], added: int) -> None:
+        self._core.on_growth(entry, response, added, self._clock.seconds())
         self._driver.schedule_drain()
 
-    def _failed(self, failure: Failure, fetch: Fetch) -> None:
+    def _on_fetch_failed(self, failure: Failure, fetch: Fetch) -> None:
         error = failure.value
         if fetch.entry.fetch != fetch.number:
             return  # this fetch was replaced
@@ -261,26 +261,26 @@ class AgentCache:
             self._log.failure("a fetch failed: {method}", failure, method=fetch.entry.request[0])
             error = TxconsulError()
         refused = isinstance(error, RequestRefused) and not isinstance(error, TooManyRequests)
-        self._core.failed(fetch.entry, fetch.number, error, refused, self._clock.seconds())
+        self._core.on_fetch_failed(fetch.entry, fetch.number, error, refused, self._clock.seconds())
         self._driver.drain()
 
-    def _forget(self, forget: CancelFetch) -> None:
-        cancel(self._fetches.pop(forget.number, None))
+    def _cancel_fetch(self, output: CancelFetch) -> None:
+        cancel(self._fetches.pop(output.number, None))
 
-    def _give(self, give: Deliver) -> None:
-        response = _cached_response(give.found)
-        for waiter in give.waiters:
-            done, timer = waiter.asker
+    def _deliver(self, output: Deliver) -> None:
+        response = _cached_response(output.response)
+        for waiter in output.waiters:
+            done, timer = waiter.client
             cancel(timer)
             if not done.called:  # the client's time was up, or it cancelled, meanwhile
                 done.callback(response)
 
-    def _refuse(self, refuse: DeliverError) -> None:
-        for waiter in refuse.waiters:
-            done, timer = waiter.asker
+    def _deliver_error(self, output: DeliverError) -> None:
+        for waiter in output.waiters:
+            done, timer = waiter.client
             cancel(timer)
             if not done.called:
-                done.errback(refuse.error)
+                done.errback(output.error)
 
     def _notify_watchers(self, changed: Changed) -> None:
         for watcher in changed.watchers:
@@ -288,13 +288,13 @@ class AgentCache:
 
 
 class _Watcher:
-    """A callback for the first change of several answers."""
+    """A callback for the first change of several responses."""
 
     def __init__(self, core: Cache, keys: list[Hashable], callback: Callable[[], object]) -> None:
         self._core = core
         self._keys = keys
         self._callback: Callable[[], object] | None = callback
-        self.stop_elsewhere: Callable[[], None] = _nothing
+        self.stop_uncached: Callable[[], None] = _do_nothing
 
     def __call__(self) -> None:
         callback = self._callback
@@ -307,10 +307,10 @@ class _Watcher:
         self._callback = None
         for key in self._keys:
             self._core.unwatch(key, self)
-        self.stop_elsewhere()
+        self.stop_uncached()
 
 
-def _nothing(*_: object) -> None:
+def _do_nothing(*_: object) -> None:
     """Do nothing."""
 
 
@@ -323,7 +323,7 @@ def _cache_options(options: QueryOptions) -> CacheOptions:
     )
 
 
-def _cached_response(found: CachedResponse) -> ReadResponse[object]:
-    """A cached value as a response."""
-    response: ReadResponse[object] = found.value
-    return msgspec.structs.replace(response, cached=CacheStatus(found.hit, found.age), from_leader=False)
+def _cached_response(cached: CachedResponse) -> ReadResponse[object]:
+    """The response for a client: the cached one, with its hit status and age."""
+    response: ReadResponse[object] = cached.value
+    return msgspec.structs.replace(response, cached=CacheStatus(cached.hit, cached.age), from_leader=False)

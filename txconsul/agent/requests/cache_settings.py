@@ -24,13 +24,13 @@ CACHED = {name: method.cached_as for name, method in METHODS.items() if method.c
 
 
 def fetch_limits(configuration: Configuration) -> FetchLimits:
-    """How often one response may be fetched."""
+    """The configured rate limit for fetching one cache entry."""
     cache = configuration.cache
     return FetchLimits(cache.entry_fetch_rate, cache.entry_fetch_max_burst)
 
 
 def agent_cache(configuration: Configuration, door: Door, clock: IReactorTime, rng: Random) -> AgentCache:
-    """The cache of an agent before its door."""
+    """Create the cache of an agent from its configuration."""
     return AgentCache(
         door,
         CACHED,
@@ -47,14 +47,14 @@ def measure(cache: AgentCache, metrics: IMetricSink) -> None:
     counts = cache.counts
     kinds = [kind.name for kind in CACHED.values()]
 
-    def of_all(what: str) -> int:
-        return sum(counts[what, kind] for kind in kinds)
+    def total(event: str) -> int:
+        return sum(counts[event, kind] for kind in kinds)
 
     for kind in kinds:
-        for what in ("hit", "miss_new", "miss_block", "fetch_success", "fetch_error"):
-            metrics.counted(f"cache.{kind}.{what}", partial(counts.__getitem__, (what, kind)))
-    metrics.counted("cache.fetch_success", partial(of_all, "fetch_success"), result_not_modified="false")
-    metrics.counted("cache.fetch_error", lambda: of_all("fetch_error") - of_all("fetch_refused"), fatal="false")
-    metrics.counted("cache.fetch_error", partial(of_all, "fetch_refused"), fatal="true")
+        for event in ("hit", "miss_new", "miss_block", "fetch_success", "fetch_error"):
+            metrics.counted(f"cache.{kind}.{event}", partial(counts.__getitem__, (event, kind)))
+    metrics.counted("cache.fetch_success", partial(total, "fetch_success"), result_not_modified="false")
+    metrics.counted("cache.fetch_error", lambda: total("fetch_error") - total("fetch_refused"), fatal="false")
+    metrics.counted("cache.fetch_error", partial(total, "fetch_refused"), fatal="true")
     metrics.counted("cache.evict_expired", partial(counts.__getitem__, ("evict_expired", "")))
     metrics.gauges(lambda: [Gauge("cache.entries_count", len(cache))])

@@ -16,7 +16,7 @@ from txconsul.records.query import Context
 
 
 class Door(Protocol):
-    """What is called, and watched; see L{txconsul.door.dispatcher.Door}."""
+    """An L{ICaller} whose reads can be watched; see L{txconsul.door.dispatcher.Door}."""
 
     def call(self, method: str, request: object, context: Context) -> Any:
         """Call a method."""

@@ -20,22 +20,22 @@ from txconsul.driver import Alarm, TimeSlicer
 
 #: A shorter list is freed at once.
 LONG_ROWS = 1000
-#: Seconds between two looks for lists that are no longer used.
+#: Seconds between two checks for lists that are no longer used.
 LOOK_SECONDS = 0.5
 #: Rows that are freed in one step. A row may be a node with all its services.
 _STEP_ROWS = 50
 
 
-def _references(lists: list[list[object]]) -> list[int]:
+def _reference_counts(lists: list[list[object]]) -> list[int]:
     return [getrefcount(rows) for rows in lists]
 
 
 #: What is counted for a list that has no other reference. It depends on the version of Python.
-(_UNUSED,) = _references([[]])
+(_UNUSED,) = _reference_counts([[]])
 
 
 class LongReplies:
-    """The long replies of one agent."""
+    """Decodes the long RPC replies of one agent, and frees their rows, in time slices."""
 
     def __init__(self, clock: IReactorTime) -> None:
         self._slices = TimeSlicer(clock, SLICE_SECONDS)
@@ -52,15 +52,15 @@ class LongReplies:
         @return: their result, or a Deferred of it.
         """
         reply = self._slices.result(steps)
-        return reply.addCallback(self._keep) if isinstance(reply, Deferred) else self._keep(reply)
+        return reply.addCallback(self._track) if isinstance(reply, Deferred) else self._track(reply)
 
     def stop(self) -> None:
-        """Keep no more lists."""
+        """Release all tracked lists, and track no new ones."""
         self._is_stopped = True
         self._alarm.cancel()
         self._lists = []
 
-    def _keep(self, reply: T) -> T:
+    def _track(self, reply: T) -> T:
         rows = getattr(reply, "value", None)
         if type(rows) is list and len(rows) >= LONG_ROWS and not self._is_stopped:
             if not self._lists:
@@ -69,15 +69,15 @@ class LongReplies:
         return reply
 
     def _free_unused(self) -> None:
-        counts = _references(self._lists)
+        counts = _reference_counts(self._lists)
         counted = [*zip(self._lists, counts, strict=True)]
         self._lists = [rows for rows, count in counted if count > _UNUSED]
         if self._lists:
             self._alarm.start(LOOK_SECONDS)
-        self._freeing.run(_emptying([rows for rows, count in counted if count == _UNUSED]))
+        self._freeing.run(_clear_in_steps([rows for rows, count in counted if count == _UNUSED]))
 
 
-def _emptying(lists: list[list[object]]) -> Iterator[None]:
+def _clear_in_steps(lists: list[list[object]]) -> Iterator[None]:
     for rows in lists:
         while rows:
             del rows[-_STEP_ROWS:]

@@ -1,8 +1,8 @@
 """
 Many clients that wait for the same change cost one call to a server.
 
-This stands between the door and the way to servers, so that everything the door promises still holds: consistency,
-tokens, errors and retries. L{txconsul.caching.single_flight} decides which call answers which clients.
+This is between the door and the forwarder, so that everything the door promises still holds: consistency,
+tokens, errors and retries. L{txconsul.caching.single_flight} decides which call serves which clients.
 """
 
 from __future__ import annotations
@@ -38,18 +38,18 @@ _SECONDS_MIN = 0.001
 
 class QueryCoalescer:
     """
-    An L{RequestForwarder} in front of another one. Blocking reads that differ only in their wait time and index share
+    A L{RequestForwarder} in front of another one. Blocking reads that differ only in their wait time and index share
     one call. Everything else, and what another agent forwarded, continues unchanged.
     """
 
     def __init__(
-        self, elsewhere: RequestForwarder, clock: IReactorTime, default_query_time: float, max_query_time: float
+        self, forwarder: RequestForwarder, clock: IReactorTime, default_query_time: float, max_query_time: float
     ) -> None:
         """
         @param default_query_time: seconds that a blocking query waits by default.
         @param max_query_time: seconds that it waits at most.
         """
-        self._elsewhere = elsewhere
+        self._forwarder = forwarder
         self._clock = clock
         self._default_query_time = default_query_time
         self._max_query_time = max_query_time
@@ -60,121 +60,126 @@ class QueryCoalescer:
         self._driver = Driver(
             self._core,
             clock,
-            {SendQuery: self._ask, CancelQuery: self._give_up, Deliver: self._deliver, DeliverError: self._refuse},
+            {
+                SendQuery: self._send_query,
+                CancelQuery: self._cancel_call,
+                Deliver: self._deliver,
+                DeliverError: self._deliver_error,
+            },
         )
 
     def send(self, where: Destination, method: str, request: Any, context: Context) -> Deferred[object]:
         if type(METHODS.get(method)) is not Read or not request.options.min_query_index or type(context) is Relayed:
-            return self._elsewhere.send(where, method, request, context)
+            return self._forwarder.send(where, method, request, context)
         options = request.options
         now = self._clock.seconds()
         wait = bounded_seconds(options.max_query_time, self._default_query_time, self._max_query_time)
-        asked = replace(request, options=replace(options, min_query_index=0, max_query_time=0))
-        key = (where, method, encode(asked), context.token)
-        asker = self._core.ask(key, (where, method, asked, context), options.min_query_index, now + wait)
-        asker.person = person = _Person(self, asker)
+        shared_request = replace(request, options=replace(options, min_query_index=0, max_query_time=0))
+        key = (where, method, encode(shared_request), context.token)
+        waiter = self._core.ask(key, (where, method, shared_request, context), options.min_query_index, now + wait)
+        waiter.client = client = _Client(self, waiter)
         # A server adds a random part to the wait, so this must be longer.
-        self._deadlines.add(person, blocking_seconds(options, self._default_query_time, self._max_query_time))
+        self._deadlines.add(client, blocking_seconds(options, self._default_query_time, self._max_query_time))
         self._driver.schedule_drain()
-        return person.answer
+        return client.response
 
-    def time_up(self, asker: Waiter) -> None:
-        """The client's wait time is over."""
-        self._core.time_up(asker)
+    def on_timeout(self, waiter: Waiter) -> None:
+        """Give a client whose wait time is over the current response."""
+        self._core.on_timeout(waiter)
         self._driver.schedule_drain()
 
-    def gone(self, asker: Waiter) -> None:
+    def remove_waiter(self, waiter: Waiter) -> None:
         """The client cancelled its request."""
-        asker.person = None
-        self._core.gone(asker)
+        waiter.client = None
+        self._core.remove_waiter(waiter)
         self._driver.schedule_drain()
 
     def close(self) -> None:
-        """The agent stops, and with it the way to servers, which answers the clients that wait."""
+        """Stop the timers. The forwarder stops too, and that ends the waiting requests."""
         self._deadlines.stop()
 
-    # ---- what the core wishes ----
+    # ---- the core's outputs ----
 
-    def _ask(self, ask: SendQuery) -> None:
-        where, method, request, context = ask.question.asked
-        if ask.min_index:
-            seconds = max(ask.until - self._clock.seconds(), _SECONDS_MIN)
-            options = replace(request.options, min_query_index=ask.min_index, max_query_time=int(seconds * SECOND))
+    def _send_query(self, query: SendQuery) -> None:
+        where, method, request, context = query.query.request
+        if query.min_index:
+            seconds = max(query.until - self._clock.seconds(), _SECONDS_MIN)
+            options = replace(request.options, min_query_index=query.min_index, max_query_time=int(seconds * SECOND))
             request = replace(request, options=options)
         try:
-            call = self._elsewhere.send(where, method, request, context)
+            call = self._forwarder.send(where, method, request, context)
         except TxconsulError:
-            self._failed(Failure(), ask)
+            self._on_failure(Failure(), query)
             return
-        self._calls[ask] = call
-        call.addCallbacks(self._on_response, self._failed, callbackArgs=(ask,), errbackArgs=(ask,))
+        self._calls[query] = call
+        call.addCallbacks(self._on_response, self._on_failure, callbackArgs=(query,), errbackArgs=(query,))
 
-    def _give_up(self, wish: CancelQuery) -> None:
-        cancel(self._calls.pop(wish.ask, None))
+    def _cancel_call(self, output: CancelQuery) -> None:
+        cancel(self._calls.pop(output.call, None))
 
     def _deliver(self, output: Deliver) -> None:
-        """Thousands of clients may wait, so they get the response in slices."""
-        response = output.answer
-        if len(output.askers) > 1 and isinstance(response.value, list | tuple | dict):
-            response = replace(response, view=View(response.value, _nothing))  # its renderings are shared
+        """Give a response to its waiting clients, in time slices, since there may be thousands."""
+        response = output.response
+        if len(output.waiters) > 1 and isinstance(response.value, list | tuple | dict):
+            response = replace(response, view=View(response.value, _do_nothing))  # its renderings are shared
 
         def steps() -> Steps[None]:
-            for waiting in _waiting(output.askers):
+            for waiting in _take_deferreds(output.waiters):
                 waiting.callback(response)
                 yield
 
         self._slices.result(steps())
 
-    def _refuse(self, refused: DeliverError) -> None:
-        error = refused.failure.value
+    def _deliver_error(self, output: DeliverError) -> None:
+        error = output.failure.value
 
         def steps() -> Steps[None]:
-            for waiting in _waiting(refused.askers):
+            for waiting in _take_deferreds(output.waiters):
                 waiting.errback(error.with_traceback(None))  # a shared traceback would grow each time
                 yield
 
         self._slices.result(steps())
 
-    def _on_response(self, response: ReadResponse[object], ask: SendQuery) -> None:
-        self._calls.pop(ask, None)
-        self._core.answered(ask, response.index, response)
+    def _on_response(self, response: ReadResponse[object], query: SendQuery) -> None:
+        self._calls.pop(query, None)
+        self._core.on_response(query, response.index, response)
         self._driver.drain()
 
-    def _failed(self, failure: Failure, ask: SendQuery) -> None:
-        self._calls.pop(ask, None)
-        self._core.failed(ask, failure)
+    def _on_failure(self, failure: Failure, query: SendQuery) -> None:
+        self._calls.pop(query, None)
+        self._core.on_failure(query, failure)
         self._driver.drain()
 
 
-class _Person:
+class _Client:
     """
     A client that waits.
 
-    @ivar answer: fires with its response.
+    @ivar response: fires with its response.
     """
 
-    __slots__ = ("_asker", "_waits", "answer")
+    __slots__ = ("_coalescer", "_waiter", "response")
 
-    def __init__(self, waits: QueryCoalescer, asker: Waiter) -> None:
-        self._waits = waits
-        self._asker = asker
-        self.answer: Deferred[object] = Deferred(lambda _: waits.gone(asker))
+    def __init__(self, coalescer: QueryCoalescer, waiter: Waiter) -> None:
+        self._coalescer = coalescer
+        self._waiter = waiter
+        self.response: Deferred[object] = Deferred(lambda _: coalescer.remove_waiter(waiter))
 
     @property
     def over(self) -> bool:
-        return self.answer.called
+        return self.response.called
 
     def too_late(self) -> None:
-        self._waits.time_up(self._asker)
+        self._coalescer.on_timeout(self._waiter)
 
 
-def _waiting(askers: Iterable[Waiter]) -> Iterator[Deferred[object]]:
-    """Those of some clients that have not cancelled meanwhile."""
-    for asker in askers:
-        person, asker.person = asker.person, None  # breaks a reference cycle
-        if person is not None:
-            yield person.answer
+def _take_deferreds(waiters: Iterable[Waiter]) -> Iterator[Deferred[object]]:
+    """Detach and yield the Deferreds of the clients that have not cancelled meanwhile."""
+    for waiter in waiters:
+        client, waiter.client = waiter.client, None  # breaks a reference cycle
+        if client is not None:
+            yield client.response
 
 
-def _nothing(*_: object) -> None:
+def _do_nothing(*_: object) -> None:
     """Do nothing."""

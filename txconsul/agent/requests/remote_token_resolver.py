@@ -20,7 +20,7 @@ from txconsul.acl.authorizer import Authorizer as Decision
 from txconsul.acl.authorizer_cache import AuthorizerCache
 from txconsul.acl.token_policies import policies_of
 from txconsul.agent.configuration.sections.cluster import ACL
-from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer, TokenUnresolved, recovery
+from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer, TokenUnresolved, recovery_authorizer
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.door.token_resolver import ACLNotFound
@@ -47,62 +47,62 @@ R = TypeVar("R", ACLPolicy, ACLRole)
 #: The most tokens whose permissions are cached, as in Consul; the oldest is dropped.
 TOKENS_MAX = 1024
 #: The most cached policies, and roles.
-PARTS_MAX = 1024
+LINKS_MAX = 1024
 #: A reply is valid for at least this time, so that the requests that waited for it can use it.
 SECONDS_MIN = 1.0
 #: Seconds without a new request after a server replied that ACLs are disabled.
 DISABLED_SECONDS = 30.0
 #: The accessor ID while no server can be reached, as in Consul.
 _UNKNOWN = "primary-dc-down"
-#: Any server may answer.
+#: A follower may respond, too.
 _ANY_SERVER = QueryOptions(allow_stale=True)
 
 
-class _Held(NamedTuple):
+class _CachedToken(NamedTuple):
     """
     @ivar until: when it must be requested again.
-    @ivar ends: when the token expires, in ns since 1970.
+    @ivar expires_at: when the token expires, in ns since 1970.
     """
 
     authorizer: TokenAuthorizer
     until: float
-    ends: int | None = None
+    expires_at: int | None = None
 
 
-class _Parts(Generic[R]):
+class _LinkCache(Generic[R]):
     """
     Cached policies or roles by ID, each with the time of its reply; None for one that does not exist.
 
-    @param here: C{id -> policy}: those that this server has replicated.
+    @param replicated: C{id -> policy}: those that this server has replicated.
     """
 
-    def __init__(self, seconds: float, here: Callable[[str], R | None]) -> None:
+    def __init__(self, seconds: float, replicated: Callable[[str], R | None]) -> None:
         self._seconds = max(seconds, SECONDS_MIN)
-        self._here: Callable[[str], R | None] = here
+        self._replicated: Callable[[str], R | None] = replicated
         self._rows: dict[str, tuple[R | None, float]] = {}
 
     def get(self, id: str) -> R | None:
-        """The replicated one, or the last reply."""
-        return self._here(id) or self._rows.get(id, (None, 0.0))[0]
+        """The policy or role with an ID: the replicated one, or the cached one; None if there is none."""
+        return self._replicated(id) or self._rows.get(id, (None, 0.0))[0]
 
-    def old(self, ids: Iterable[str], now: float) -> tuple[str, ...]:
-        """The ones that must be requested."""
-        missing = {id for id in ids if self._here(id) is None}
+    def outdated(self, ids: Iterable[str], now: float) -> tuple[str, ...]:
+        """The IDs that must be requested: they are not replicated here, and not cached or cached too long ago."""
+        missing = {id for id in ids if self._replicated(id) is None}
         return tuple(sorted([id for id in missing if id not in self._rows or now - self._rows[id][1] > self._seconds]))
 
-    def take(self, ids: Iterable[str], found: Iterable[R], now: float) -> None:
-        """Store a reply."""
-        rows = {row.id: row for row in found}
+    def store(self, ids: Iterable[str], replies: Iterable[R], now: float) -> None:
+        """Cache the reply to a request for some IDs. Those that it lacks are cached as missing."""
+        rows = {row.id: row for row in replies}
         for id in ids:
             self._rows.pop(id, None)
             self._rows[id] = (rows.get(id), now)
-        while len(self._rows) > PARTS_MAX:
+        while len(self._rows) > LINKS_MAX:
             del self._rows[next(iter(self._rows))]
 
 
 class RemoteTokenResolver:
     """
-    See L{txconsul.door.authorizer.TokenResolver}.
+    A L{txconsul.door.authorizer.TokenResolver} that requests tokens from servers, and caches them.
 
     @param ask: calls a method; see L{ICaller.call}.
     @param datacenter: this agent's.
@@ -127,22 +127,22 @@ class RemoteTokenResolver:
         metrics: Metrics | None = None,
     ) -> None:
         metrics = metrics or Metrics()
-        self._resolved = metrics.sample("acl.ResolveToken")
+        self._resolve_timer = metrics.sample("acl.ResolveToken")
         self._hits = metrics.counter("acl.token.cache_hit")
         self._misses = metrics.counter("acl.token.cache_miss")
         self._ask = ask
         self._settings = settings
         self._datacenter = datacenter
-        self._asked = asked or datacenter
+        self._token_datacenter = asked or datacenter
         self._node = node
         self._seconds = seconds
         self._wall_ns = wall_ns
-        self._held: dict[str, _Held] = {}
+        self._cache: dict[str, _CachedToken] = {}
         self._waiting: dict[str, list[Deferred[None]]] = {}
-        self._policies: _Parts[ACLPolicy] = _Parts(
+        self._policies: _LinkCache[ACLPolicy] = _LinkCache(
             settings.policy_ttl, lambda id: store.tables.acl.policies.rows.get(digits(id)) if store else None
         )
-        self._roles: _Parts[ACLRole] = _Parts(
+        self._roles: _LinkCache[ACLRole] = _LinkCache(
             settings.role_ttl, lambda id: store.tables.acl.roles.rows.get(digits(id)) if store else None
         )
         self._decisions = AuthorizerCache()
@@ -159,41 +159,41 @@ class RemoteTokenResolver:
         @raise TokenUnresolved: servers are asked.
         """
         if same_secret(self._recovery, token):
-            return recovery(self._node, token)
+            return recovery_authorizer(self._node, token)
         now = self._seconds()
         if now < self._disabled_until:
             return ALLOW_ALL
-        held = self._held.get(token)
-        if held is not None and held.ends is not None and held.ends <= self._wall_ns():
+        cached = self._cache.get(token)
+        if cached is not None and cached.expires_at is not None and cached.expires_at <= self._wall_ns():
             raise ACLNotFound()
-        if held is not None and now < held.until:
+        if cached is not None and now < cached.until:
             self._hits.count += 1
-            return held.authorizer
+            return cached.authorizer
         self._misses.add()
-        known: Deferred[None] = Deferred()
+        waiter: Deferred[None] = Deferred()
         if token in self._waiting:
-            self._waiting[token].append(known)
+            self._waiting[token].append(waiter)
         else:
-            self._waiting[token] = [known]
-            finding = Deferred.fromCoroutine(self._find(token))
-            finding.addErrback(self._not_found, token).addBoth(self._notify_waiters, token, now)
-        if held is not None and self._settings.down_policy == "async-cache":
-            known.addErrback(lambda _: None)
-            return held.authorizer
-        raise TokenUnresolved(known)
+            self._waiting[token] = [waiter]
+            resolution = Deferred.fromCoroutine(self._resolve(token))
+            resolution.addErrback(self._on_resolve_failed, token).addBoth(self._notify_waiters, token, now)
+        if cached is not None and self._settings.down_policy == "async-cache":
+            waiter.addErrback(lambda _: None)
+            return cached.authorizer
+        raise TokenUnresolved(waiter)
 
     def _notify_waiters(self, result: Failure | None, token: str, started: float) -> None:
-        self._resolved.add((self._seconds() - started) * 1000)
-        for known in self._waiting.pop(token):
-            known.callback(result)  # type: ignore[arg-type]
+        self._resolve_timer.add((self._seconds() - started) * 1000)
+        for waiter in self._waiting.pop(token):
+            waiter.callback(result)  # type: ignore[arg-type]
 
-    async def _find(self, shown: str) -> None:
+    async def _resolve(self, presented: str) -> None:
         """Request a token, with its roles and policies."""
-        secret = shown or ANONYMOUS_SECRET
+        secret = presented or ANONYMOUS_SECRET
         request = ACLTokenGetRequest(
-            datacenter=self._asked, token_id=secret, token_id_type=BY_SECRET, options=_ANY_SERVER
+            datacenter=self._token_datacenter, token_id=secret, token_id_type=BY_SECRET, options=_ANY_SERVER
         )
-        context = Context(token=shown, source="acl")
+        context = Context(token=presented, source="acl")
         response = (await call_method(self._ask, tokens.token, request, context)).value
         token = response.token
         if token is None:
@@ -205,57 +205,59 @@ class RemoteTokenResolver:
         await self._fetch_links(token, context)
         policies = tuple(policies_of(token, self._roles.get, self._policies.get, self._datacenter))
         decision = self._decisions.of(policies, default=self._settings.default_policy == "allow")
-        ends = unpack_time(token.expiration_time) if token.expiration_time and expires(token) else None
+        expires_at = unpack_time(token.expiration_time) if token.expiration_time and expires(token) else None
         authorizer = TokenAuthorizer(
             token.accessor_id,
             decision,
-            secret=shown,
+            secret=presented,
             description=token.description,
             key_lists=self._settings.enable_key_list_policy,
         )
-        self._hold(shown, authorizer, self._settings.token_ttl, ends)
+        self._store(presented, authorizer, self._settings.token_ttl, expires_at)
 
     async def _fetch_links(self, token: ACLToken, context: Context) -> None:
         """Request the roles and policies of a token that are not cached, or were cached too long ago."""
         role_ids = [link.id for link in token.roles or ()]
-        if ids := self._roles.old(role_ids, self._seconds()):
+        if ids := self._roles.outdated(role_ids, self._seconds()):
             role_request = ACLRoleBatchGetRequest(
-                datacenter=self._asked, token=context.token, options=_ANY_SERVER, role_ids=ids
+                datacenter=self._token_datacenter, token=context.token, options=_ANY_SERVER, role_ids=ids
             )
             roles = await call_method(self._ask, queries.resolve_roles, role_request, context)
-            self._roles.take(ids, roles.value, self._seconds())
+            self._roles.store(ids, roles.value, self._seconds())
         holders: list[ACLToken | ACLRole] = [token, *filter(None, map(self._roles.get, role_ids))]
-        if ids := self._policies.old(
+        if ids := self._policies.outdated(
             [link.id for holder in holders for link in holder.policies or ()], self._seconds()
         ):
             request = ACLPolicyBatchGetRequest(
-                datacenter=self._asked, token=context.token, options=_ANY_SERVER, policy_ids=ids
+                datacenter=self._token_datacenter, token=context.token, options=_ANY_SERVER, policy_ids=ids
             )
             policies = await call_method(self._ask, queries.resolve_policies, request, context)
-            self._policies.take(ids, policies.value, self._seconds())
+            self._policies.store(ids, policies.value, self._seconds())
 
-    def _hold(self, shown: str, authorizer: TokenAuthorizer, seconds: float, ends: int | None = None) -> None:
-        self._held.pop(shown, None)
-        if len(self._held) >= TOKENS_MAX:
-            del self._held[next(iter(self._held))]
-        self._held[shown] = _Held(authorizer, self._seconds() + max(seconds, SECONDS_MIN), ends)
+    def _store(
+        self, presented: str, authorizer: TokenAuthorizer, seconds: float, expires_at: int | None = None
+    ) -> None:
+        self._cache.pop(presented, None)
+        if len(self._cache) >= TOKENS_MAX:
+            del self._cache[next(iter(self._cache))]
+        self._cache[presented] = _CachedToken(authorizer, self._seconds() + max(seconds, SECONDS_MIN), expires_at)
 
-    def _not_found(self, reason: Failure, token: str) -> Failure | None:
-        """The token was refused, or no server could be reached. Then C{down_policy} decides."""
+    def _on_resolve_failed(self, reason: Failure, token: str) -> Failure | None:
+        """Pass on the refusal of a token. If no server could be reached, apply C{down_policy} instead."""
         reason.trap(TxconsulError)
-        text = str(reason.value)
-        if ACLNotFound.text in text or isinstance(reason.value, PermissionDenied):
-            self._held.pop(token, None)
-            return Failure(ACLNotFound()) if ACLNotFound.text in text else reason
-        if ACLDisabled.text in text:
+        message = str(reason.value)
+        if ACLNotFound.text in message or isinstance(reason.value, PermissionDenied):
+            self._cache.pop(token, None)
+            return Failure(ACLNotFound()) if ACLNotFound.text in message else reason
+        if ACLDisabled.text in message:
             self._log.debug("ACLs disabled on servers, will retry: seconds={seconds}", seconds=DISABLED_SECONDS)
             self._disabled_until = self._seconds() + DISABLED_SECONDS
             return None
-        self._log.error("Error resolving token: error={error}", error=text)
-        held, policy = self._held.get(token), self._settings.down_policy
-        if held is not None and policy in ("extend-cache", "async-cache"):
-            self._hold(token, held.authorizer, self._settings.token_ttl, held.ends)
+        self._log.error("Error resolving token: error={error}", error=message)
+        cached, policy = self._cache.get(token), self._settings.down_policy
+        if cached is not None and policy in ("extend-cache", "async-cache"):
+            self._store(token, cached.authorizer, self._settings.token_ttl, cached.expires_at)
             return None
         allowed = policy == "allow" or (policy != "deny" and self._settings.default_policy == "allow")
-        self._hold(token, TokenAuthorizer(_UNKNOWN, Decision((), default=allowed), secret=token), SECONDS_MIN)
+        self._store(token, TokenAuthorizer(_UNKNOWN, Decision((), default=allowed), secret=token), SECONDS_MIN)
         return None

@@ -47,7 +47,7 @@ _URGENT_METHODS = frozenset(row.wire_name for name, row in ASKED.items() if not 
 
 class Routing(Service):
     """
-    The servers, and the connections to them.
+    Tracks the servers that gossip reports, and owns the RPC connections to them.
 
     @ivar router: chooses the next server.
     @ivar calls: the connections.
@@ -113,12 +113,12 @@ class Routing(Service):
         """Apply C{limits.rpc_client_timeout} to new calls."""
         self.forwarder.call_timeout = configuration.limits.rpc_client_timeout
 
-    # ---- asking one server ----
+    # ---- calls to one server ----
 
     def stats(self, server: ServerParts) -> Deferred[Stats]:
         """The Raft statistics of a server."""
-        asked = self.forwarder.ask(server, "Status.RaftStats", DCSpecificRequest())
-        return asked.addCallback(_stats)
+        call = self.forwarder.ask(server, "Status.RaftStats", DCSpecificRequest())
+        return call.addCallback(_stats)
 
     def peers(self, server: ServerParts) -> Deferred[list[str]]:
         """The addresses of a server's Raft group."""
@@ -126,14 +126,14 @@ class Routing(Service):
         return self.forwarder.ask(server, "Status.Peers", request)
 
     def _ping(self, ping: Ping) -> None:
-        def answered(well: bool) -> None:
-            self.router.pinged(ping.number, well, self._clock.seconds())
+        def report(succeeded: bool) -> None:
+            self.router.pinged(ping.number, succeeded, self._clock.seconds())
             self._driver.schedule_drain()
 
-        asked = self.forwarder.ask(ping.server, "Status.Ping", DCSpecificRequest())
-        asked.addCallbacks(lambda _: answered(True), lambda _: answered(False))
+        call = self.forwarder.ask(ping.server, "Status.Ping", DCSpecificRequest())
+        call.addCallbacks(lambda _: report(True), lambda _: report(False))
 
-    # ---- what is known ----
+    # ---- known servers ----
 
     def other_datacenters(self) -> list[str]:
         """All datacenters but this one, the nearest first."""
@@ -148,13 +148,13 @@ class Routing(Service):
                 return float("inf")
             return distance(here, there) / SECOND
 
-        known = [server_of(member) for member in node.members if member.status is not Status.LEFT]
+        servers = [server_of(member) for member in node.members if member.status is not Status.LEFT]
         own = self._configuration.datacenter
-        nearest = by_distance([server for server in known if server is not None], own, seconds_to)
+        nearest = by_distance([server for server in servers if server is not None], own, seconds_to)
         return [name for name in nearest if name != own]
 
     def _on_event(self, pool: GossipPool, event: Event) -> None:
-        """A member joined, changed, or left."""
+        """Update the router when a gossip member joins, changes or leaves."""
         members: tuple[Member, ...]
         if isinstance(event, MemberEvent):
             members = (event.member,)
@@ -172,8 +172,8 @@ class Routing(Service):
 
     def _on_local_server(self, server: ServerParts, kind: EventKind) -> None:
         if server.datacenter == self._configuration.datacenter:
-            here = kind not in _GONE and kind is not EventKind.FAILED
-            self.router.lan_changed(server, here, self._clock.seconds())
+            is_alive = kind not in _GONE and kind is not EventKind.FAILED
+            self.router.lan_changed(server, is_alive, self._clock.seconds())
             if kind is EventKind.FAILED:
                 self.calls.give_up(_peer_of(server))
 

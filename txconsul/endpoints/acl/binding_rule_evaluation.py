@@ -37,9 +37,9 @@ _VALID: Mapping[str, Callable[[str], bool]] = {
 }
 
 
-def check_rule(rule: ACLBindingRule, empty: Identity) -> None:
+def validate_binding_rule(rule: ACLBindingRule, empty: Identity) -> None:
     """
-    Check a new binding rule.
+    Validate the selector, type and name of a new binding rule.
 
     @param empty: an identity with empty fields, which shows what the rule can refer to.
     @raise InvalidRequest: the rule could never match, or binds something invalid.
@@ -54,67 +54,69 @@ def check_rule(rule: ACLBindingRule, empty: Identity) -> None:
             raise InvalidRequest(f"Invalid Binding Rule: no {name} is set")
     if rule.bind_type != TEMPLATED_POLICY and rule.bind_vars is not None:
         raise InvalidRequest("invalid Binding Rule: BindVars cannot be set when bind type is not templated-policy.")
-    beginning = "Invalid Binding Rule: invalid BindName or BindVars"
+    prefix = "Invalid Binding Rule: invalid BindName or BindVars"
     fake = dict.fromkeys(empty.variables, "fake")
     try:
         if rule.bind_type == TEMPLATED_POLICY:
             _templated_policy(rule, fake)
         elif rule.bind_type in _VALID:
-            _name(rule, fake, _VALID[rule.bind_type])
+            _bind_name(rule, fake, _VALID[rule.bind_type])
         else:
-            raise InvalidRequest(f"{beginning}: invalid Binding Rule: unknown BindType {quote(rule.bind_type)}")
-    except _Unbound as error:
-        raise InvalidRequest(f"{beginning}: failed to validate bindType {quote(rule.bind_type)}: {error}") from None
+            raise InvalidRequest(f"{prefix}: invalid Binding Rule: unknown BindType {quote(rule.bind_type)}")
+    except _InvalidBinding as error:
+        raise InvalidRequest(f"{prefix}: failed to validate bindType {quote(rule.bind_type)}: {error}") from None
 
 
-class _Unbound(InvalidRequest):
+class _InvalidBinding(InvalidRequest):
     """A rule binds something that is not valid."""
 
 
-def _interpolate(text: str, variables: Mapping[str, str]) -> str:
-    return interpolated(text, {name: value.lower() for name, value in variables.items()})
+def _interpolate(template: str, variables: Mapping[str, str]) -> str:
+    return interpolated(template, {name: value.lower() for name, value in variables.items()})
 
 
-def _name(rule: ACLBindingRule, variables: Mapping[str, str], is_valid: Callable[[str], bool]) -> str:
+def _bind_name(rule: ACLBindingRule, variables: Mapping[str, str], is_valid: Callable[[str], bool]) -> str:
     try:
         name = _interpolate(rule.bind_name, variables)
     except InvalidRequest as error:
-        raise _Unbound(f"error interpreting template: {error}") from None
+        raise _InvalidBinding(f"error interpreting template: {error}") from None
     if not is_valid(name):
-        raise _Unbound(f"invalid bind name: {quote(name)}")
+        raise _InvalidBinding(f"invalid bind name: {quote(name)}")
     return name
 
 
 def _templated_policy(rule: ACLBindingRule, variables: Mapping[str, str]) -> ACLTemplatedPolicy:
     template = TEMPLATES.get(rule.bind_name)
     if template is None:
-        raise _Unbound(
+        raise _InvalidBinding(
             f"Bind name for templated-policy bind type does not match existing template name: {rule.bind_name}"
         )
-    given = None
+    bind_variables = None
     if rule.bind_vars is not None:
         try:
-            given = ACLTemplatedPolicyVariables(name=_interpolate(rule.bind_vars.name, variables))
+            bind_variables = ACLTemplatedPolicyVariables(name=_interpolate(rule.bind_vars.name, variables))
         except InvalidRequest as error:
-            raise _Unbound(f"failed to interpret templated policy variables: {error}") from None
-    policy = ACLTemplatedPolicy(template_id=template.id, template_name=rule.bind_name, template_variables=given)
+            raise _InvalidBinding(f"failed to interpret templated policy variables: {error}") from None
+    policy = ACLTemplatedPolicy(
+        template_id=template.id, template_name=rule.bind_name, template_variables=bind_variables
+    )
     problem = variable_problem(policy)
     if problem:
-        raise _Unbound(f"templated policy failed validation: {problem}")
+        raise _InvalidBinding(f"templated policy failed validation: {problem}")
     return policy
 
 
-def _is_for(rule: ACLBindingRule, who: Identity) -> bool:
+def _selector_matches(rule: ACLBindingRule, identity: Identity) -> bool:
     """Whether a rule's selector matches. One that refers to an unknown field does not."""
     if not rule.selector:
         return True
     try:
-        return bool(filter_for(rule.selector, type(who.fields)).select([who.fields]))
+        return bool(filter_for(rule.selector, type(identity.fields)).select([identity.fields]))
     except TxconsulError:
         return False
 
 
-def bound(store: Store, method: str, who: Identity, datacenter: str) -> ACLToken | None:
+def apply_binding_rules(store: Store, method: str, identity: Identity, datacenter: str) -> ACLToken | None:
     """
     A token with everything that the matching binding rules give.
 
@@ -126,18 +128,20 @@ def bound(store: Store, method: str, who: Identity, datacenter: str) -> ACLToken
     links: dict[str, list[ACLLink]] = {ROLE: [], POLICY: []}
     acl = store.acl_policies
     for rule in store.acl_logins.rules(method)[1]:
-        if not _is_for(rule, who):
+        if not _selector_matches(rule, identity):
             continue
         kind = rule.bind_type
         if kind == TEMPLATED_POLICY:
-            templated.append(_templated_policy(rule, who.variables))
+            templated.append(_templated_policy(rule, identity.variables))
         elif kind == NODE:
-            nodes.append(ACLNodeIdentity(node_name=_name(rule, who.variables, is_identity), datacenter=datacenter))
+            nodes.append(
+                ACLNodeIdentity(node_name=_bind_name(rule, identity.variables, is_identity), datacenter=datacenter)
+            )
         elif kind == SERVICE:
-            services.append(ACLServiceIdentity(service_name=_name(rule, who.variables, is_identity)))
+            services.append(ACLServiceIdentity(service_name=_bind_name(rule, identity.variables, is_identity)))
         else:
             find = acl.role_by_name if kind == ROLE else acl.policy_by_name
-            record = find(_name(rule, who.variables, is_role))[1]
+            record = find(_bind_name(rule, identity.variables, is_role))[1]
             if record is not None:
                 links[kind].append(ACLLink(id=record.id))
     if not any((templated, nodes, services, *links.values())):

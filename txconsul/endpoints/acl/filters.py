@@ -1,5 +1,5 @@
 """
-Which rows of a response a token may read: a function for each kind of row, for L{Authorizer.permitted}.
+Which rows of a response a token may read: a function for each kind of row, for L{Authorizer.filter_readable}.
 
 Source: Consul's documentation of ACL rules, what each endpoint needs.
 """
@@ -18,29 +18,29 @@ from txconsul.records.ui import NodeInfo, ServiceInfo
 
 
 def node(authorizer: Authorizer, row: Node | NodeInfo | Coordinate) -> bool:
-    """A node."""
+    """Whether the token may read a node."""
     return authorizer.may("read", "node", row.node)
 
 
 def service_name(authorizer: Authorizer, name: str) -> bool:
-    """A service, by its name."""
+    """Whether the token may read the service with a name."""
     return authorizer.may("read", "service", name)
 
 
 def service_node(authorizer: Authorizer, row: ServiceNode) -> bool:
-    """An instance of a service, with its node."""
+    """Whether the token may read an instance of a service and its node."""
     return authorizer.may("read", "node", row.node) and authorizer.may("read", "service", row.service_name)
 
 
 def check(authorizer: Authorizer, row: HealthCheck) -> bool:
-    """A check, of a service or a node."""
+    """Whether the token may read a check: its node, and its service if it has one."""
     return authorizer.may("read", "node", row.node) and (
         not row.service_name or authorizer.may("read", "service", row.service_name)
     )
 
 
 def instance(authorizer: Authorizer, row: CheckServiceNode) -> bool:
-    """An instance of a service, with its node and the checks of both."""
+    """Whether the token may read an instance of a service and its node, in a health response."""
     return (
         row.node is not None
         and row.service is not None
@@ -50,12 +50,12 @@ def instance(authorizer: Authorizer, row: CheckServiceNode) -> bool:
 
 
 def gateway_service(authorizer: Authorizer, row: GatewayService) -> bool:
-    """A service behind a gateway that the token may read."""
+    """Whether the token may read a service behind a gateway."""
     return authorizer.may("read", "service", row.service.name)
 
 
 def behind_gateway(authorizer: Authorizer, row: ServiceInfo) -> bool:
-    """A service behind a gateway, with or without an instance."""
+    """Whether the token may read a gateway, a service behind it, and the node of its instance."""
     return (
         row.gateway_service is not None
         and service_name(authorizer, row.gateway_service.gateway.name)
@@ -65,12 +65,12 @@ def behind_gateway(authorizer: Authorizer, row: ServiceInfo) -> bool:
 
 
 def session(authorizer: Authorizer, row: Session) -> bool:
-    """A session."""
+    """Whether the token may read a session."""
     return authorizer.may("read", "session", row.node)
 
 
 def result(authorizer: Authorizer, row: TxnResult) -> bool:
-    """The result of one operation of a transaction."""
+    """Whether the token may read the result of one operation of a transaction."""
     if row.kv is not None:
         return entry(authorizer, row.kv)
     if row.node is not None:
@@ -85,5 +85,5 @@ def result(authorizer: Authorizer, row: TxnResult) -> bool:
 
 
 def entry(authorizer: Authorizer, row: DirEntry) -> bool:
-    """A key with its value."""
+    """Whether the token may read a key and its value."""
     return authorizer.may("read", "key", row.key)

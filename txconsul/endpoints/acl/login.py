@@ -1,7 +1,7 @@
 """
 ACL: how auth methods and binding rules are written; login and logout.
 
-Auth methods and binding rules belong to the datacenter that is asked, which must have tokens.
+Auth methods and binding rules belong to the datacenter that the request names, which must have tokens.
 
 Source: Consul's documentation of the ACL HTTP API.
 """
@@ -12,14 +12,14 @@ import msgspec
 from msgspec.structs import replace
 
 from txconsul.acl.name_validation import is_auth_method
-from txconsul.door.acl_context import with_tokens
+from txconsul.door.acl_context import require_tokens
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rule, server
 from txconsul.door.server_context import ServerContext
 from txconsul.door.token_resolver import ACLNotFound
-from txconsul.endpoints.acl.binding_rule_evaluation import bound, check_rule
-from txconsul.endpoints.acl.token_preparation import TTL_MIN, issued
-from txconsul.endpoints.acl.tokens import in_primary, propose
+from txconsul.endpoints.acl.binding_rule_evaluation import apply_binding_rules, validate_binding_rule
+from txconsul.endpoints.acl.token_preparation import TTL_MIN, create_token_command
+from txconsul.endpoints.acl.tokens import call_in_primary, propose
 from txconsul.endpoints.acl.validation import is_uuid
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.language.duration import format_duration
@@ -47,7 +47,7 @@ from txconsul.records.command import Command
     "ACL.BindingRuleSet",
     ACLBindingRuleSetRequest,
     Rule.WRITE,
-    redirect=with_tokens,
+    redirect=require_tokens,
     timer="acl.bindingrule.upsert",
     reply=ACLBindingRule,
 )
@@ -60,18 +60,18 @@ async def set_rule(server: ServerContext, request: ACLBindingRuleSetRequest, aut
     else:
         if not is_uuid(rule.id):
             raise InvalidRequest("Binding Rule ID invalid UUID")
-        present = logins.rule(rule.id)[1]
-        if present is None:
+        existing = logins.rule(rule.id)[1]
+        if existing is None:
             raise InvalidRequest(f"cannot find binding rule {rule.id}")
-        if rule.auth_method not in ("", present.auth_method):
+        if rule.auth_method not in ("", existing.auth_method):
             raise InvalidRequest("the AuthMethod field of an Binding Rule is immutable")
-        rule = replace(rule, auth_method=present.auth_method)
+        rule = replace(rule, auth_method=existing.auth_method)
     if not rule.auth_method:
         raise InvalidRequest("Invalid Binding Rule: no AuthMethod is set")
     method = logins.method(rule.auth_method)[1]
     if method is None:
         raise InvalidRequest(f"cannot find auth method with name {quote(rule.auth_method)}")
-    check_rule(rule, server.acl.methods.empty_identity(method))
+    validate_binding_rule(rule, server.acl.methods.empty_identity(method))
     command = ACLBindingRuleBatchSetRequest(binding_rules=(rule,))
     written: tuple[ACLBindingRule, ...] = await propose(
         server, Command.ACL_BINDING_RULE_SET, command, "binding rule upsert"
@@ -86,37 +86,37 @@ async def set_rule(server: ServerContext, request: ACLBindingRuleSetRequest, aut
     "ACL.AuthMethodSet",
     ACLAuthMethodSetRequest,
     Rule.WRITE,
-    redirect=with_tokens,
+    redirect=require_tokens,
     timer="acl.authmethod.upsert",
     reply=ACLAuthMethod,
 )
 async def set_method(server: ServerContext, request: ACLAuthMethodSetRequest, authorizer: Authorizer) -> ACLAuthMethod:
     """Write an auth method. Its provider may contact the identity provider first."""
     authorizer.require("write", "acl")
-    method, beginning = request.auth_method, "Invalid Auth Method:"
+    method, prefix = request.auth_method, "Invalid Auth Method:"
     if not method.name:
-        raise InvalidRequest(f"{beginning} no Name is set")
+        raise InvalidRequest(f"{prefix} no Name is set")
     if not is_auth_method(method.name):
-        raise InvalidRequest(f"{beginning} invalid Name. Only alphanumeric characters, '-' and '_' are allowed")
-    present = server.store.acl_logins.method(method.name)[1]
-    if present is not None:
-        if method.type not in ("", present.type):
+        raise InvalidRequest(f"{prefix} invalid Name. Only alphanumeric characters, '-' and '_' are allowed")
+    existing = server.store.acl_logins.method(method.name)[1]
+    if existing is not None:
+        if method.type not in ("", existing.type):
             raise InvalidRequest("the Type field of an Auth Method is immutable")
-        method = replace(method, type=present.type)
-    known = server.acl.methods
-    if method.type not in known.types:
-        raise InvalidRequest(f"{beginning} Type should be one of: [{' '.join(known.types)}]")
+        method = replace(method, type=existing.type)
+    auth_methods = server.acl.methods
+    if method.type not in auth_methods.types:
+        raise InvalidRequest(f"{prefix} Type should be one of: [{' '.join(auth_methods.types)}]")
     ttl = method.max_token_ttl
     if ttl and ttl < TTL_MIN:
         raise InvalidRequest(f"MaxTokenTTL {format_duration(ttl)} cannot be less than {format_duration(TTL_MIN)}")
     if method.token_locality not in ("", "local", "global"):
-        raise InvalidRequest(f"{beginning} TokenLocality should be one of 'local' or 'global'")
+        raise InvalidRequest(f"{prefix} TokenLocality should be one of 'local' or 'global'")
     if method.token_locality == "global" and server.primary:
-        raise InvalidRequest(f"{beginning} TokenLocality 'global' can only be used in the primary datacenter")
+        raise InvalidRequest(f"{prefix} TokenLocality 'global' can only be used in the primary datacenter")
     try:
-        await known.check(method)
+        await auth_methods.check(method)
     except InvalidRequest as error:
-        raise InvalidRequest(f"{beginning} {error}") from None
+        raise InvalidRequest(f"{prefix} {error}") from None
     command = ACLAuthMethodBatchSetRequest(auth_methods=(method,))
     written: tuple[ACLAuthMethod, ...] = await propose(
         server, Command.ACL_AUTH_METHOD_SET, command, "auth method upsert"
@@ -131,7 +131,7 @@ async def set_method(server: ServerContext, request: ACLAuthMethodSetRequest, au
     "ACL.Login",
     ACLLoginRequest,
     Rule.WRITE,
-    redirect=with_tokens,
+    redirect=require_tokens,
     checks_token=False,
     timer="acl.login",
     reply=ACLToken,
@@ -146,8 +146,8 @@ async def login(server: ServerContext, request: ACLLoginRequest, authorizer: Aut
     method = server.store.acl_logins.method(auth.auth_method)[1]
     if method is None:
         raise ACLNotFound(f"ACL not found: auth method {quote(auth.auth_method)} not found")
-    who = await server.acl.methods.identify(method, auth.bearer_token)
-    token = bound(server.store, method.name, who, server.status.datacenter)
+    identity = await server.acl.methods.identify(method, auth.bearer_token)
+    token = apply_binding_rules(server.store, method.name, identity, server.status.datacenter)
     if token is None:
         raise PermissionDenied()
     description = "token created via login"
@@ -160,7 +160,7 @@ async def login(server: ServerContext, request: ACLLoginRequest, authorizer: Aut
         auth_method=method.name,
         expiration_ttl=method.max_token_ttl,
     )
-    command = issued(token, server.store, server.leader, from_login=True)
+    command = create_token_command(token, server.store, server.leader, from_login=True)
     try:
         written: tuple[ACLToken, ...] = await propose(server, Command.ACL_TOKEN_SET, command, "token write")
     except InvalidRequest as error:
@@ -170,7 +170,7 @@ async def login(server: ServerContext, request: ACLLoginRequest, authorizer: Aut
     return written[0]
 
 
-@server("ACL.Logout", ACLLogoutRequest, Rule.WRITE, redirect=with_tokens, timer="acl.logout", reply=bool)
+@server("ACL.Logout", ACLLogoutRequest, Rule.WRITE, redirect=require_tokens, timer="acl.logout", reply=bool)
 async def logout(server: ServerContext, request: ACLLogoutRequest, authorizer: Authorizer) -> bool:
     """Delete a token that was created by a login. The token itself is enough for that."""
     if not request.token:
@@ -181,7 +181,7 @@ async def logout(server: ServerContext, request: ACLLogoutRequest, authorizer: A
     if not token.auth_method:
         raise PermissionDenied("Permission denied: token wasn't created via login")
     if server.primary and not token.local:
-        return bool(await in_primary(server, logout, request))
+        return bool(await call_in_primary(server, logout, request))
     command = ACLTokenBatchDeleteRequest(token_ids=(token.accessor_id,))
     await propose(server, Command.ACL_TOKEN_DELETE, command, "token delete")
     return True

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 from txconsul.acl.name_validation import check_policy_name, is_role
 from txconsul.acl.rules import read_rules
-from txconsul.door.acl_context import enabled
+from txconsul.door.acl_context import require_acls
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.leader_context import LeaderContext
 from txconsul.door.method_registry import Rule, write
-from txconsul.endpoints.acl.validation import Find, checked_role, failed, first_of, is_uuid, linked
+from txconsul.endpoints.acl.validation import Find, failure_prefix, first_of, is_uuid, normalize_role, resolve_links
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES
@@ -38,20 +38,20 @@ from txconsul.state.store import Store
 R = TypeVar("R", ACLPolicy, ACLRole)
 
 
-def _present(kind: str, given: R, find: Callable[[str], tuple[int, R | None]], find_named: Find) -> R | None:
+def _find_existing(kind: str, requested: R, find: Callable[[str], tuple[int, R | None]], find_named: Find) -> R | None:
     """
     The policy or role that a request changes; None if it creates one.
 
     @raise InvalidRequest: it does not exist, or another one has this name.
     """
-    if given.id and not is_uuid(given.id):
+    if requested.id and not is_uuid(requested.id):
         raise InvalidRequest(f"{kind} ID invalid UUID")
-    present = find(given.id)[1] if given.id else None
-    if given.id and present is None:
-        raise InvalidRequest(f"cannot find {kind.lower()} {given.id}")
-    if (present is None or present.name != given.name) and find_named(given.name)[1] is not None:
-        raise InvalidRequest(f"Invalid {kind}: A {kind} with Name {quote(given.name)} already exists")
-    return present
+    existing = find(requested.id)[1] if requested.id else None
+    if requested.id and existing is None:
+        raise InvalidRequest(f"cannot find {kind.lower()} {requested.id}")
+    if (existing is None or existing.name != requested.name) and find_named(requested.name)[1] is not None:
+        raise InvalidRequest(f"Invalid {kind}: A {kind} with Name {quote(requested.name)} already exists")
+    return existing
 
 
 @write(
@@ -59,9 +59,9 @@ def _present(kind: str, given: R, find: Callable[[str], tuple[int, R | None]], f
     ACLPolicySetRequest,
     Command.ACL_POLICY_SET,
     after=first_of(ACLPolicy),
-    refusal=failed("policy upsert"),
+    refusal=failure_prefix("policy upsert"),
     rule=Rule.PRIMARY,
-    redirect=enabled,
+    redirect=require_acls,
     timer="acl.policy.upsert",
     reply=ACLPolicy,
 )
@@ -75,14 +75,14 @@ def set_policy(
         raise InvalidRequest("Invalid Policy: no Name is set")
     check_policy_name(policy.name)
     acl = store.acl_policies
-    present = _present("Policy", policy, acl.policy, acl.policy_by_name)
+    existing = _find_existing("Policy", policy, acl.policy, acl.policy_by_name)
     builtin = BUILTIN_POLICIES.get(policy.id)
-    if builtin is not None and present is not None:
-        end = f"the builtin {builtin.name} policy is not permitted"
+    if builtin is not None and existing is not None:
+        suffix = f"the builtin {builtin.name} policy is not permitted"
         if policy.datacenters is not None:
-            raise InvalidRequest(f"Changing the Datacenters of {end}")
-        if policy.rules != present.rules:
-            raise InvalidRequest(f"Changing the Rules for {end}")
+            raise InvalidRequest(f"Changing the Datacenters of {suffix}")
+        if policy.rules != existing.rules:
+            raise InvalidRequest(f"Changing the Rules for {suffix}")
     read_rules(policy.rules)
     if not policy.id:
         policy = replace(policy, id=leader.fresh_id(lambda id: acl.policy(id)[1] is not None))
@@ -94,9 +94,9 @@ def set_policy(
     ACLRoleSetRequest,
     Command.ACL_ROLE_SET,
     after=first_of(ACLRole),
-    refusal=failed("role upsert"),
+    refusal=failure_prefix("role upsert"),
     rule=Rule.PRIMARY,
-    redirect=enabled,
+    redirect=require_acls,
     timer="acl.role.upsert",
     reply=ACLRole,
 )
@@ -111,9 +111,9 @@ def set_role(
     if not is_role(role.name):
         raise InvalidRequest("Invalid Role: invalid Name. Only alphanumeric characters, '-' and '_' are allowed")
     acl = store.acl_policies
-    _present("Role", role, acl.role, acl.role_by_name)
-    policies = linked(role.policies, "policy", store.acl_policies.policy_by_name)
-    role = checked_role(replace(role, policies=policies))
+    _find_existing("Role", role, acl.role, acl.role_by_name)
+    policies = resolve_links(role.policies, "policy", store.acl_policies.policy_by_name)
+    role = normalize_role(replace(role, policies=policies))
     if not role.id:
         role = replace(role, id=leader.fresh_id(lambda id: acl.role(id)[1] is not None))
     return ACLRoleBatchSetRequest(roles=(replace(role, hash=role_hash(role)),))

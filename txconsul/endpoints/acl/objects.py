@@ -14,12 +14,12 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from txconsul.door import long_reads
-from txconsul.door.acl_context import enabled, with_tokens
+from txconsul.door.acl_context import require_acls, require_tokens
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.leader_context import LeaderContext
-from txconsul.door.method_registry import Directed, Method, ReadResponse, Row, Rows, Rule, read, write
+from txconsul.door.method_registry import Method, ReadResponse, Redirect, Row, Rows, Rule, read, write
 from txconsul.door.token_resolver import ACLNotFound
-from txconsul.endpoints.acl.validation import failed
+from txconsul.endpoints.acl.validation import failure_prefix
 from txconsul.errors import InvalidRequest
 from txconsul.records.acl import objects as acl
 from txconsul.records.acl import requests as acl_requests
@@ -35,18 +35,18 @@ R = TypeVar("R", bound=Record)
 
 class ACLObject(NamedTuple):
     """
-    One kind of object.
+    One kind of ACL object: policy, role, binding rule or auth method.
 
     @ivar name: in the names of methods, as in C{ACL.PolicyRead}.
     @ivar words: in errors.
     @ivar key: the field of requests that names an object: its id, or its name.
-    @ivar tables: whose changes touch a response.
+    @ivar tables: those that responses depend on.
     @ivar requests: to read one, to list them, and to delete one.
     @ivar find: C{(store, key) -> (index, object)}.
     @ivar rows: C{(store, request) -> (index, objects)}.
     @ivar command: the one that deletes, with its record.
-    @ivar redirect: see L{txconsul.door.method_registry.Directed}.
-    @ivar by_name: the same as C{find} for who asks by name instead.
+    @ivar redirect: see L{txconsul.door.method_registry.Redirect}.
+    @ivar by_name: the same as C{find} for requests by name.
     @ivar stub: what lists show of an object, where that is not all.
     @ivar batch: the request to read several.
     @ivar is_global: the primary datacenter has them for all.
@@ -62,7 +62,7 @@ class ACLObject(NamedTuple):
     find: Callable[[Store, str], tuple[int, Any]]
     rows: Callable[[Store, Any], tuple[int, Iterable[Record]]]
     command: tuple[Command, type[Record]]
-    redirect: Directed[Any] = with_tokens
+    redirect: Redirect[Any] = require_tokens
     by_name: Callable[[Store, str], tuple[int, Record | None]] | None = None
     stub: type[Record] | None = None
     batch: type[ReadRequest] | None = None
@@ -71,11 +71,11 @@ class ACLObject(NamedTuple):
 
     @property
     def plural(self) -> str:
-        """The name of several."""
+        """The plural of the kind's name, as in C{Policies}."""
         return f"{self.name[:-1]}ies" if self.name.endswith("y") else f"{self.name}s"
 
 
-def _check_policy(policy: acl.ACLPolicy) -> None:
+def _refuse_builtin_policy(policy: acl.ACLPolicy) -> None:
     if policy.id in BUILTIN_POLICIES:
         name = BUILTIN_POLICIES[policy.id].name
         raise InvalidRequest(f"Delete operation not permitted on the builtin {name} policy")
@@ -95,12 +95,12 @@ POLICY = ACLObject(
     find=lambda store, id: store.acl_policies.policy(id),
     rows=lambda store, request: store.acl_policies.policies(),
     command=(Command.ACL_POLICY_DELETE, acl.ACLPolicyBatchDeleteRequest),
-    redirect=enabled,
+    redirect=require_acls,
     by_name=lambda store, name: store.acl_policies.policy_by_name(name),
     stub=acl_requests.ACLPolicyListStub,
     batch=acl_requests.ACLPolicyBatchGetRequest,
     is_global=True,
-    check_delete=_check_policy,
+    check_delete=_refuse_builtin_policy,
 )
 ROLE = ACLObject(
     "Role",
@@ -112,7 +112,7 @@ ROLE = ACLObject(
     find=lambda store, id: store.acl_policies.role(id),
     rows=lambda store, request: store.acl_policies.roles(request.policy),
     command=(Command.ACL_ROLE_DELETE, acl.ACLRoleBatchDeleteRequest),
-    redirect=enabled,
+    redirect=require_acls,
     by_name=lambda store, name: store.acl_policies.role_by_name(name),
     batch=acl_requests.ACLRoleBatchGetRequest,
     is_global=True,
@@ -151,7 +151,7 @@ AUTH_METHOD = ACLObject(
 
 
 def stub_of(stub: type[R], record: Record) -> R:
-    """What a list shows of an object."""
+    """Convert an ACL object to the shorter record that lists return."""
     return stub(**{name: getattr(record, name) for name in stub.__struct_fields__})
 
 
@@ -178,7 +178,7 @@ def _declare(kind: ACLObject) -> dict[str, Method[ReadRequest, ReadResponse[Any]
         reply=Row(kind.name, kind.record),
     )
     def read_one(store: Store, request: ReadRequest, authorizer: Authorizer) -> tuple[int, Record | None]:
-        """One, by its id or its name."""
+        """Read one ACL object by its ID or name."""
         authorizer.require("read", "acl")
         key = getattr(request, kind.key)
         if kind.by_name is None or key:
@@ -190,25 +190,25 @@ def _declare(kind: ACLObject) -> dict[str, Method[ReadRequest, ReadResponse[Any]
 
     @read(f"{method}List", list_request, watch, redirect=kind.redirect, reply=reply)
     def read_all(store: Store, request: ReadRequest, authorizer: Authorizer) -> long_reads.Rows[list[Record]]:
-        """All, or those that the request selects."""
+        """List the ACL objects of this kind that the request selects."""
         authorizer.require("read", "acl")
         index, records = kind.rows(store, request)
-        listed = records if kind.stub is None else map(partial(stub_of, kind.stub), records)
-        return index, (yield from long_reads.gather(listed))
+        rows = records if kind.stub is None else map(partial(stub_of, kind.stub), records)
+        return index, (yield from long_reads.gather(rows))
 
     @write(
         f"{method}Delete",
         delete_request,
         kind.command[0],
         after=lambda request, result, leader: "" if kind.is_global else True,
-        refusal=failed(f"{kind.words} delete"),
+        refusal=failure_prefix(f"{kind.words} delete"),
         rule=Rule.PRIMARY if kind.is_global else Rule.WRITE,
         redirect=kind.redirect,
         timer=f"acl.{kind.name.lower()}.delete",
         reply=str if kind.is_global else bool,
     )
     def delete(store: Store, request: Record, authorizer: Authorizer, leader: LeaderContext) -> Record:
-        """Delete one. With an auth method go its binding rules, and the tokens that it gave."""
+        """Delete an ACL object. An auth method's binding rules and tokens are deleted with it."""
         authorizer.require("write", "acl")
         key = getattr(request, kind.key)
         record = kind.find(store, key)[1]
@@ -228,10 +228,10 @@ def _declare(kind: ACLObject) -> dict[str, Method[ReadRequest, ReadResponse[Any]
             reply=Rows(kind.plural, kind.record, True),
         )
         def read_several(store: Store, request: ReadRequest, authorizer: Authorizer) -> tuple[int, list[Record]]:
-            """Several, by their ids; those that do not exist are left out."""
+            """Read several ACL objects by their IDs; those that do not exist are left out."""
             records = [kind.find(store, id)[1] for id in getattr(request, f"{kind.key}s") or ()]
-            seen = [record for record in records if record is not None and authorizer.may("read", "acl")]
-            return store.tables.index(kind.tables[0]) or 1, seen
+            readable = [record for record in records if record is not None and authorizer.may("read", "acl")]
+            return store.tables.index(kind.tables[0]) or 1, readable
 
         reads["BatchRead"] = read_several
     return reads

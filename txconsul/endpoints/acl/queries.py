@@ -11,7 +11,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from txconsul.acl.token_policies import policies_of, synthetic
-from txconsul.door.acl_context import at_tokens, enabled
+from txconsul.door.acl_context import redirect_to_tokens, require_acls
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import ReadResponse, Rows, Rule, server
@@ -38,7 +38,7 @@ from txconsul.state.store import Store
 R = TypeVar("R", bound=ACLPolicy | ACLRole)
 
 
-def _bearer(store: Store, secret: str) -> ACLToken:
+def _request_token(store: Store, secret: str) -> ACLToken:
     """The token of the request, or the anonymous one."""
     token = store.acl_tokens.with_secret(secret or ANONYMOUS_SECRET)[1]
     if token is None:
@@ -50,51 +50,57 @@ def _bearer(store: Store, secret: str) -> ACLToken:
     "ACL.PolicyResolve",
     ACLPolicyBatchGetRequest,
     Rule.READ,
-    redirect=at_tokens,
+    redirect=redirect_to_tokens,
     reply=Rows("Policies", ACLPolicy, True),
 )
 def resolve_policies(
     server: ServerContext, request: ACLPolicyBatchGetRequest, authorizer: Authorizer
 ) -> ReadResponse[list[ACLPolicy]]:
     """
-    The requested ones of a token's policies, so that another agent can check requests itself. That agent leaves out
+    The requested policies of the caller's token, so that another agent can check requests itself. That agent omits
     policies of other datacenters, since its own need not be this one.
     """
     acl = server.store.tables.acl
-    token = _bearer(server.store, request.token)
+    token = _request_token(server.store, request.token)
     policies: dict[str, ACLPolicy | None] = {link.id: None for link in token.policies or ()}
-    given = policies_of(
+    effective = policies_of(
         token,
         lambda id: acl.roles.rows.get(digits(id)),
         lambda id: acl.policies.rows.get(digits(id)),
         datacenter="",
     )
-    policies |= {policy.id: policy for policy in given}
-    return server.answer(1, _chosen(policies, request.policy_ids))
+    policies |= {policy.id: policy for policy in effective}
+    return server.read_response(1, _select_by_id(policies, request.policy_ids))
 
 
-@server("ACL.RoleResolve", ACLRoleBatchGetRequest, Rule.READ, redirect=at_tokens, reply=Rows("Roles", ACLRole, True))
+@server(
+    "ACL.RoleResolve",
+    ACLRoleBatchGetRequest,
+    Rule.READ,
+    redirect=redirect_to_tokens,
+    reply=Rows("Roles", ACLRole, True),
+)
 def resolve_roles(
     server: ServerContext, request: ACLRoleBatchGetRequest, authorizer: Authorizer
 ) -> ReadResponse[list[ACLRole]]:
-    """The requested ones of a token's roles."""
-    roles = _bearer(server.store, request.token).roles or ()
+    """The requested roles of the caller's token, so that another agent can check requests itself."""
+    roles = _request_token(server.store, request.token).roles or ()
     roles_by_id = {link.id: server.store.acl_policies.role(link.id)[1] for link in roles}
-    return server.answer(1, _chosen(roles_by_id, request.role_ids))
+    return server.read_response(1, _select_by_id(roles_by_id, request.role_ids))
 
 
-def _chosen(found: dict[str, R | None], ids: tuple[str, ...] | None) -> list[R]:
+def _select_by_id(by_id: dict[str, R | None], ids: tuple[str, ...] | None) -> list[R]:
     """@raise PermissionDenied: the token does not have one of them."""
-    if any(id not in found for id in ids or ()):
+    if any(id not in by_id for id in ids or ()):
         raise PermissionDenied()
-    return [policy for policy in [found[id] for id in ids or ()] if policy is not None]
+    return [policy for policy in [by_id[id] for id in ids or ()] if policy is not None]
 
 
-@server("ACL.Authorize", RemoteACLAuthorizationRequest, Rule.READ, redirect=enabled)
+@server("ACL.Authorize", RemoteACLAuthorizationRequest, Rule.READ, redirect=require_acls)
 def authorize(
     server: ServerContext, request: RemoteACLAuthorizationRequest, authorizer: Authorizer
 ) -> list[ACLAuthorizationResponse]:
-    """Which of these requests the token permits."""
+    """For each permission in the request, whether the caller's token has it."""
     return [
         ACLAuthorizationResponse(
             access=item.access,
@@ -117,14 +123,14 @@ def authorize(
 def replication_status(
     server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer
 ) -> ACLReplicationStatus:
-    """How well this datacenter replicates ACLs from the primary. Anyone may read that."""
+    """The status of ACL replication from the primary datacenter. It needs no permission."""
     return server.acl.replication()
 
 
 # ---- templates ----
 
 
-@server("ACL.TemplatedPolicies", ACLTemplatedPolicyRequest, Rule.AGENT, redirect=enabled)
+@server("ACL.TemplatedPolicies", ACLTemplatedPolicyRequest, Rule.AGENT, redirect=require_acls)
 def templates(server: DoorContext, request: ACLTemplatedPolicyRequest, authorizer: Authorizer) -> dict[str, Template]:
     """All templated policies, or the one with a name."""
     authorizer.require("read", "acl")
@@ -135,18 +141,18 @@ def templates(server: DoorContext, request: ACLTemplatedPolicyRequest, authorize
     return {request.name: TEMPLATES[request.name]}
 
 
-@server("ACL.TemplatedPolicyPreview", ACLTemplatedPolicyRequest, Rule.AGENT, redirect=enabled)
+@server("ACL.TemplatedPolicyPreview", ACLTemplatedPolicyRequest, Rule.AGENT, redirect=require_acls)
 def preview(server: DoorContext, request: ACLTemplatedPolicyRequest, authorizer: Authorizer) -> ACLPolicy:
-    """The policy that a templated policy stands for."""
+    """Render a templated policy with its variables as an ordinary policy."""
     authorizer.require("read", "acl")
     template = TEMPLATES.get(request.name)
     if template is None:
         raise BadRequest(f"templated policy {quote(request.name)} does not exist")
-    given = ACLTemplatedPolicy(
+    templated = ACLTemplatedPolicy(
         template_id=template.id, template_name=request.name, template_variables=request.variables
     )
-    problem = variable_problem(given)
-    policy = synthetic(given)
+    problem = variable_problem(templated)
+    policy = synthetic(templated)
     if problem or policy is None:
         raise BadRequest(f"validation error for templated policy: {quote(request.name)}: {problem}")
     return replace(policy, hash=policy_hash(policy))

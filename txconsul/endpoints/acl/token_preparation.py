@@ -9,7 +9,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from txconsul.door.leader_context import LeaderContext
-from txconsul.endpoints.acl.validation import checked_token, is_uuid, linked
+from txconsul.endpoints.acl.validation import is_uuid, normalize_token, resolve_links
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.language.duration import MINUTE, format_duration
 from txconsul.language.go.quote import quote
@@ -29,10 +29,10 @@ _RESERVED = "00000000-0000-0000-0000-0000000000"
 _ROOTS = frozenset({"allow", "deny", "manage"})
 
 
-def has_ended(token: ACLToken, leader: LeaderContext) -> bool:
+def has_expired(token: ACLToken, leader: LeaderContext) -> bool:
     """Whether the token has expired."""
-    ends = token.expiration_time
-    return ends is not None and expires(token) and unpack_time(ends) <= leader.wall()
+    expiration = token.expiration_time
+    return expiration is not None and expires(token) and unpack_time(expiration) <= leader.wall()
 
 
 def _is_known(id: str, store: Store) -> bool:
@@ -45,7 +45,7 @@ def fresh_token_id(store: Store, leader: LeaderContext) -> str:
     return leader.fresh_id(lambda id: _is_known(id, store))
 
 
-def issued(
+def create_token_command(
     token: ACLToken, store: Store, leader: LeaderContext, *, from_login: bool = False
 ) -> ACLTokenBatchSetRequest:
     """
@@ -56,16 +56,18 @@ def issued(
     """
     ids = {}
     for field, name in (("accessor_id", "AccessorID"), ("secret_id", "SecretID")):
-        given = getattr(token, field)
-        if given.startswith(_RESERVED):
+        requested = getattr(token, field)
+        if requested.startswith(_RESERVED):
             raise InvalidRequest(f"Invalid Token: {name} - UUIDs with the prefix {quote(_RESERVED)} are reserved")
-        if given and not is_uuid(given):
+        if requested and not is_uuid(requested):
             raise InvalidRequest(f"Invalid Token: {name} - not a valid UUID")
-        if given and _is_known(given, store):
+        if requested and _is_known(requested, store):
             raise InvalidRequest(f"Invalid Token: {name} is already in use")
-        ids[field] = given or fresh_token_id(store, leader)
+        ids[field] = requested or fresh_token_id(store, leader)
     now = leader.wall()
-    token = replace(token, **ids, create_time=pack_time(now), expiration_time=_end(token, now), expiration_ttl=0)
+    token = replace(
+        token, **ids, create_time=pack_time(now), expiration_time=_expiration_time(token, now), expiration_ttl=0
+    )
     if from_login != bool(token.auth_method):
         raise InvalidRequest(
             "AuthMethod field is required during login"
@@ -75,7 +77,7 @@ def issued(
     return _set_command(token, store, from_login)
 
 
-def _end(token: ACLToken, now: int) -> bytes | None:
+def _expiration_time(token: ACLToken, now: int) -> bytes | None:
     """The expiration time of a new token."""
     ttl = token.expiration_ttl
     if ttl < 0:
@@ -98,7 +100,7 @@ def _end(token: ACLToken, now: int) -> bytes | None:
     return pack_time(end)
 
 
-def changed(token: ACLToken, store: Store, leader: LeaderContext) -> ACLTokenBatchSetRequest:
+def update_token_command(token: ACLToken, store: Store, leader: LeaderContext) -> ACLTokenBatchSetRequest:
     """
     The command that changes a token.
 
@@ -109,34 +111,36 @@ def changed(token: ACLToken, store: Store, leader: LeaderContext) -> ACLTokenBat
         raise InvalidRequest("AccessorID is not a valid UUID")
     if token.secret_id in _ROOTS:
         raise PermissionDenied("Permission denied: Cannot modify root ACL")
-    present = store.acl_tokens.of(accessor)[1]
-    if present is None or has_ended(present, leader):
+    existing = store.acl_tokens.of(accessor)[1]
+    if existing is None or has_expired(existing, leader):
         raise InvalidRequest(f"Cannot find token {quote(accessor)}")
-    if token.secret_id and not same_secret(present.secret_id, token.secret_id):
+    if token.secret_id and not same_secret(existing.secret_id, token.secret_id):
         raise InvalidRequest("Changing a token's SecretID is not permitted")
-    if token.local != present.local:
+    if token.local != existing.local:
         raise InvalidRequest(f"Cannot toggle local mode of {accessor}")
-    if token.auth_method and token.auth_method != present.auth_method:
+    if token.auth_method and token.auth_method != existing.auth_method:
         raise InvalidRequest(f"Cannot change AuthMethod of {accessor}")
-    ends = present.expiration_time if expires(present) else None
-    given = token.expiration_time if expires(token) else None
-    if token.expiration_ttl or (given is not None and (ends is None or unpack_time(given) != unpack_time(ends))):
+    expiration = existing.expiration_time if expires(existing) else None
+    requested = token.expiration_time if expires(token) else None
+    if token.expiration_ttl or (
+        requested is not None and (expiration is None or unpack_time(requested) != unpack_time(expiration))
+    ):
         raise InvalidRequest(f"Cannot change expiration time of {accessor}")
     token = replace(
         token,
-        secret_id=present.secret_id,
-        auth_method=present.auth_method,
-        expiration_time=ends,
-        create_time=present.create_time,
+        secret_id=existing.secret_id,
+        auth_method=existing.auth_method,
+        expiration_time=expiration,
+        create_time=existing.create_time,
     )
     return _set_command(token, store, from_login=False)
 
 
 def _set_command(token: ACLToken, store: Store, from_login: bool) -> ACLTokenBatchSetRequest:
     acl = store.acl_policies
-    roles = linked(token.roles, "role", acl.role_by_name, acl.role)
-    policies = linked(token.policies, "policy", acl.policy_by_name, acl.policy)
-    token = checked_token(replace(token, roles=roles, policies=policies))
+    roles = resolve_links(token.roles, "role", acl.role_by_name, acl.role)
+    policies = resolve_links(token.policies, "policy", acl.policy_by_name, acl.policy)
+    token = normalize_token(replace(token, roles=roles, policies=policies))
     return ACLTokenBatchSetRequest(
         tokens=(replace(token, hash=token_hash(token)),),
         allow_missing_links=from_login,

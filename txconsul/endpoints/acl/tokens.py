@@ -15,15 +15,20 @@ from twisted.internet.defer import Deferred
 
 from txconsul.acl.token_policies import synthetic, templated
 from txconsul.door import long_reads
-from txconsul.door.acl_context import ACLDisabled, at_tokens, enabled
+from txconsul.door.acl_context import ACLDisabled, redirect_to_tokens, require_acls
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.leader_context import LeaderContext
 from txconsul.door.method_registry import Method, ReadResponse, Result, Rows, Rule, call_method, read, server, write
 from txconsul.door.server_context import ServerContext
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.objects import stub_of
-from txconsul.endpoints.acl.token_preparation import changed, fresh_token_id, has_ended, issued
-from txconsul.endpoints.acl.validation import failed, first_of, is_uuid
+from txconsul.endpoints.acl.token_preparation import (
+    create_token_command,
+    fresh_token_id,
+    has_expired,
+    update_token_command,
+)
+from txconsul.endpoints.acl.validation import failure_prefix, first_of, is_uuid
 from txconsul.errors import InvalidRequest, RequestRefused, TxconsulError
 from txconsul.language.go.time import pack_time
 from txconsul.records.acl.builtin_policies import ANONYMOUS, MANAGEMENT
@@ -62,13 +67,13 @@ from txconsul.state.store import Store
 W = TypeVar("W", bound=WriteRequest)
 
 _TOKENS = (table("acl-tokens"), table("acl-policies"), table("acl-roles"))
-#: The beginning of the error for a second bootstrap.
+#: The start of the error for a second bootstrap.
 BOOTSTRAP_REFUSED = "ACL bootstrap no longer allowed"
 
 
 async def propose(server: ServerContext, command: Command, request: Record, action: str) -> Any:
     """
-    Commit a command.
+    Commit an ACL command through Raft.
 
     @param action: names it in an error.
     @return: its result.
@@ -77,17 +82,17 @@ async def propose(server: ServerContext, command: Command, request: Record, acti
     try:
         return await server.consensus.propose(encode_command(command, request), request)
     except RequestRefused as error:
-        raise InvalidRequest(f"{failed(action)}: {error}") from None
+        raise InvalidRequest(f"{failure_prefix(action)}: {error}") from None
 
 
-# ---- the first one ----
+# ---- bootstrap ----
 
 
 @server(
     "ACL.BootstrapTokens",
     ACLInitialTokenBootstrapRequest,
     Rule.WRITE,
-    redirect=enabled,
+    redirect=require_acls,
     checks_token=False,
     timer="acl.token.bootstrap",
     reply=ACLToken,
@@ -98,15 +103,15 @@ async def bootstrap(
     """Create the first management token: once, and again if an operator allows it after it was lost."""
     if server.primary:
         raise TxconsulError(ACLDisabled.text)  # with the status of any error, as in Consul
-    granting, secret = server.acl, request.bootstrap_secret
-    last, given = server.store.acl_tokens.bootstrapped, 0
+    acl, secret = server.acl, request.bootstrap_secret
+    last, reset_index = server.store.acl_tokens.bootstrapped, 0
     if last:
-        given = await granting.reset_index()
-        if not given:
+        reset_index = await acl.reset_index()
+        if not reset_index:
             raise InvalidRequest(f"{BOOTSTRAP_REFUSED} (reset index: {last})")
-        if given != last:
-            raise InvalidRequest(f"Invalid bootstrap reset index (specified {given}, reset index: {last})")
-    await granting.forget_reset()
+        if reset_index != last:
+            raise InvalidRequest(f"Invalid bootstrap reset index (specified {reset_index}, reset index: {last})")
+    await acl.forget_reset()
     store = server.store
     if secret:
         if not is_uuid(secret):
@@ -120,7 +125,7 @@ async def bootstrap(
         policies=(ACLLink(id=MANAGEMENT),),
         create_time=pack_time(server.leader.wall()),
     )
-    command = ACLTokenBootstrapRequest(token=replace(token, hash=token_hash(token)), reset_index=given)
+    command = ACLTokenBootstrapRequest(token=replace(token, hash=token_hash(token)), reset_index=reset_index)
     written: ACLToken = await server.consensus.propose(encode_command(Command.ACL_BOOTSTRAP, command), command)
     return written
 
@@ -133,7 +138,7 @@ def _redact_secret(token: ACLToken, authorizer: Authorizer) -> ACLToken:
     return token if authorizer.may("write", "acl") else replace(token, secret_id=HIDDEN)
 
 
-@server("ACL.TokenRead", ACLTokenGetRequest, Rule.READ, redirect=at_tokens, reply=ACLTokenResponse)
+@server("ACL.TokenRead", ACLTokenGetRequest, Rule.READ, redirect=redirect_to_tokens, reply=ACLTokenResponse)
 def token(server: ServerContext, request: ACLTokenGetRequest, authorizer: Authorizer) -> ReadResponse[ACLTokenResponse]:
     """One token: by its accessor ID for those who may read tokens, by its secret for anyone who has that."""
     if request.token_id_type == BY_ACCESSOR:
@@ -143,13 +148,15 @@ def token(server: ServerContext, request: ACLTokenGetRequest, authorizer: Author
         index, stored = server.store.acl_tokens.with_secret(request.token_id)
     if stored is None:
         raise ACLNotFound("token does not exist: ACL not found")
-    if has_ended(stored, server.leader):
+    if has_expired(stored, server.leader):
         raise ACLNotFound("token has expired: ACL not found")
-    seen = _redact_secret(stored, authorizer) if request.token_id_type == BY_ACCESSOR else stored
+    visible = _redact_secret(stored, authorizer) if request.token_id_type == BY_ACCESSOR else stored
     response = ACLTokenResponse(
-        token=seen, redacted=seen.secret_id == HIDDEN, source_datacenter=request.datacenter or server.status.datacenter
+        token=visible,
+        redacted=visible.secret_id == HIDDEN,
+        source_datacenter=request.datacenter or server.status.datacenter,
     )
-    return server.answer(index, _expand(server, stored, response) if request.expanded else response)
+    return server.read_response(index, _expand(server, stored, response) if request.expanded else response)
 
 
 def _expand(server: ServerContext, token: ACLToken, response: ACLTokenResponse) -> ACLTokenResponse:
@@ -159,8 +166,8 @@ def _expand(server: ServerContext, token: ACLToken, response: ACLTokenResponse) 
     holders: list[ACLToken | ACLRole] = [token, *roles]
     ids = dict.fromkeys([link.id for holder in holders for link in holder.policies or ()])
     linked_policies: list[ACLPolicy | None] = [acl.policy(id)[1] for id in ids]
-    given = {policy.id: policy for policy in map(synthetic, templated(holders)) if policy is not None}
-    linked_policies += [replace(policy, hash=policy_hash(policy)) for policy in given.values()]
+    rendered = {policy.id: policy for policy in map(synthetic, templated(holders)) if policy is not None}
+    linked_policies += [replace(policy, hash=policy_hash(policy)) for policy in rendered.values()]
     return replace(
         response,
         agent_acl_default_policy=server.acl.default_policy,
@@ -175,26 +182,26 @@ def _expand(server: ServerContext, token: ACLToken, response: ACLTokenResponse) 
     "ACL.TokenBatchRead",
     ACLTokenBatchGetRequest,
     lambda request: _TOKENS,
-    redirect=at_tokens,
+    redirect=redirect_to_tokens,
     reply=ACLTokenBatchResponse,
 )
 def tokens(store: Store, request: ACLTokenBatchGetRequest, authorizer: Authorizer) -> tuple[int, ACLTokenBatchResponse]:
-    """Several tokens, expired ones included: secondary datacenters copy them with this."""
+    """Tokens by their accessor IDs, expired ones included, for replication to secondary datacenters."""
     stored = [store.acl_tokens.of(accessor)[1] for accessor in request.accessor_ids or ()]
-    known = [token for token in stored if token is not None]
-    seen = [_redact_secret(token, authorizer) for token in known] if authorizer.may("read", "acl") else []
+    existing = [token for token in stored if token is not None]
+    visible = [_redact_secret(token, authorizer) for token in existing] if authorizer.may("read", "acl") else []
     response = ACLTokenBatchResponse(
-        tokens=tuple(seen),
-        removed=len(seen) < len(known),
-        redacted=any(token.secret_id == HIDDEN for token in seen),
+        tokens=tuple(visible),
+        removed=len(visible) < len(existing),
+        redacted=any(token.secret_id == HIDDEN for token in visible),
     )
     return store.tables.index("acl-tokens") or 1, response
 
 
 def _redirect_list(request: ACLTokenListRequest, server: ServerContext) -> ACLTokenListRequest:
-    """A datacenter without tokens lists the global ones of the primary."""
-    directed = at_tokens(request, server)
-    return directed if directed is request else replace(directed, include_local=False, include_global=True)
+    """In a datacenter without tokens, redirect a listing to the primary datacenter's global tokens."""
+    redirected = redirect_to_tokens(request, server)
+    return redirected if redirected is request else replace(redirected, include_local=False, include_global=True)
 
 
 @read(
@@ -210,18 +217,18 @@ def list_tokens(
     """All tokens, or those that the request selects, sorted by accessor ID."""
     authorizer.require("read", "acl")
     index, stored = store.acl_tokens.list(request)
-    listed = yield from long_reads.gather(
+    stubs = yield from long_reads.gather(
         stub_of(ACLTokenListStub, _redact_secret(token, authorizer)) for token in stored
     )
-    return index, (yield from long_reads.ordered(listed, lambda stub: digits(stub.accessor_id)))
+    return index, (yield from long_reads.ordered(stubs, lambda stub: digits(stub.accessor_id)))
 
 
 # ---- writing ----
 
 
-def _home(request: ACLTokenSetRequest, server: ServerContext) -> ACLTokenSetRequest:
-    """Global tokens are written in the primary datacenter."""
-    enabled(request, server)
+def _redirect_token_write(request: ACLTokenSetRequest, server: ServerContext) -> ACLTokenSetRequest:
+    """Address the write of a global token to the primary datacenter; refuse a local one if those are disabled."""
+    require_acls(request, server)
     if request.acl_token.local:
         if not server.acl.has_tokens:
             raise InvalidRequest("Local tokens are disabled")
@@ -234,8 +241,8 @@ def _home(request: ACLTokenSetRequest, server: ServerContext) -> ACLTokenSetRequ
     ACLTokenSetRequest,
     Command.ACL_TOKEN_SET,
     after=first_of(ACLToken),
-    refusal=failed("token write"),
-    redirect=_home,
+    refusal=failure_prefix("token write"),
+    redirect=_redirect_token_write,
     timer="acl.token.upsert",
     reply=ACLToken,
 )
@@ -245,37 +252,51 @@ def set_token(
     """Create a token, or change one."""
     authorizer.require("write", "acl")
     if request.create or not request.acl_token.accessor_id:
-        return issued(request.acl_token, store, leader)
-    return changed(request.acl_token, store, leader)
+        return create_token_command(request.acl_token, store, leader)
+    return update_token_command(request.acl_token, store, leader)
 
 
-@server("ACL.TokenClone", ACLTokenSetRequest, Rule.WRITE, redirect=at_tokens, timer="acl.token.clone", reply=ACLToken)
+@server(
+    "ACL.TokenClone",
+    ACLTokenSetRequest,
+    Rule.WRITE,
+    redirect=redirect_to_tokens,
+    timer="acl.token.clone",
+    reply=ACLToken,
+)
 async def clone_token(server: ServerContext, request: ACLTokenSetRequest, authorizer: Authorizer) -> ACLToken:
     """Create a copy of the token whose accessor ID C{request.acl_token} has."""
     authorizer.require("write", "acl")
     original = server.store.acl_tokens.of(request.acl_token.accessor_id)[1]
     if server.primary and (original is None or not original.local):  # a new global token may not be replicated yet
-        return await in_primary(server, clone_token, request)
+        return await call_in_primary(server, clone_token, request)
     if original is None:
         raise ACLNotFound("token does not exist: ACL not found")
-    if has_ended(original, server.leader):
+    if has_expired(original, server.leader):
         raise ACLNotFound("token is expired: ACL not found")
     if original.auth_method:
         raise InvalidRequest("Cannot clone a token created from an auth method")
     description = request.acl_token.description or original.description
-    like = replace(original, accessor_id="", secret_id="", description=description)
-    command = issued(like, server.store, server.leader)
+    copy = replace(original, accessor_id="", secret_id="", description=description)
+    command = create_token_command(copy, server.store, server.leader)
     written: tuple[ACLToken, ...] = await propose(server, Command.ACL_TOKEN_SET, command, "token write")
     return written[0]
 
 
-def in_primary(server: ServerContext, method: Method[W, Result], request: W) -> Deferred[Result]:
-    """Send a request on to the primary datacenter."""
-    there = replace(request, datacenter=server.primary)
-    return call_method(server.ask, method, there, Context(token=request.token))
+def call_in_primary(server: ServerContext, method: Method[W, Result], request: W) -> Deferred[Result]:
+    """Call a method in the primary datacenter, with the request's token."""
+    forwarded = replace(request, datacenter=server.primary)
+    return call_method(server.ask, method, forwarded, Context(token=request.token))
 
 
-@server("ACL.TokenDelete", ACLTokenDeleteRequest, Rule.WRITE, redirect=at_tokens, timer="acl.token.delete", reply=str)
+@server(
+    "ACL.TokenDelete",
+    ACLTokenDeleteRequest,
+    Rule.WRITE,
+    redirect=redirect_to_tokens,
+    timer="acl.token.delete",
+    reply=str,
+)
 async def delete_token(server: ServerContext, request: ACLTokenDeleteRequest, authorizer: Authorizer) -> str:
     """Delete a token; the reply is its accessor ID."""
     authorizer.require("write", "acl")
@@ -288,7 +309,7 @@ async def delete_token(server: ServerContext, request: ACLTokenDeleteRequest, au
     if stored is not None and same_secret(stored.secret_id, request.token):
         raise InvalidRequest("Deletion of the request's authorization token is not permitted")
     if server.primary and (stored is None or not stored.local):
-        return await in_primary(server, delete_token, request)
+        return await call_in_primary(server, delete_token, request)
     if stored is None:
         raise ACLNotFound("token does not exist: ACL not found")
     command = ACLTokenBatchDeleteRequest(token_ids=(accessor,))

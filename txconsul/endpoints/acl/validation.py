@@ -1,5 +1,5 @@
 """
-ACL objects are checked and normalized before they are proposed.
+ACL objects are validated and normalized before they are proposed.
 
 Source: Consul's documentation of the ACL HTTP API; errors as its clients know them.
 """
@@ -37,10 +37,10 @@ Links = tuple[ACLLink, ...] | None
 Find = Callable[[str], tuple[int, ACLPolicy | ACLRole | None]]
 
 
-def is_uuid(text: str) -> bool:
-    """Whether this is a UUID in the usual form."""
+def is_uuid(string: str) -> bool:
+    """Whether a string is a UUID in the usual form with hyphens."""
     try:
-        return str(UUID(text)) == text.lower()
+        return str(UUID(string)) == string.lower()
     except ValueError:
         return False
 
@@ -50,9 +50,9 @@ def first_of(kind: type[R]) -> Callable[[object, Sequence[R], LeaderContext], R]
     return lambda request, result, leader: result[0]
 
 
-def failed(action: str) -> str:
+def failure_prefix(action: str) -> str:
     """
-    The beginning of Consul's error for what the state refused.
+    The prefix of Consul's error for an ACL command that the state machine refused.
 
     @param action: names the command in it.
     """
@@ -62,9 +62,9 @@ def failed(action: str) -> str:
 # ---- links ----
 
 
-def linked(links: Links, kind: str, by_name: Find, by_id: Find | None = None) -> Links:
+def resolve_links(links: Links, kind: str, by_name: Find, by_id: Find | None = None) -> Links:
     """
-    Links by ID, each once, and without names: those may change.
+    Convert links to policies or roles to links by ID, without duplicates and without names, which may change.
 
     @param kind: what they link to, C{policy} or C{role}.
     @param by_id: given if links by ID are checked now, and not when they are applied.
@@ -81,30 +81,30 @@ def linked(links: Links, kind: str, by_name: Find, by_id: Find | None = None) ->
     return tuple(unique.values()) or None
 
 
-def _find_record(find: Find, value: str, kind: str, how: str) -> ACLPolicy | ACLRole:
+def _find_record(find: Find, value: str, kind: str, field: str) -> ACLPolicy | ACLRole:
     try:
         record = find(value)[1]
     except InvalidRequest as error:
-        raise InvalidRequest(f"Error looking up {kind} for {how}: {quote(value)}: {error}") from None
+        raise InvalidRequest(f"Error looking up {kind} for {field}: {quote(value)}: {error}") from None
     if record is None:
-        raise InvalidRequest(f"No such ACL {kind} with {how} {quote(value)}")
+        raise InvalidRequest(f"No such ACL {kind} with {field} {quote(value)}")
     return record
 
 
 # ---- identities ----
 
 
-def _services(identities: Iterable[ACLServiceIdentity]) -> tuple[ACLServiceIdentity, ...] | None:
+def _merge_service_identities(identities: Iterable[ACLServiceIdentity]) -> tuple[ACLServiceIdentity, ...] | None:
     """Each service once, with the datacenters of all its entries."""
     unique: dict[str, ACLServiceIdentity] = {}
     for identity in identities:
-        known = unique.get(identity.service_name)
-        both = {*(identity.datacenters or ()), *((known and known.datacenters) or ())}
-        unique[identity.service_name] = replace(identity, datacenters=tuple(sorted(both)) or None)
+        earlier = unique.get(identity.service_name)
+        datacenters = {*(identity.datacenters or ()), *((earlier and earlier.datacenters) or ())}
+        unique[identity.service_name] = replace(identity, datacenters=tuple(sorted(datacenters)) or None)
     return tuple(unique.values()) or None
 
 
-def _nodes(identities: Iterable[ACLNodeIdentity], holder: str) -> tuple[ACLNodeIdentity, ...] | None:
+def _validate_node_identities(identities: Iterable[ACLNodeIdentity], holder: str) -> tuple[ACLNodeIdentity, ...] | None:
     for identity in identities:
         for name, value in (("node name", identity.node_name), ("datacenter", identity.datacenter)):
             if not value:
@@ -114,8 +114,8 @@ def _nodes(identities: Iterable[ACLNodeIdentity], holder: str) -> tuple[ACLNodeI
     return tuple(dict.fromkeys(identities)) or None
 
 
-def templated(policies: Iterable[ACLTemplatedPolicy]) -> tuple[ACLTemplatedPolicy, ...] | None:
-    """Each templated policy once, by template and variables. Variables count only if the template has any."""
+def unique_templated_policies(policies: Iterable[ACLTemplatedPolicy]) -> tuple[ACLTemplatedPolicy, ...] | None:
+    """Remove duplicate templated policies. Variables are compared only if the template has any."""
     unique: dict[object, ACLTemplatedPolicy] = {}
     for policy in policies:
         variables = policy.template_variables if TEMPLATES[policy.template_name].named else None
@@ -123,19 +123,19 @@ def templated(policies: Iterable[ACLTemplatedPolicy]) -> tuple[ACLTemplatedPolic
     return tuple(unique.values()) or None
 
 
-def checked_role(role: ACLRole) -> ACLRole:
+def normalize_role(role: ACLRole) -> ACLRole:
     """
-    A role with normalized identities.
+    Validate the identities and templated policies of a role, and remove duplicates.
 
     @raise InvalidRequest: one is not valid.
     """
-    services, whole = role.service_identities or (), []
+    services, templated = role.service_identities or (), []
     for service in services:
         if not service.service_name:
             raise InvalidRequest("Service identity is missing the service name field on this role")
         if not is_identity(service.service_name):
             raise InvalidRequest(f"Service identity has an invalid name. {_ALLOWED}")
-    nodes = _nodes(role.node_identities or (), "role")
+    nodes = _validate_node_identities(role.node_identities or (), "role")
     for policy in role.templated_policies or ():
         if not policy.template_name:
             raise InvalidRequest("templated policy is missing the template name field on this role")
@@ -147,19 +147,22 @@ def checked_role(role: ACLRole) -> ACLRole:
         problem = variable_problem(policy)
         if problem:
             raise InvalidRequest(f"encountered role with invalid templated policy: {problem}")
-        whole.append(replace(policy, template_id=policy.template_id or template.id))
+        templated.append(replace(policy, template_id=policy.template_id or template.id))
     return replace(
-        role, service_identities=_services(services), node_identities=nodes, templated_policies=templated(whole)
+        role,
+        service_identities=_merge_service_identities(services),
+        node_identities=nodes,
+        templated_policies=unique_templated_policies(templated),
     )
 
 
-def checked_token(token: ACLToken) -> ACLToken:
+def normalize_token(token: ACLToken) -> ACLToken:
     """
-    A token with normalized identities.
+    Validate the identities and templated policies of a token, and remove duplicates.
 
     @raise InvalidRequest: one is not valid.
     """
-    services, whole = token.service_identities or (), []
+    services, templated = token.service_identities or (), []
     for service in services:
         name = quote(service.service_name)
         if not service.service_name:
@@ -168,7 +171,7 @@ def checked_token(token: ACLToken) -> ACLToken:
             raise InvalidRequest(f"Service identity {name} cannot specify a list of datacenters on a local token")
         if not is_identity(service.service_name):
             raise InvalidRequest(f"Service identity {name} has an invalid name. {_ALLOWED}")
-    nodes = _nodes(token.node_identities or (), "token")
+    nodes = _validate_node_identities(token.node_identities or (), "token")
     for policy in token.templated_policies or ():
         if not policy.template_name:
             raise InvalidRequest("templated policy is missing the template name field on this token")
@@ -178,7 +181,10 @@ def checked_token(token: ACLToken) -> ACLToken:
         problem = variable_problem(policy)
         if problem:
             raise InvalidRequest(f"validation error for templated policy {name}: {problem}")
-        whole.append(replace(policy, template_id=template.id))
+        templated.append(replace(policy, template_id=template.id))
     return replace(
-        token, service_identities=_services(services), node_identities=nodes, templated_policies=templated(whole)
+        token,
+        service_identities=_merge_service_identities(services),
+        node_identities=nodes,
+        templated_policies=unique_templated_policies(templated),
     )

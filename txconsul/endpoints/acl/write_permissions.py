@@ -55,33 +55,33 @@ class WritePermissions:
         return [name, *([] if stored is None else [stored.node]), *self._pending.get(pending_writes.NODE, name)]
 
     def may_write_node(self, name: str) -> bool:
-        """Whether L{require_node} succeeds."""
+        """Whether the token may write a node, under each spelling of its name."""
         return all(self._authorizer.may("write", "node", spelling) for spelling in self._node_names(name))
 
     def require_node(self, name: str) -> None:
-        """Delete a node, or change what belongs to it."""
+        """Require the permissions to delete a node, or to change what belongs to it."""
         self._require("node", self._node_names(name))
 
     def require_node_update(self, node: Node) -> None:
-        """Write a node. If another node has its ID, that one is deleted."""
+        """Require the permissions to write a node, and to delete another node that has its ID."""
         self.require_node(node.node)
         if node.id:
             self._require("node", self._pending.names_with_id(self._store, node.id))
 
     def require_new_session(self, node: str) -> None:
-        """Create a session on a node."""
+        """Require the permissions to create a session on a node."""
         self._require("session", self._node_names(node))
 
     # ---- services ----
 
     def require_service(self, node: str, service: NodeService) -> None:
-        """Write a service."""
+        """Require the permissions to write a service, and to replace the one with its ID."""
         require_service_write(self._authorizer, service)
         self.require_stored_service(node, service.id)
         self._written_services.add((node.lower(), service.id.lower()))
 
     def require_stored_service(self, node: str, id: str) -> None:
-        """Replace or delete the service with this ID, if there is one."""
+        """Require the permissions to replace or delete the service with this ID, if there is one."""
         stored = self._store.catalog.service(node, id)
         if stored is not None:
             require_service_write(self._authorizer, stored)
@@ -91,12 +91,12 @@ class WritePermissions:
     # ---- checks ----
 
     def require_check(self, check: HealthCheck) -> None:
-        """Write a check."""
+        """Require the permissions to write a check, and to replace the one with its ID."""
         self._require_check_owner(CheckOwner.of(check))
         self.require_stored_check(check.node, check.check_id)
 
     def require_stored_check(self, node: str, id: str) -> None:
-        """Replace or delete the check with this ID, if there is one."""
+        """Require the permissions to replace or delete the check with this ID, if there is one."""
         stored = self._store.catalog.check(node, id)
         if stored is not None:
             self._require_check_owner(CheckOwner.of(stored))
@@ -104,7 +104,7 @@ class WritePermissions:
             self._require_check_owner(owner)
 
     def _require_check_owner(self, owner: CheckOwner) -> None:
-        """A check belongs to the service with its service ID, whatever name the check has for it, else to its node."""
+        """Require write permission for the service with the service ID of a check; without one, for its node."""
         node, service_id, service_name = owner
         if not service_id:
             self.require_node(node)
@@ -119,7 +119,7 @@ class WritePermissions:
     # ---- other rows ----
 
     def require_config_entry(self, kind: type[ConfigEntry], name: str) -> None:
-        """Write or delete a config entry, or an intention in it."""
+        """Require the permissions to write or delete a config entry, or an intention in it."""
         if kind.WRITE == "mesh":
             self._authorizer.require("write", "mesh")
             return
@@ -128,11 +128,11 @@ class WritePermissions:
         self._require(kind.WRITE, self._pending.get(pending_writes.CONFIG_ENTRY, kind.KIND, name))
 
     def require_query(self, query: PreparedQuery) -> None:
-        """The name of a prepared query. Rules are for names, so a query without one is protected only by its ID."""
+        """Require the permissions to write a prepared query. One without a name is protected only by its ID."""
         if query.name or query.template.type:
             self._authorizer.require("write", "query", query.name)
 
     def require_stored_query(self, stored: PreparedQuery) -> None:
-        """Replace or delete a prepared query."""
+        """Require the permissions to replace or delete a prepared query."""
         self.require_query(stored)
         self._require("query", self._pending.get(pending_writes.QUERY, query_key(stored.id)))

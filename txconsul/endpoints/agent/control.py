@@ -14,7 +14,7 @@ import msgspec
 from twisted.internet.defer import Deferred
 
 from txconsul.door import long_reads
-from txconsul.door.agent_context import Pools, needed
+from txconsul.door.agent_context import Pools, require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import AgentResponse, Rule, server
@@ -34,20 +34,20 @@ def self_(server: DoorContext, request: DCSpecificRequest, authorizer: Authorize
 
 @server("Agent.Version", DCSpecificRequest, Rule.AGENT, checks_token=False)
 def version(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, str]:
-    """The version of the program. Anyone may read that."""
+    """The version of the program. It needs no permission."""
     return server.introspection.version()
 
 
 @server("Agent.Host", DCSpecificRequest, Rule.AGENT)
 async def host(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> Mapping[str, object]:
-    """The machine: memory, processors, disk."""
+    """The memory, processors and disk of the agent's machine."""
     authorizer.require("read", "operator")
     return await server.introspection.host()
 
 
 @server("Agent.Metrics", DCSpecificRequest, Rule.AGENT)
 def metrics(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> Mapping[str, object]:
-    """All metrics."""
+    """All metrics of the agent."""
     authorizer.require("read", "agent", server.own_name)
     return server.introspection.metrics()
 
@@ -90,34 +90,34 @@ def members(
     pool_members = server.introspection.members(request.wan)
     if pool_members is None:
         return AgentResponse(None)
-    return server.slices.result(_selected_members(pool_members, request, authorizer.for_answer()))
+    return server.slices.result(_filter_members(pool_members, request, authorizer.for_response()))
 
 
-def _selected_members(
-    known: Iterable[dict[str, Any]], request: MembersRequest, authorizer: Authorizer
+def _filter_members(
+    all_members: Iterable[dict[str, Any]], request: MembersRequest, authorizer: Authorizer
 ) -> long_reads.Steps[AgentResponse[list[dict[str, Any]] | None]]:
-    members = yield from long_reads.gather(known)
-    members = yield from long_reads.permitted(
+    members = yield from long_reads.gather(all_members)
+    members = yield from long_reads.filter_readable(
         authorizer, members, lambda authorizer, member: authorizer.may("read", "node", member["Name"])
     )
-    chosen = long_reads.filter_of(request, Member)
-    if chosen is not None:
-        records = yield from long_reads.make(_member, members)
-        names = {member.name for member in (yield from long_reads.choose(chosen, records))}
+    row_filter = long_reads.filter_of(request, Member)
+    if row_filter is not None:
+        records = yield from long_reads.make(_to_record, members)
+        names = {member.name for member in (yield from long_reads.apply_filter(row_filter, records))}
         members = [member for member in members if member["Name"] in names]
     return AgentResponse(members, authorizer.hidden)
 
 
-def _member(shown: dict[str, Any]) -> Member:
+def _to_record(member: dict[str, Any]) -> Member:
     """A member as a record that a filter can select."""
-    return msgspec.convert({**shown, "Addr": ip_address(shown["Addr"]).packed}, Member)
+    return msgspec.convert({**member, "Addr": ip_address(member["Addr"]).packed}, Member)
 
 
 # ---- pools ----
 
 
 def _pools(server: DoorContext) -> Pools:
-    """@raise InvalidRequest: there is no agent around this server."""
+    """@raise InvalidRequest: the agent has no gossip pools."""
     if server.agent.pools is None:
         raise InvalidRequest("this agent is in no gossip pool")
     return server.agent.pools
@@ -125,7 +125,7 @@ def _pools(server: DoorContext) -> Pools:
 
 @server("Agent.Join", JoinRequest, Rule.AGENT)
 def join(server: DoorContext, request: JoinRequest, authorizer: Authorizer) -> Deferred[int]:
-    """Join a pool by an address; returns the number of members that answered."""
+    """Join a pool by an address; returns the number of members that responded."""
     authorizer.require("write", "agent", server.own_name)
     return _pools(server).join([request.address], wan=request.wan)
 
@@ -149,8 +149,8 @@ def leave(server: DoorContext, request: DCSpecificRequest, authorizer: Authorize
 
 @server("Agent.Token", TokenRequest, Rule.AGENT)
 def token(server: DoorContext, request: TokenRequest, authorizer: Authorizer) -> Deferred[None] | None:
-    """Replace the token for one purpose."""
+    """Replace one of the agent's own tokens, such as C{default} or C{agent}."""
     if server.token_resolver is None:
         raise ACLDisabled()
     authorizer.require("write", "agent", server.own_name)
-    return needed(server.agent.tokens, "This server has no agent around it").set(request.name, request.token)
+    return require_part(server.agent.tokens, "This server has no agent around it").set(request.name, request.token)

@@ -1,7 +1,7 @@
 """
 Event and Internal.EventFire: user events.
 
-An agent creates an event and sends it to a server of the wanted datacenter, which sends it to all agents there by
+An agent creates an event and sends it to a server of the target datacenter, which sends it to all agents there by
 gossip. Without a server, an agent with ACLs disabled sends it itself, in its own datacenter. Each agent keeps the last
 events that were meant for it, and lists those.
 
@@ -17,7 +17,7 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.codec.gomsgpack import encode_apart
-from txconsul.door.agent_context import EventBuffer, needed
+from txconsul.door.agent_context import EventBuffer, require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.blocking_query import AgentQuery, bounded_seconds
 from txconsul.door.door_context import DoorContext
@@ -47,25 +47,25 @@ from txconsul.records.query import Context, QueryOptions
 #: Seconds that a blocking query for events waits at most, and by default.
 LIST_SECONDS_MAX = 600.0
 #: The prefix of user events in gossip.
-_OF_USERS = "consul:event:"
-#: Any server of the datacenter may send it by gossip.
+_USER_EVENT_PREFIX = "consul:event:"
+#: A follower may broadcast the event, too.
 _ANY_SERVER = QueryOptions(allow_stale=True)
 
 
 def _events(server: DoorContext) -> EventBuffer:
-    return needed(server.agent.events, "This server holds no events")
+    return require_part(server.agent.events, "This server holds no events")
 
 
 # ---- firing ----
 
 
-def _check(event: UserEvent) -> None:
+def _validate_event(event: UserEvent) -> None:
     """@raise InvalidRequest: the event is not valid."""
     if not event.name:
         raise InvalidRequest("User event missing name")
     if event.tag_filter and not event.service_filter:
         raise InvalidRequest("Cannot provide tag filter without service filter")
-    for what, pattern in (
+    for kind, pattern in (
         ("node", event.node_filter),
         ("service", event.service_filter),
         ("tag", event.tag_filter),
@@ -73,39 +73,39 @@ def _check(event: UserEvent) -> None:
         try:
             Pattern(pattern, Allowance())
         except BadRegexp as error:
-            raise InvalidRequest(f"Invalid {what} filter: {error}") from None
+            raise InvalidRequest(f"Invalid {kind} filter: {error}") from None
 
 
 @server("Event.Fire", FireRequest, Rule.AGENT)
 def fire(server: DoorContext, request: FireRequest, authorizer: Authorizer) -> UserEvent | Deferred[UserEvent]:
-    """Create an event and send it; the event, or a Deferred of it."""
-    _check(request.event)
+    """Create a user event, have a server broadcast it, and return it."""
+    _validate_event(request.event)
     event = msgspec.structs.replace(request.event, id=_events(server).new_id(), version=EVENT_VERSION)
     payload = EventPayload(**{name: getattr(event, name) for name in EventPayload.__struct_fields__})
-    wanted = EventFireRequest(
+    fire_request = EventFireRequest(
         datacenter=request.to, name=event.name, payload=encode_apart(payload), options=_ANY_SERVER
     )
 
-    def refused(reason: Failure) -> UserEvent:
-        if reason.check(*_NOT_ASKED) and _may_spread(server, request.to):
-            _spread(server, wanted)
+    def on_failure(reason: Failure) -> UserEvent:
+        if reason.check(*_NOT_SENT) and _may_broadcast(server, request.to):
+            _broadcast(server, fire_request)
             return event
         if not isinstance(reason.value, PermissionDenied):
             reason.raiseException()
-        raise _plain(reason.value)
+        raise _without_details(reason.value)
 
     try:
-        response = server.ask(event_fire.name, wanted, Context(token=request.token, source="event"))
+        response = server.ask(event_fire.name, fire_request, Context(token=request.token, source="event"))
     except (RequestRefused, Unavailable):
-        return refused(Failure())
-    return response.addCallbacks(lambda _: event, refused) if isinstance(response, Deferred) else event
+        return on_failure(Failure())
+    return response.addCallbacks(lambda _: event, on_failure) if isinstance(response, Deferred) else event
 
 
 #: Errors after which no server has the event.
-_NOT_ASKED = (NoKnownServers, NoLeader, Unreachable)
+_NOT_SENT = (NoKnownServers, NoLeader, Unreachable)
 
 
-def _may_spread(server: DoorContext, datacenter: str) -> bool:
+def _may_broadcast(server: DoorContext, datacenter: str) -> bool:
     """Whether this agent may send an event itself. With ACLs, only servers can check the token."""
     return (
         server.token_resolver is None
@@ -114,8 +114,8 @@ def _may_spread(server: DoorContext, datacenter: str) -> bool:
     )
 
 
-def _plain(error: PermissionDenied) -> PermissionDenied:
-    """Consul does not say here which permission is missing."""
+def _without_details(error: PermissionDenied) -> PermissionDenied:
+    """The error without the name of the missing permission, as Consul returns it for events."""
     return PermissionDenied() if PermissionDenied.text in str(error) else error
 
 
@@ -125,15 +125,15 @@ def event_fire(
 ) -> ReadResponse[EventFireResponse]:
     """Send an event to all agents of the datacenter."""
     authorizer.require("write", "event", request.name)
-    _spread(server, request)
-    return server.answer(0, EventFireResponse())
+    _broadcast(server, request)
+    return server.read_response(0, EventFireResponse())
 
 
-def _spread(server: DoorContext, request: EventFireRequest) -> None:
+def _broadcast(server: DoorContext, request: EventFireRequest) -> None:
     """@raise InvalidRequest: the event is too long for gossip."""
-    pools = needed(server.agent.pools, "This server belongs to no gossip pool")
+    pools = require_part(server.agent.pools, "This server belongs to no gossip pool")
     try:
-        pools.lan.fire(_OF_USERS + request.name, request.payload or b"", coalesce=False)
+        pools.lan.fire(_USER_EVENT_PREFIX + request.name, request.payload or b"", coalesce=False)
     except RequestRefused as error:
         raise InvalidRequest(f"error broadcasting event: {error}") from None
 
@@ -143,21 +143,21 @@ def _spread(server: DoorContext, request: EventFireRequest) -> None:
 
 def event_index(id: str) -> int:
     """
-    The index of a list of events that ends with one: both halves of its UUID together. It does not grow.
+    The index of a list of events: the XOR of both halves of the last event's UUID. It does not grow.
 
     >>> event_index("00000000-0000-0003-0000-000000000005")
     6
     """
-    whole = UUID(id).int
-    return (whole >> 64) ^ (whole & (1 << 64) - 1)
+    number = UUID(id).int
+    return (number >> 64) ^ (number & (1 << 64) - 1)
 
 
 def _readable_events(
     server: DoorContext, request: EventListRequest, authorizer: Authorizer
 ) -> ReadResponse[list[UserEvent]]:
     """The events that the token may read; without any, the index is 1."""
-    authorizer = authorizer.for_answer()
-    events = authorizer.permitted(
+    authorizer = authorizer.for_response()
+    events = authorizer.filter_readable(
         _events(server).recent(request.name), lambda authorizer, event: authorizer.may("read", "event", event.name)
     )
     return ReadResponse(event_index(events[-1].id) if events else 1, events, hidden=authorizer.hidden)
@@ -167,18 +167,14 @@ def _readable_events(
 def list_(
     server: DoorContext, request: EventListRequest, authorizer: Authorizer
 ) -> ReadResponse[list[UserEvent]] | Deferred[ReadResponse[list[UserEvent]]]:
-    """
-    The events that the agent keeps, the oldest first.
-
-    @return: a L{ReadResponse} of a list; or a Deferred of one, if its index would be that of the request.
-    """
-    answer, seen = _readable_events(server, request, authorizer), request.options.min_query_index
-    if not seen or answer.index != seen or server.closing:
-        return answer
+    """The agent's recent user events, the oldest first. It blocks while the index is that of the request."""
+    response, last_index = _readable_events(server, request, authorizer), request.options.min_query_index
+    if not last_index or response.index != last_index or server.closing:
+        return response
     return AgentQuery(
         server,
         bounded_seconds(request.options.max_query_time, LIST_SECONDS_MAX, LIST_SECONDS_MAX),
         _events(server).watch,
         lambda: _readable_events(server, request, authorizer),
-        lambda answer: answer.index != seen,
+        lambda response: response.index != last_index,
     ).done

@@ -57,7 +57,7 @@ def _address(address: ServiceAddress) -> GoStruct:
 
 
 def _proxy(proxy: AgentProxy) -> GoStruct:
-    caught, logs = proxy.transparent_proxy, proxy.access_logs
+    transparent, logs = proxy.transparent_proxy, proxy.access_logs
     return GoStruct(
         "AgentServiceConnectProxyConfig",
         EnvoyExtensions=[],
@@ -68,11 +68,11 @@ def _proxy(proxy: AgentProxy) -> GoStruct:
         LocalServiceSocketPath=proxy.local_service_socket_path,
         Mode=proxy.mode,
         TransparentProxy=_unless_empty(
-            caught,
+            transparent,
             GoStruct(
                 "TransparentProxyConfig",
-                OutboundListenerPort=caught.outbound_listener_port,
-                DialedDirectly=caught.dialed_directly,
+                OutboundListenerPort=transparent.outbound_listener_port,
+                DialedDirectly=transparent.dialed_directly,
             ),
         ),
         Config=_with_floats(proxy.config or {}),
@@ -97,7 +97,7 @@ def _proxy(proxy: AgentProxy) -> GoStruct:
 
 
 def _unless_empty(record: Record, structure: GoStruct) -> GoStruct | None:
-    """None for an empty record."""
+    """The Go structure for a record; None if the record has only default values."""
     return None if record == type(record)() else structure
 
 
@@ -136,7 +136,7 @@ def _path(path: AgentExposePath) -> GoStruct:
 
 
 def _with_floats(value: object) -> object:
-    """What Go reads from JSON without a declared type: every number is a float."""
+    """Convert all integers in a JSON value to floats, as Go does when it decodes JSON without a type."""
     if isinstance(value, dict):
         return {name: _with_floats(item) for name, item in value.items()}
     if isinstance(value, list):

@@ -12,7 +12,7 @@ from typing import NamedTuple, TypeVar
 import msgspec
 from twisted.internet.defer import Deferred
 
-from txconsul.door.agent_context import LocalServices, Stored, needed
+from txconsul.door.agent_context import LocalServices, Stored, require_part
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.blocking_query import AgentQuery, bounded_seconds
 from txconsul.door.door_context import DoorContext
@@ -47,10 +47,10 @@ _MAINTENANCE_IDS = ("_node_maintenance", "_service_maintenance:")
 
 
 def _local(server: DoorContext) -> LocalServices:
-    return needed(server.agent.services, "This server runs no services or checks")
+    return require_part(server.agent.services, "This server runs no services or checks")
 
 
-# ---- looking ----
+# ---- reading ----
 
 
 def shown_service(service: NodeService, datacenter: str) -> AgentService:
@@ -73,23 +73,23 @@ def shown_service(service: NodeService, datacenter: str) -> AgentService:
         weights=weights,
         datacenter=datacenter,
         locality=service.locality,
-        proxy=_shown_proxy(service.proxy) if service.kind in _KINDS_WITH_PROXY else None,
+        proxy=_to_agent_proxy(service.proxy) if service.kind in _KINDS_WITH_PROXY else None,
         connect=ServiceConnect(native=True) if service.connect.native else None,
     )
 
 
-def _shown_proxy(proxy: ConnectProxyConfig) -> AgentProxy:
-    expose = _convert(AgentExpose, proxy.expose, paths=_all_shown(AgentExposePath, proxy.expose.paths))
-    return _convert(AgentProxy, proxy, upstreams=_all_shown(AgentUpstream, proxy.upstreams), expose=expose)
+def _to_agent_proxy(proxy: ConnectProxyConfig) -> AgentProxy:
+    expose = _convert(AgentExpose, proxy.expose, paths=_convert_all(AgentExposePath, proxy.expose.paths))
+    return _convert(AgentProxy, proxy, upstreams=_convert_all(AgentUpstream, proxy.upstreams), expose=expose)
 
 
-def _convert(kind: type[R], record: Record, **changed: object) -> R:
-    """A record in the agent's own form, with the same values except those that are given."""
+def _convert(kind: type[R], record: Record, **overrides: object) -> R:
+    """Copy a record to another class with the same fields, and override some of them."""
     values = {name: getattr(record, name) for name in record.__struct_fields__}
-    return kind(**{**values, **changed})
+    return kind(**{**values, **overrides})
 
 
-def _all_shown(kind: type[R], records: tuple[Record, ...] | None) -> tuple[R, ...] | None:
+def _convert_all(kind: type[R], records: tuple[Record, ...] | None) -> tuple[R, ...] | None:
     return None if records is None else tuple([_convert(kind, record) for record in records])
 
 
@@ -98,12 +98,12 @@ def services(
     server: DoorContext, request: LocalRequest, authorizer: Authorizer
 ) -> AgentResponse[dict[str, AgentService]]:
     """All services of the agent, by ID."""
-    authorizer = authorizer.for_answer()
-    seen = authorizer.permitted(
+    authorizer = authorizer.for_response()
+    readable = authorizer.filter_readable(
         [*_local(server).services().items()],
         lambda authorizer, pair: acl_filters.service_name(authorizer, pair[1].service),
     )
-    by_id = {id: shown_service(service, server.status.datacenter) for id, service in seen}
+    by_id = {id: shown_service(service, server.status.datacenter) for id, service in readable}
     expression = request.options.filter
     by_id = filter_for(expression, AgentService).select_values(by_id) if expression else by_id
     return AgentResponse(by_id, authorizer.hidden)
@@ -112,8 +112,8 @@ def services(
 @server("Agent.Checks", LocalRequest, Rule.AGENT)
 def checks(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> AgentResponse[dict[str, HealthCheck]]:
     """All checks of the agent, by ID."""
-    authorizer = authorizer.for_answer()
-    by_id = dict(authorizer.permitted([*_local(server).checks().items()], _may_see_check))
+    authorizer = authorizer.for_response()
+    by_id = dict(authorizer.filter_readable([*_local(server).checks().items()], _may_see_check))
     expression = request.options.filter
     return AgentResponse(select_seen(expression, HealthCheck, by_id) if expression else by_id, authorizer.hidden)
 
@@ -133,8 +133,8 @@ def _service_with_hash(server: DoorContext, id: str, authorizer: Authorizer) -> 
     if registered is None:
         raise NotFound(f"unknown service ID: {id}")
     authorizer.require("read", "service", registered.service)
-    shown = shown_service(registered, server.status.datacenter)
-    return msgspec.structs.replace(shown, content_hash=content_hash(shown))
+    agent_service = shown_service(registered, server.status.datacenter)
+    return msgspec.structs.replace(agent_service, content_hash=content_hash(agent_service))
 
 
 @server("Agent.Service", LocalRequest, Rule.AGENT)
@@ -142,11 +142,11 @@ def service(
     server: DoorContext, request: LocalRequest, authorizer: Authorizer
 ) -> AgentService | Deferred[AgentService]:
     """One service. With a hash, the call returns when the service no longer has that hash, or when the time is up."""
-    found = _service_with_hash(server, request.id, authorizer)
-    if not request.hash or request.hash != found.content_hash or server.closing:
-        return found
+    current = _service_with_hash(server, request.id, authorizer)
+    if not request.hash or request.hash != current.content_hash or server.closing:
+        return current
 
-    def present() -> AgentService:
+    def read_again() -> AgentService:
         """The service, if the token may still read it."""
         nonlocal authorizer
         try:
@@ -159,13 +159,15 @@ def service(
         server,
         bounded_seconds(request.options.max_query_time, server.default_query_time, server.max_query_time),
         partial(_local(server).watch, request.id),
-        present,
-        lambda found: found.content_hash != request.hash,
+        read_again,
+        lambda current: current.content_hash != request.hash,
     ).done
 
 
 class Verdict(NamedTuple):
     """
+    The health of the local instances of a service, for C{/v1/agent/health/service}.
+
     @ivar status: the worst status of all checks, or why there is none.
     @ivar found: whether there is such a service.
     """
@@ -175,11 +177,11 @@ class Verdict(NamedTuple):
     health: list[ServiceHealth]
 
 
-def aggregated(checks: list[HealthCheck]) -> str:
+def aggregate_status(checks: list[HealthCheck]) -> str:
     """
     The worst status of several checks.
 
-    >>> aggregated([])
+    >>> aggregate_status([])
     'passing'
     """
     if any(check.check_id.startswith(_MAINTENANCE_IDS) for check in checks):
@@ -188,15 +190,15 @@ def aggregated(checks: list[HealthCheck]) -> str:
     return next((status for status in (CRITICAL, WARNING) if status in statuses), PASSING)
 
 
-def _health(local: LocalServices, datacenter: str, wanted: list[NodeService]) -> list[ServiceHealth]:
+def _health(local: LocalServices, datacenter: str, instances: list[NodeService]) -> list[ServiceHealth]:
     all_checks = local.checks().values()
     results = []
-    for service in wanted:
+    for service in instances:
         own = [check for check in all_checks if check.service_id in ("", service.id)]
         own.sort(key=lambda check: check.service_id == "")
         results.append(
             ServiceHealth(
-                aggregated_status=aggregated(own), checks=tuple(own), service=shown_service(service, datacenter)
+                aggregated_status=aggregate_status(own), checks=tuple(own), service=shown_service(service, datacenter)
             )
         )
     return results
@@ -206,16 +208,16 @@ def _health(local: LocalServices, datacenter: str, wanted: list[NodeService]) ->
 def service_health(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Verdict:
     """The health of one service, by its ID."""
     local = _local(server)
-    wanted = local.services().get(request.id)
-    if wanted is None:
+    instance = local.services().get(request.id)
+    if instance is None:
         missing = ServiceHealth(aggregated_status=CRITICAL)
         return Verdict(f"ServiceId {request.id} not found", False, [missing])
-    authorizer.require("read", "service", wanted.service)
-    health = _health(local, server.status.datacenter, [wanted])
+    authorizer.require("read", "service", instance.service)
+    health = _health(local, server.status.datacenter, [instance])
     return Verdict(health[0].aggregated_status, True, health)
 
 
-_WORSE = {PASSING: 0, WARNING: 1}
+_SEVERITY = {PASSING: 0, WARNING: 1}
 
 
 @server("Agent.ServicesHealth", LocalRequest, Rule.AGENT)
@@ -223,19 +225,19 @@ def services_health(server: DoorContext, request: LocalRequest, authorizer: Auth
     """The health of all services with a name; the worst one counts."""
     authorizer.require("read", "service", request.id)
     local = _local(server)
-    wanted = [service for service in local.services().values() if service.service == request.id]
-    health = _health(local, server.status.datacenter, wanted)
+    instances = [service for service in local.services().values() if service.service == request.id]
+    health = _health(local, server.status.datacenter, instances)
     if not health:
         return Verdict(f"ServiceName {request.id} Not Found", False, [])
-    worst = max(health, key=lambda instance: _WORSE.get(instance.aggregated_status, len(_WORSE)))
+    worst = max(health, key=lambda instance: _SEVERITY.get(instance.aggregated_status, len(_SEVERITY)))
     return Verdict(worst.aggregated_status, True, health)
 
 
-# ---- changing ----
+# ---- writing ----
 
 
 def _wait_for_sync(server: DoorContext, stored: Stored) -> Stored:
-    """As in Consul, the response to a change is sent when the data directory and the catalog have it."""
+    """Wait until a change is in the data directory and in the catalog, as Consul does before it responds."""
     if stored is None:
         return server.agent.synced()
     return stored.addCallback(lambda _: server.agent.synced())

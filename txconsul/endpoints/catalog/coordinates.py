@@ -59,7 +59,7 @@ def datacenters(server: ServerContext, request: DCSpecificRequest, authorizer: A
 def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> tuple[int, list[Coordinate]]:
     """The network coordinates of all nodes that have any."""
     index, coordinates = store.coordinates.all()
-    return index, authorizer.permitted(coordinates, acl_filters.node)
+    return index, authorizer.filter_readable(coordinates, acl_filters.node)
 
 
 @read(
@@ -69,7 +69,7 @@ def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> t
     reply=Rows("Coordinates", Coordinate, True),
 )
 def node(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> tuple[int, list[Coordinate]]:
-    """The network coordinates of one node, one for each segment that it is in, under the name that was asked for."""
+    """The network coordinates of one node, one for each segment that it is in, under the requested name."""
     authorizer.require("read", "node", request.node)
     index, coordinates = store.coordinates.of_node(request.node)
     return index, [msgspec.structs.replace(entry, node=request.node) for entry in coordinates]

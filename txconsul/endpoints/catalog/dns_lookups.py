@@ -48,7 +48,7 @@ def reverse_lookup(
 ) -> long_reads.Rows[CatalogName | None]:
     """
     The node with an address, else the service; None if the token may read neither. As in Consul, the addresses of
-    services are compared as text, and tagged addresses do not count.
+    services are compared as strings, and tagged addresses do not count.
     """
     tables, address = store.tables, request.address
     index = tables.index(PEER + "nodes", PEER + "services") or 1

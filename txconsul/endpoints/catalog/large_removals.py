@@ -45,8 +45,8 @@ def before_deregistration(store: Store, request: DeregisterRequest) -> Commands:
 
 def before_registration(store: Store, request: RegisterRequest) -> Commands:
     """
-    The same for a registration whose critical checks end many sessions. One that may be refused when it is applied is
-    never split, because its sessions must then stay.
+    The next commands that destroy sessions which the critical checks of a registration would end. A registration that
+    may be refused when it is applied is never split, because its sessions must then stay.
     """
     tables, name = store.tables, request.node.lower()
     if name not in tables.sessions_by_node or request.service is not None:

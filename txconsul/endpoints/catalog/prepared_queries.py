@@ -29,7 +29,7 @@ from txconsul.state.db.watches import table
 from txconsul.state.prepared_queries import query_key
 from txconsul.state.store import Store
 
-#: Replaces a token in answers to those who may not see it. It is refused as a token in writes.
+#: Replaces a token in responses to those who may not see it. It is refused as a token in writes.
 REDACTED = "<hidden>"
 
 
@@ -67,10 +67,10 @@ def apply(
     permissions = WritePermissions(store, leader.pending, authorizer)
     permissions.require_query(query)
     if request.op != "create":
-        permissions.require_stored_query(_existing(store, query.id))
+        permissions.require_stored_query(_find_existing(store, query.id))
     if request.op in ("create", "update"):
         try:
-            _check(query)
+            _validate_query(query)
         except InvalidRequest as error:
             raise InvalidRequest(f"Invalid prepared query: {error}") from None
     elif request.op != "delete":
@@ -78,7 +78,7 @@ def apply(
     return PreparedQueryRequest(datacenter=request.datacenter, op=request.op, query=query)
 
 
-def _existing(store: Store, id: str) -> PreparedQuery:
+def _find_existing(store: Store, id: str) -> PreparedQuery:
     try:
         _, query = store.prepared_queries.get(id)
     except InvalidRequest as error:
@@ -88,7 +88,7 @@ def _existing(store: Store, id: str) -> PreparedQuery:
     return query
 
 
-def _check(query: PreparedQuery) -> None:
+def _validate_query(query: PreparedQuery) -> None:
     """
     @raise InvalidRequest: the query is not valid. The state checks its name, session and template; datacenters and
         token are checked when it runs.
@@ -99,11 +99,11 @@ def _check(query: PreparedQuery) -> None:
         raise InvalidRequest(
             f"Bad Token '{REDACTED}', it looks like a query definition with a redacted token was submitted"
         )
-    _check_service(query.service)
-    _check_dns(query.dns)
+    _validate_service(query.service)
+    _validate_dns(query.dns)
 
 
-def _check_service(service: ServiceQuery) -> None:
+def _validate_service(service: ServiceQuery) -> None:
     if not service.service:
         raise InvalidRequest("Must provide a Service name to query")
     failover = service.failover
@@ -116,7 +116,7 @@ def _check_service(service: ServiceQuery) -> None:
         raise InvalidRequest("sameness-groups are an enterprise-only feature")
 
 
-def _check_dns(options: QueryDNSOptions) -> None:
+def _validate_dns(options: QueryDNSOptions) -> None:
     if not options.ttl:
         return
     try:
@@ -137,12 +137,12 @@ def _check_dns(options: QueryDNSOptions) -> None:
     reply=Rows("Queries", PreparedQuery),
 )
 def get(store: Store, request: PreparedQuerySpecificRequest, authorizer: Authorizer) -> tuple[int, list[PreparedQuery]]:
-    """One query, in a list."""
+    """One prepared query by its ID, in a list."""
     index, query = store.prepared_queries.get(request.query_id)
     if query is None:
         raise QueryNotFound()
     if query.name or query.template.type:
-        return index, [visible(query, authorizer)]
+        return index, [readable_query(query, authorizer)]
     return index, [_redact_token(query, authorizer)]
 
 
@@ -153,27 +153,27 @@ def get(store: Store, request: PreparedQuerySpecificRequest, authorizer: Authori
     reply=Rows("Queries", PreparedQuery),
 )
 def list_(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> tuple[int, list[PreparedQuery]]:
-    """All queries."""
+    """All prepared queries that the token may read."""
     index, queries = store.prepared_queries.list()
     if authorizer.may("write", "acl"):
         return index, queries
     named = [query for query in queries if query.name or query.template.type]
-    return index, [_redact_token(query, authorizer) for query in authorizer.permitted(named, _may_see)]
+    return index, [_redact_token(query, authorizer) for query in authorizer.filter_readable(named, _may_read)]
 
 
-def visible(query: PreparedQuery, authorizer: Authorizer) -> PreparedQuery:
+def readable_query(query: PreparedQuery, authorizer: Authorizer) -> PreparedQuery:
     """
-    A query, without its token for those who may not see that.
+    Return a prepared query if the caller may read it; only management tokens see the query's token.
 
     @raise PermissionDenied: the token may not read it. Queries without a name are listed with a management token only.
     """
     named = query.name or query.template.type
-    if not authorizer.may("write", "acl") and not (named and _may_see(authorizer, query)):
+    if not authorizer.may("write", "acl") and not (named and _may_read(authorizer, query)):
         raise PermissionDenied()
     return _redact_token(query, authorizer)
 
 
-def _may_see(authorizer: Authorizer, query: PreparedQuery) -> bool:
+def _may_read(authorizer: Authorizer, query: PreparedQuery) -> bool:
     return authorizer.may("read", "query", query.name)
 
 

@@ -18,14 +18,14 @@ from twisted.logger import Logger
 from txconsul.caching.entry import CachedType
 from txconsul.door import long_reads
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
-from txconsul.door.cached_reads import Found
+from txconsul.door.cached_reads import ReadResult
 from txconsul.door.door_context import DoorContext
 from txconsul.door.long_reads import Steps
 from txconsul.door.method_registry import METHODS, Read, ReadResponse, Rule, call_method, server
 from txconsul.door.rtt_sort import distance_of, instance_node
 from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import filters as acl_filters
-from txconsul.endpoints.catalog.prepared_queries import QueryNotFound, visible
+from txconsul.endpoints.catalog.prepared_queries import QueryNotFound, readable_query
 from txconsul.endpoints.catalog.reads import health_service_nodes
 from txconsul.errors import TxconsulError
 from txconsul.records.catalog.nodes import CheckServiceNode
@@ -53,8 +53,8 @@ _log = Logger("txconsul.prepared_query")
 Instances = list[CheckServiceNode]
 Execution = ReadResponse[PreparedQueryExecuteResponse]
 
-#: Before the first datacenter has answered.
-_UNASKED = ReadResponse(0, PreparedQueryExecuteResponse(), 0.0, False)
+#: The result before any datacenter has responded.
+_EMPTY_RESULT = ReadResponse(0, PreparedQueryExecuteResponse(), 0.0, False)
 
 
 @server(
@@ -67,8 +67,10 @@ _UNASKED = ReadResponse(0, PreparedQueryExecuteResponse(), 0.0, False)
 def explain(
     server: ServerContext, request: PreparedQueryExecuteRequest, authorizer: Authorizer
 ) -> ReadResponse[PreparedQueryExplainResponse]:
-    """The query for an ID or a name, with its template rendered."""
-    return server.answer(1, PreparedQueryExplainResponse(query=visible(_resolve(server, request), authorizer)))
+    """The prepared query for an ID or a name, with its template rendered."""
+    return server.read_response(
+        1, PreparedQueryExplainResponse(query=readable_query(_resolve(server, request), authorizer))
+    )
 
 
 @server(
@@ -83,10 +85,10 @@ def explain(
 def execute(
     server: ServerContext, request: PreparedQueryExecuteRequest, authorizer: Authorizer
 ) -> Execution | Deferred[Execution]:
-    """The result of the query for an ID or a name."""
+    """Run a prepared query by its ID or name, with failover if it finds no instances here."""
     query = _resolve(server, request)
     if query.service.failover.skip_local_datacenter:
-        return _fail_over(_UNASKED, server, request, query, authorizer)
+        return _fail_over(_EMPTY_RESULT, server, request, query, authorizer)
     response = _execute_here(server, request, query, authorizer)
     if isinstance(response, Deferred):
         return response.addCallback(_fail_over, server, request, query, authorizer)
@@ -119,12 +121,12 @@ def _fail_over(
 def execute_remote(
     server: ServerContext, request: PreparedQueryExecuteRemoteRequest, authorizer: Authorizer
 ) -> Execution | Deferred[Execution]:
-    """The result of another datacenter's query here, without failover or sorting."""
+    """Run a prepared query that another datacenter sent, without failover or sorting."""
     return _run(server, request.query, request.connect, request.limit, NOWHERE, authorizer)
 
 
 def _watch_keys(server: DoorContext, request: PreparedQueryExecuteRequest) -> tuple[Key, ...] | None:
-    """What the result here depends on; None if it also depends on the client."""
+    """The watch keys of a prepared query's local result; None if it also depends on the client's address."""
     queries = table("prepared-queries")
     query = server.store.prepared_queries.resolve(request.query_id_or_name, request.agent.segment)
     if query is None:
@@ -145,19 +147,19 @@ def _resolve(server: ServerContext, request: PreparedQueryExecuteRequest) -> Pre
     return query
 
 
-def _response(server: ServerContext, query: PreparedQuery, found: Instances, hidden: bool) -> Execution:
+def _response(server: ServerContext, query: PreparedQuery, instances: Instances, hidden: bool) -> Execution:
     peer = query.service.peer
     response = PreparedQueryExecuteResponse(
         service=query.service.service,
-        nodes=tuple(found),
+        nodes=tuple(instances),
         dns=query.dns,
         datacenter="" if peer else server.status.datacenter,
         peer_name=peer,
     )
-    return server.answer(1, response, hidden=hidden)
+    return server.read_response(1, response, hidden=hidden)
 
 
-# ---- here ----
+# ---- in this datacenter ----
 
 
 def _execute_here(
@@ -186,12 +188,12 @@ def _run(
         connect=service.connect or connect,
     )
 
-    def steps(health: Found) -> Steps[Execution]:
+    def steps(health: ReadResult) -> Steps[Execution]:
         _, instances, _, hidden = health
         if request.connect:  # the permission for the service itself is checked, not only that for its proxies
-            recording = authorizer.for_answer()
-            instances = yield from long_reads.permitted(recording, instances, acl_filters.instance)
-            hidden = recording.hidden
+            tracking = authorizer.for_response()
+            instances = yield from long_reads.filter_readable(tracking, instances, acl_filters.instance)
+            hidden = tracking.hidden
         instances = yield from server.selections.select(service, instances)
         if 0 < limit < len(instances) and limit <= long_reads.STEP_ROWS and not source.node:
             instances = server.rng.sample(instances, limit)
@@ -223,19 +225,21 @@ def _source(server: ServerContext, request: PreparedQueryExecuteRequest, node: s
     return replace(source, datacenter=source.datacenter or agent.datacenter, node=node)
 
 
-def _nearest_first(server: ServerContext, source: QuerySource, found: Instances, is_local: bool) -> Steps[Instances]:
+def _nearest_first(
+    server: ServerContext, source: QuerySource, instances: Instances, is_local: bool
+) -> Steps[Instances]:
     distance = distance_of(server.store, source, server.status.datacenter)
-    found = yield from long_reads.by_distance(distance, found, instance_node)
+    instances = yield from long_reads.by_distance(distance, instances, instance_node)
     if is_local and source.datacenter == server.status.datacenter:
         name = source.node.lower()
-        for place, instance in enumerate(found[:_FRONT]):
+        for position, instance in enumerate(instances[:_FRONT]):
             if instance.node is not None and instance.node.node.lower() == name:
-                found[0], found[place] = found[place], found[0]
+                instances[0], instances[position] = instances[position], instances[0]
                 break
-    return found
+    return instances
 
 
-# ---- elsewhere ----
+# ---- failover ----
 
 
 def failover_targets(service: ServiceQuery, others: list[str], here: str) -> list[QueryFailoverTarget]:
@@ -271,18 +275,18 @@ async def _execute_elsewhere(
     targets: list[QueryFailoverTarget],
     response: Execution,
 ) -> Execution:
-    """The result of the first target that finds something; C{answer} is the result so far."""
+    """The result of the first target that finds something; C{response} is the result so far."""
     failovers = 0
     for target in targets:
         failovers += 1
-        there = replace(query, service=replace(query.service, peer=target.peer))
+        target_query = replace(query, service=replace(query.service, peer=target.peer))
         datacenter = server.status.datacenter if target.peer else target.datacenter
         try:
             if query.service.failover.skip_local_datacenter and datacenter == server.status.datacenter:
-                local = _execute_here(server, request, there, authorizer)
+                local = _execute_here(server, request, target_query, authorizer)
                 response = await local if isinstance(local, Deferred) else local
             else:
-                response = await _ask(server, request, there, datacenter, authorizer.secret)
+                response = await _call_datacenter(server, request, target_query, datacenter, authorizer.secret)
         except TxconsulError as error:
             _log.warn(
                 "asking for {service} in {datacenter} failed: {error}",
@@ -296,10 +300,10 @@ async def _execute_elsewhere(
     return replace(response, value=replace(response.value, failovers=failovers), hidden=hidden)
 
 
-async def _ask(
+async def _call_datacenter(
     server: ServerContext, request: PreparedQueryExecuteRequest, query: PreparedQuery, datacenter: str, token: str
 ) -> Execution:
-    """The limit is forwarded, so that no more instances are sent than are wanted."""
+    """Run a prepared query in another datacenter. The limit is forwarded, so that no surplus instances are sent."""
     remote = PreparedQueryExecuteRemoteRequest(
         datacenter=datacenter, query=query, limit=request.limit, connect=request.connect, options=request.options
     )

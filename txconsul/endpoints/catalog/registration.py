@@ -1,5 +1,5 @@
 """
-Catalog: how nodes, services and checks are registered and deregistered. They are checked and completed before the
+Catalog: how nodes, services and checks are registered and deregistered. They are validated and completed before the
 command is proposed.
 
 Source: Consul's documentation of the catalog HTTP API.
@@ -27,7 +27,7 @@ from txconsul.records.health import HealthCheck, HealthCheckDefinition
 from txconsul.state.store import Store
 
 _ANY_ADDRESSES = frozenset({"0.0.0.0", "::", "[::]"})
-_UUID_TEXT = 36
+_UUID_LENGTH = 36
 
 
 def refuse_peer(action: str, *peer_names: str) -> None:
@@ -41,7 +41,7 @@ def prepare_node(name: str, node_id: str) -> None:
     if not name:
         raise InvalidRequest("Must provide node")
     if node_id:
-        if len(node_id) != _UUID_TEXT:
+        if len(node_id) != _UUID_LENGTH:
             raise InvalidRequest("Bad node ID: uuid string is wrong length")
         try:
             UUID(node_id)
@@ -85,12 +85,12 @@ _FIELDS = {"docker": "docker_container_id", "script": "script_args", "h2ping": "
 
 def prepare_check(check: HealthCheck, node: str) -> HealthCheck:
     """A check with its defaults: the ID is the name, and the node that of the request."""
-    changed: dict[str, str] = {}
+    defaults: dict[str, str] = {}
     if not check.check_id and check.name:
-        changed["check_id"] = check.name
+        defaults["check_id"] = check.name
     if not check.node:
-        changed["node"] = node
-    return msgspec.structs.replace(check, **changed) if changed else check
+        defaults["node"] = node
+    return msgspec.structs.replace(check, **defaults) if defaults else check
 
 
 @write(
@@ -111,10 +111,10 @@ def register(store: Store, request: RegisterRequest, authorizer: Authorizer, lea
     service = None if request.service is None else prepare_service(request.service)
     if service is not None:  # as in Consul, the error names the service rather than the node
         require_service_write(authorizer, service)
-    given = request.checks or ()
+    requested_checks = request.checks or ()
     if request.check is not None:
-        given = (*given, request.check)
-    checks = tuple([_with_type(prepare_check(check, request.node)) for check in given if check is not None])
+        requested_checks = (*requested_checks, request.check)
+    checks = tuple([_with_type(prepare_check(check, request.node)) for check in requested_checks if check is not None])
     permissions = WritePermissions(store, leader.pending, authorizer)
     node = node_of(request)
     # a token that may write a service need not be able to write its node

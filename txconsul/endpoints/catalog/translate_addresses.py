@@ -15,7 +15,7 @@ _NONE: dict[str, str] = {}
 
 def reached_address(plain: str, tagged: Mapping[str, str] | None, far: bool, v4: bool = True, v6: bool = True) -> str:
     """
-    The address that a client can reach.
+    Choose the address of a node or instance that a client can reach.
 
     @param plain: the address without a tag.
     @param tagged: addresses by their tags.
@@ -33,6 +33,6 @@ def reached_address(plain: str, tagged: Mapping[str, str] | None, far: bool, v4:
 
 
 def reached_port(plain: int, tagged: Mapping[str, ServiceAddress] | None, far: bool) -> int:
-    """The port of an instance; C{tagged} are its addresses by their tags."""
+    """The port of an instance: that of its C{wan} address if it has one and the client is in another datacenter."""
     wan = tagged.get("wan") if far and tagged else None
     return wan.port if wan is not None and wan.port else plain

@@ -47,24 +47,24 @@ def events(server: ServerContext, request: KeyRequest, authorizer: Authorizer) -
             raise
         raise NotCaughtUp() from None  # this server is cut off: another one has these events
     if after <= 0:
-        return _nothing(last)
+        return _no_events(last)
     if after < last:
-        after, lines = feed.history.read(after, request.key, _readable(authorizer))
+        after, lines = feed.history.read(after, request.key, _key_filter(authorizer))
         if lines:
             return KVEvents(index=after, lines=lines)
         if after < last:
-            return _nothing(after)
+            return _no_events(after)
     if server.closing:
         raise NoLeader()
     return _Poll(server, feed, request, authorizer.secret, after).done
 
 
-def _nothing(index: int) -> KVEvents:
+def _no_events(index: int) -> KVEvents:
     return KVEvents(index=index, lines=quiet_line(index))
 
 
-def _readable(authorizer: Authorizer) -> Callable[[bytes], bool] | None:
-    """Which keys the token may read; None for all."""
+def _key_filter(authorizer: Authorizer) -> Callable[[bytes], bool] | None:
+    """A predicate for the keys that the token may read; None if it may read all."""
     return None if authorizer.reads_all else lambda key: authorizer.may("read", "key", key)
 
 
@@ -83,20 +83,20 @@ class _Poll:
         self._after = after
         self.done: Deferred[KVEvents] = Deferred(lambda _: self._end())
         wait = bounded_seconds(request.options.max_query_time, QUIET_SECONDS, server.max_query_time)
-        self._timer = server.clock.callLater(wait, self._time_up)
-        self._group = feed.wait(request.key, self._woken)
+        self._timer = server.clock.callLater(wait, self._on_timeout)
+        self._group = feed.wait(request.key, self._on_events)
         server.blocking += 1
 
     def _end(self) -> None:
         self._server.blocking -= 1
-        self._feed.cancel(self._group, self._woken)
+        self._feed.cancel(self._group, self._on_events)
         if self._timer.active():
             self._timer.cancel()
 
-    def _time_up(self) -> None:
+    def _on_timeout(self) -> None:
         if self._group.is_over:  # there are events, and it would be called soon
-            self._feed.cancel(self._group, self._woken)
-            self._woken(self._group)
+            self._feed.cancel(self._group, self._on_events)
+            self._on_events(self._group)
             if self.done.called:
                 return
         try:
@@ -107,9 +107,9 @@ class _Poll:
             return
         if not self.done.called:
             self._end()
-            self.done.callback(_nothing(last))
+            self.done.callback(_no_events(last))
 
-    def _woken(self, group: Group) -> None:
+    def _on_events(self, group: Group) -> None:
         try:
             response = self._read(group)
         except TxconsulError as error:
@@ -117,33 +117,33 @@ class _Poll:
             self.done.errback(error)
             return
         if response is None:
-            self._group = self._feed.wait(self._prefix, self._woken)
+            self._group = self._feed.wait(self._prefix, self._on_events)
         else:
             self._end()
             self.done.callback(response)
 
     def _read(self, group: Group) -> KVEvents | None:
         """
-        Read what is new.
+        Read the events since the last response of this poll.
 
         @return: None if there is nothing for this token.
         """
         after = group.first - 1 if group.first else self._after  # nothing before that has this prefix
         last = self._feed.last(after)
         if self._server.closing:
-            return _nothing(self._after)
+            return _no_events(self._after)
         try:
             authorizer = self._server.authorizer(self._secret)
         except TokenUnresolved as error:  # the client's next request waits for that
             error.known.addErrback(lambda _: None)
-            return _nothing(self._after)
+            return _no_events(self._after)
         authorizer.require_key_list(self._prefix)
         response = group.shared.get(authorizer.decision)
         if response is None:
-            response = self._feed.history.read(after, self._prefix, _readable(authorizer))
+            response = self._feed.history.read(after, self._prefix, _key_filter(authorizer))
             if group.first:
                 group.shared[authorizer.decision] = response
         self._after, lines = response
         if lines:
             return KVEvents(index=self._after, lines=lines)
-        return _nothing(self._after) if self._after < last else None
+        return _no_events(self._after) if self._after < last else None

@@ -33,9 +33,9 @@ from txconsul.state.store import Store
 
 #: Verbs that change a key, here and in transactions.
 WRITE_VERBS = frozenset({"set", "delete", "delete-cas", "delete-tree", "cas", "lock", "unlock"})
-#: Those that write the key.
+#: Verbs that write the key.
 STORING_VERBS = frozenset({"set", "cas", "lock"})
-#: Those that set or remove its time of expiry.
+#: Verbs that set or remove its time of expiry.
 _WITH_EXPIRY = STORING_VERBS | {"unlock"}
 #: Verbs that only transactions have.
 _READ_VERBS = frozenset({"get", "get-tree", "get-or-empty"})
@@ -47,12 +47,13 @@ EXPIRY_CONDITION = "Keys can expire only while all servers of the datacenter run
 
 @read("KVS.Get", KeyRequest, lambda request: (kv_key(request.key),), absent=lambda entry: entry is None)
 def get(store: Store, request: KeyRequest, authorizer: Authorizer) -> tuple[int, DirEntry | None]:
-    """One key."""
+    """The entry of one key; None if it does not exist."""
     authorizer.require("read", "key", request.key)
     return store.kv.get(request.key)
 
 
-def watched_instead_of(store: Store, prefix: bytes) -> Iterable[Key]:
+def empty_prefix_keys(store: Store, prefix: bytes) -> Iterable[Key]:
+    """The additional watch keys of a prefix while no key has it."""
     return watched_instead(store.tables.kv.ordered, prefix)
 
 
@@ -60,7 +61,7 @@ def watched_instead_of(store: Store, prefix: bytes) -> Iterable[Key]:
     "KVS.List",
     KeyRequest,
     lambda request: (kv_prefix(request.key),),
-    watch_state=lambda store, request: watched_instead_of(store, request.key),
+    watch_state=lambda store, request: empty_prefix_keys(store, request.key),
     reply=Rows("Entries", DirEntry),
 )
 def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_reads.Rows[Entries]:
@@ -69,14 +70,14 @@ def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_rea
     if not store.kv.is_settled:
         yield from store.kv.settling()
     index, entries = store.kv.list(request.key)
-    return index, (yield from long_reads.permitted(authorizer, entries, acl_filters.entry))
+    return index, (yield from long_reads.filter_readable(authorizer, entries, acl_filters.entry))
 
 
 @read(
     "KVS.ListKeys",
     KeyListRequest,
     lambda request: (kv_prefix(request.prefix),),
-    watch_state=lambda store, request: watched_instead_of(store, request.prefix),
+    watch_state=lambda store, request: empty_prefix_keys(store, request.prefix),
 )
 def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> long_reads.Rows[list[bytes] | Names]:
     """The names of the keys under a prefix, cut at a separator."""
@@ -84,30 +85,32 @@ def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> 
     if not store.kv.is_settled:
         yield from store.kv.settling()
     if authorizer.reads_all:
-        index, found = store.kv.keys(request.prefix, request.seperator)
-        if isinstance(found, Names):
-            yield from found.counting()
-        return index, found
-    index, found = store.kv.keys(request.prefix)
+        index, keys = store.kv.keys(request.prefix, request.seperator)
+        if isinstance(keys, Names):
+            yield from keys.counting()
+        return index, keys
+    index, keys = store.kv.keys(request.prefix)
     names: list[bytes] = []
-    for some in long_reads.in_steps(found):
-        names += authorizer.permitted(some, lambda authorizer, key: authorizer.may("read", "key", key))
+    for batch in long_reads.in_steps(keys):
+        names += authorizer.filter_readable(batch, lambda authorizer, key: authorizer.may("read", "key", key))
         yield
-    return index, (yield from _cut(names, len(request.prefix), request.seperator)) if request.seperator else names
+    return index, (
+        yield from _cut_at_separator(names, len(request.prefix), request.seperator)
+    ) if request.seperator else names
 
 
-def _cut(names: list[bytes], length: int, separator: bytes) -> long_reads.Steps[list[bytes]]:
+def _cut_at_separator(names: list[bytes], length: int, separator: bytes) -> long_reads.Steps[list[bytes]]:
     """Names cut after the first C{separator} behind their first C{length} bytes, each once."""
     unique: dict[bytes, None] = {}
-    for some in long_reads.in_steps(names):
-        unique |= cut(some, length, separator)
+    for batch in long_reads.in_steps(names):
+        unique |= cut(batch, length, separator)
         yield
     return [*unique]
 
 
 def check_verb(op: str, entry: DirEntry, authorizer: Authorizer, leader: LeaderContext | None) -> bool:
     """
-    Check a change before it is proposed, for single writes and for transactions.
+    Validate and authorize a KV operation before it is proposed, for single writes and for transactions.
 
     @param leader: None where nothing is written.
     @return: False if the key's lock is delayed; lock delays go by the leader's clock, so they are not in the log.
@@ -122,7 +125,7 @@ def check_verb(op: str, entry: DirEntry, authorizer: Authorizer, leader: LeaderC
     elif op in WRITE_VERBS or op == "check-not-exists":
         authorizer.require("write", "key", entry.key)
         if op in STORING_VERBS and b"." in entry.key and leader is not None and not leader.any_key:
-            _check_segments(entry.key)
+            _refuse_dot_segments(entry.key)
     elif op in _CHECK_VERBS:
         authorizer.require("read", "key", entry.key)
     elif op not in _READ_VERBS:
@@ -130,7 +133,7 @@ def check_verb(op: str, entry: DirEntry, authorizer: Authorizer, leader: LeaderC
     return not (op == "lock" and leader is not None and leader.lock_delays.holds(entry.key, leader.now))
 
 
-def _check_segments(key: bytes) -> None:
+def _refuse_dot_segments(key: bytes) -> None:
     """
     Refuse keys with dot segments, which a program that joins paths could take for another key. Consul does so since
     1.22 (CVE-2025-11392). Existing keys can still be read and deleted.

@@ -1,8 +1,8 @@
 """
 KVS.Page: some of the keys with a prefix, in order. Consul has no such method.
 
-A page costs what it shows, however many keys there are. That holds for tokens that may not read all of them, too: rules
-are for names and prefixes, so what a token may read are ranges of keys, and each range is counted as a whole.
+The cost of a page depends only on its size, also for tokens that may not read all keys: rules are for names and
+prefixes, so a token may read ranges of keys, and each range is counted as a whole.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from txconsul.acl.authorizer import Authorizer as Decision
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import read
-from txconsul.endpoints.kv.keys import watched_instead_of
+from txconsul.endpoints.kv.keys import empty_prefix_keys
 from txconsul.errors import BadRequest
 from txconsul.records.kv.keys import DirEntry, KeyPage, KeyPageRequest
 from txconsul.state.db.sorted_rows import after
@@ -37,7 +37,7 @@ _Span = tuple[bytes, bytes | None]
     "KVS.Page",
     KeyPageRequest,
     lambda request: (kv_prefix(request.prefix),),
-    watch_state=lambda store, request: watched_instead_of(store, request.prefix),
+    watch_state=lambda store, request: empty_prefix_keys(store, request.prefix),
     reply=KeyPage,
 )
 def page(store: Store, request: KeyPageRequest, authorizer: Authorizer) -> long_reads.Rows[KeyPage]:
@@ -48,7 +48,7 @@ def page(store: Store, request: KeyPageRequest, authorizer: Authorizer) -> long_
     if not store.kv.is_settled:
         yield from store.kv.settling()
     index, rows = store.kv.under(request.prefix)
-    spans = readable(authorizer, request.prefix)
+    spans = readable_ranges(authorizer, request.prefix)
     count = len(rows) if authorizer.reads_all else store.kv.count(spans)
     if count < len(rows):
         authorizer.filtered = True
@@ -79,19 +79,21 @@ def _collect(store: Store, request: KeyPageRequest, spans: tuple[_Span, ...]) ->
     return collected, False
 
 
-def readable(authorizer: Authorizer, prefix: bytes) -> tuple[_Span, ...]:
+def readable_ranges(authorizer: Authorizer, prefix: bytes) -> tuple[_Span, ...]:
     """The keys with a prefix that a token may read, as ranges in order."""
     decision = authorizer.decision
-    return ((prefix, after(prefix)),) if authorizer.reads_all or decision is None else _readable(decision, prefix)
+    return (
+        ((prefix, after(prefix)),) if authorizer.reads_all or decision is None else _readable_ranges(decision, prefix)
+    )
 
 
 @lru_cache(256)
-def _readable(decision: Decision, prefix: bytes) -> tuple[_Span, ...]:
+def _readable_ranges(decision: Decision, prefix: bytes) -> tuple[_Span, ...]:
     end, edges = after(prefix), _edges(decision)
     first, last = bisect_right(edges, prefix), len(edges) if end is None else bisect_left(edges, end)
     spans: list[_Span] = []
-    places = [prefix, *edges[first:last]]
-    for lowest, above in zip(places, [*places[1:], end], strict=True):
+    starts = [prefix, *edges[first:last]]
+    for lowest, above in zip(starts, [*starts[1:], end], strict=True):
         if not decision.may("read", "key", lowest.decode("utf-8", "surrogateescape")):
             continue
         if spans and spans[-1][1] == lowest:
@@ -104,6 +106,6 @@ def _readable(decision: Decision, prefix: bytes) -> tuple[_Span, ...]:
 @lru_cache(256)
 def _edges(decision: Decision) -> list[bytes]:
     """The keys, in order, at which other rules start to apply. Between two of them, the same rule does."""
-    names, prefixes = ([name.encode("utf-8", "surrogateescape") for name in some] for some in decision.ruled("key"))
+    names, prefixes = ([name.encode("utf-8", "surrogateescape") for name in group] for group in decision.ruled("key"))
     edges = {*names, *(name + b"\0" for name in names), *prefixes, *map(after, prefixes)}
     return sorted(edge for edge in edges if edge)

@@ -5,14 +5,16 @@ from __future__ import annotations
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rule, server
 from txconsul.door.server_context import ServerContext
-from txconsul.endpoints.kv.pages import readable
+from txconsul.endpoints.kv.pages import readable_ranges
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.kv.replication import KeyReplications
 
 
 @server("KVS.Replications", DCSpecificRequest, Rule.READ, reply=KeyReplications)
 def replications(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> KeyReplications:
-    """Those of the leader that write keys which the token may read."""
+    """The status of the leader's KV replications whose destination keys the token may read."""
     return KeyReplications(
-        replications=tuple([row for row in server.key_replications() if readable(authorizer, row.destination.encode())])
+        replications=tuple(
+            [row for row in server.key_replications() if readable_ranges(authorizer, row.destination.encode())]
+        )
     )

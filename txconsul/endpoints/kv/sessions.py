@@ -41,14 +41,14 @@ _BEHAVIORS = ("release", "delete")
 def get(store: Store, request: SessionSpecificRequest, authorizer: Authorizer) -> tuple[int, list[Session]]:
     """One session, in a list; an empty list where there is none."""
     index, session = store.sessions.get(request.session_id or request.session)
-    return index, [] if session is None else authorizer.permitted([session], acl_filters.session)
+    return index, [] if session is None else authorizer.filter_readable([session], acl_filters.session)
 
 
 @read("Session.List", SessionSpecificRequest, lambda request: (table("sessions"),), reply=Rows("Sessions", Session))
 def list_(store: Store, request: SessionSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[Session]]:
     """All sessions."""
     index, sessions = store.sessions.list()
-    return index, (yield from long_reads.permitted(authorizer, sessions, acl_filters.session))
+    return index, (yield from long_reads.filter_readable(authorizer, sessions, acl_filters.session))
 
 
 @read(
@@ -60,7 +60,7 @@ def list_(store: Store, request: SessionSpecificRequest, authorizer: Authorizer)
 def node_sessions(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[Session]]:
     """The sessions of one node."""
     index, sessions = store.sessions.of_node(request.node)
-    return index, (yield from long_reads.permitted(authorizer, sessions, acl_filters.session))
+    return index, (yield from long_reads.filter_readable(authorizer, sessions, acl_filters.session))
 
 
 def _session_id(request: SessionRequest, result: object, leader: LeaderContext) -> str:
@@ -95,20 +95,20 @@ def apply(
     behavior = session.behavior or "release"
     if behavior not in _BEHAVIORS:
         raise InvalidRequest(f"Invalid Behavior setting '{behavior}'")
-    _check_ttl(session.ttl, leader.session_ttl_min)
+    _validate_ttl(session.ttl, leader.session_ttl_min)
     if request.op == "create":
-        fresh = leader.fresh_id(lambda id: store.sessions.get(id)[1] is not None)
-        session = msgspec.structs.replace(session, behavior=behavior, id=fresh)
+        new_id = leader.fresh_id(lambda id: store.sessions.get(id)[1] is not None)
+        session = msgspec.structs.replace(session, behavior=behavior, id=new_id)
     return SessionRequest(datacenter=request.datacenter, op=request.op, session=session)
 
 
-def _check_ttl(text: str, shortest: int) -> None:
-    if not text:
+def _validate_ttl(duration: str, shortest: int) -> None:
+    if not duration:
         return
     try:
-        ttl = parse_duration(text)
+        ttl = parse_duration(duration)
     except BadDuration as error:
-        raise InvalidRequest(f"Session TTL '{text}' invalid: {error}") from None
+        raise InvalidRequest(f"Session TTL '{duration}' invalid: {error}") from None
     if ttl != 0 and not shortest <= ttl <= TTL_MAX:
         raise InvalidRequest(
             f"Invalid Session TTL '{ttl}', must be between [{format_duration(shortest)}={format_duration(TTL_MAX)}]"
@@ -122,7 +122,7 @@ def renew(
     """Restart the TTL of a session. Returns the session, in a list, or an empty list."""
     index, session = server.store.sessions.get(request.session_id or request.session)
     if session is None:
-        return server.answer(index, [])
+        return server.read_response(index, [])
     authorizer.require("write", "session", session.node)
     server.leader.timers.renew(session)
-    return server.answer(index, [session])
+    return server.read_response(index, [session])

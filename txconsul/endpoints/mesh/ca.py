@@ -12,7 +12,7 @@ from twisted.internet.defer import Deferred
 
 from txconsul.caching.entry import CachedType
 from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID, trust_domain
-from txconsul.door.agent_context import needed
+from txconsul.door.agent_context import require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import ReadResponse, Rule, call_method, read, server
@@ -54,7 +54,7 @@ class NotPrimaryDatacenter(InvalidRequest):
 
 
 class SigningTooOften(Unavailable):
-    """C{csr_max_per_second} is exceeded. Agents know this text, and retry."""
+    """C{csr_max_per_second} is exceeded. Agents match this message, and retry."""
 
     text = "Rate limit reached, try again later"
 
@@ -115,8 +115,8 @@ def set_configuration(server: ServerContext, request: CARequest, authorizer: Aut
 @server("ConnectCA.Sign", CASignRequest, Rule.WRITE, reply=IssuedCert)
 async def sign(server: ServerContext, request: CASignRequest, authorizer: Authorizer) -> IssuedCert:
     """Sign a leaf certificate for a service, an agent or a gateway."""
-    wanted = await server.authority.wanted(request.csr)
-    id = wanted.id
+    subject = await server.authority.wanted(request.csr)
+    id = subject.id
     if isinstance(id, ServiceID):
         authorizer.require("write", "service", id.service)
     elif isinstance(id, AgentID):
@@ -125,7 +125,7 @@ async def sign(server: ServerContext, request: CASignRequest, authorizer: Author
         authorizer.require("write", "mesh")
     else:
         authorizer.require("write", "acl")
-    return await server.authority.sign(wanted)
+    return await server.authority.sign(subject)
 
 
 @server("ConnectCA.SignIntermediate", CASignRequest, Rule.WRITE, reply=str)
@@ -148,7 +148,10 @@ def leaf(
     if not request.service:
         raise InvalidRequest("URI must be either service, agent, server, or kind")
     authorizer.require("write", "service", request.service)
-    leaves, options = needed(server.agent.leaves, "This server holds no certificates of services"), request.options
+    leaves, options = (
+        require_part(server.agent.leaves, "This server holds no certificates of services"),
+        request.options,
+    )
     seconds = min(options.max_query_time / SECOND, server.max_query_time)
     return leaves.of_service(request.service, request.token, options.min_query_index, seconds)
 
@@ -158,7 +161,7 @@ def leaf(
 
 @server("AutoEncrypt.Sign", CASignRequest, Rule.AGENT)
 async def sign_first(server: DoorContext, request: CASignRequest, authorizer: Authorizer) -> SignedResponse:
-    """A certificate, and the roots to trust. Any server can be called; the leader signs."""
+    """Sign a client agent's first certificate for C{auto_encrypt}, and return it with the roots to trust."""
     if server.agent.introduction is None:
         raise InvalidRequest("AutoEncrypt.AllowTLS must be enabled in order to use this endpoint")
     if request.datacenter != server.status.datacenter:
@@ -169,11 +172,11 @@ async def sign_first(server: DoorContext, request: CASignRequest, authorizer: Au
     context = Context(token=request.token)
     roots_request = DCSpecificRequest(datacenter=request.datacenter)
     roots_response = await call_method(server.ask, roots, roots_request, context)
-    issued = await call_method(server.ask, sign, request, context)
-    introduced = server.agent.introduction()
+    certificate = await call_method(server.ask, sign, request, context)
+    introduction = server.agent.introduction()
     return SignedResponse(
         connect_ca_roots=roots_response.value,
-        issued_cert=issued,
-        manual_ca_roots=introduced.authorities,
-        verify_server_hostname=introduced.verify_server_hostname,
+        issued_cert=certificate,
+        manual_ca_roots=introduction.authorities,
+        verify_server_hostname=introduction.verify_server_hostname,
     )

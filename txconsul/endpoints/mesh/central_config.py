@@ -72,19 +72,19 @@ def _is_service(upstream: Upstream) -> bool:
 
 def merged_proxy(proxy: ConnectProxyConfig, defaults: ServiceConfigResponse) -> ConnectProxyConfig:
     """
-    A registration's proxy settings, merged. Its own values have priority, except for Envoy extensions, which only
-    config entries have.
+    Merge a registration's proxy settings with the defaults from config entries. Its own values have priority, except
+    for Envoy extensions, which only config entries have.
     """
     upstreams = {config.upstream: config for config in defaults.upstream_configs or ()}
-    own = [_merged_upstream(upstream, upstreams.get(_upstream_name(upstream))) for upstream in proxy.upstreams or ()]
+    own = [_merge_upstream(upstream, upstreams.get(_upstream_name(upstream))) for upstream in proxy.upstreams or ()]
     mode = proxy.mode or defaults.mode
     if mode == "transparent":
         present = {_upstream_name(upstream) for upstream in proxy.upstreams or () if _is_service(upstream)}
-        own += [_found_out(upstream) for name, upstream in upstreams.items() if name not in present]
+        own += [_implicit_upstream(upstream) for name, upstream in upstreams.items() if name not in present]
     transparent = proxy.transparent_proxy
     return replace(
         proxy,
-        access_logs=_filled_record(proxy.access_logs, defaults.access_logs),
+        access_logs=_fill_empty_fields(proxy.access_logs, defaults.access_logs),
         config=_with_defaults(proxy.config, defaults.proxy_config),
         envoy_extensions=tuple(
             [
@@ -93,45 +93,45 @@ def merged_proxy(proxy: ConnectProxyConfig, defaults: ServiceConfigResponse) -> 
             ]
         )
         or None,
-        expose=_filled_record(proxy.expose, defaults.expose),
+        expose=_fill_empty_fields(proxy.expose, defaults.expose),
         mesh_gateway=proxy.mesh_gateway if proxy.mesh_gateway.mode else defaults.mesh_gateway,
         mode=mode,
         mutual_tls_mode=proxy.mutual_tls_mode or defaults.mutual_tls_mode,
-        transparent_proxy=_filled_record(transparent, defaults.transparent_proxy),
+        transparent_proxy=_fill_empty_fields(transparent, defaults.transparent_proxy),
         upstreams=tuple(own) or None,
     )
 
 
-def _merged_upstream(upstream: Upstream, defaults: OpaqueUpstreamConfig | None) -> Upstream:
+def _merge_upstream(upstream: Upstream, defaults: OpaqueUpstreamConfig | None) -> Upstream:
     if defaults is None or not _is_service(upstream):
         return upstream
     config = _with_defaults(upstream.config, defaults.config, deep=False) or {}
     if upstream.destination_peer:  # only the peer knows its protocol
-        spoken = (upstream.config or {}).get("protocol")
+        protocol = (upstream.config or {}).get("protocol")
         config = {name: value for name, value in config.items() if name != "protocol"}
-        config |= {} if spoken is None else {"protocol": spoken}
+        config |= {} if protocol is None else {"protocol": protocol}
     config.pop("mesh_gateway", None)
-    gateway = upstream.mesh_gateway if upstream.mesh_gateway.mode else _gateway(defaults)
+    gateway = upstream.mesh_gateway if upstream.mesh_gateway.mode else _gateway_config(defaults)
     return replace(upstream, config=config or None, mesh_gateway=gateway)
 
 
-def _found_out(defaults: OpaqueUpstreamConfig) -> Upstream:
-    """An upstream that the registration of a transparent proxy need not name."""
+def _implicit_upstream(defaults: OpaqueUpstreamConfig) -> Upstream:
+    """An upstream of a transparent proxy that only config entries define."""
     return Upstream(
         destination_namespace="default",
         destination_partition="default",
         destination_name=defaults.upstream.service_name.name,
         destination_peer=defaults.upstream.peer,
         config=defaults.config,
-        mesh_gateway=_gateway(defaults),
+        mesh_gateway=_gateway_config(defaults),
         centrally_configured=True,
     )
 
 
-def _gateway(defaults: OpaqueUpstreamConfig) -> MeshGatewayConfig:
+def _gateway_config(defaults: OpaqueUpstreamConfig) -> MeshGatewayConfig:
     """The gateway mode in the opaque settings, in any letter case."""
-    given = (defaults.config or {}).get("mesh_gateway")
-    modes = [value for name, value in given.items() if name.lower() == "mode"] if isinstance(given, dict) else []
+    gateway = (defaults.config or {}).get("mesh_gateway")
+    modes = [value for name, value in gateway.items() if name.lower() == "mode"] if isinstance(gateway, dict) else []
     return MeshGatewayConfig(mode=modes[0]) if modes and isinstance(modes[0], str) else MeshGatewayConfig()
 
 
@@ -155,7 +155,7 @@ def _with_defaults(
     return merged
 
 
-def _filled_record(own: Settings, defaults: Record) -> Settings:
+def _fill_empty_fields(own: Settings, defaults: Record) -> Settings:
     """A record, with its empty fields taken from another."""
     missing = {name: getattr(defaults, name) for name in own.__struct_fields__ if not getattr(own, name)}
     return replace(own, **missing) if missing else own
@@ -164,7 +164,7 @@ def _filled_record(own: Settings, defaults: Record) -> Settings:
 # ---- registrations in the catalog ----
 
 
-def running(store: Store, index: int, rows: list[R]) -> tuple[int, list[R]]:
+def with_central_config(store: Store, index: int, rows: list[R]) -> tuple[int, list[R]]:
     """
     Rows of the catalog with the central configuration of their proxies and gateways.
 
@@ -172,7 +172,7 @@ def running(store: Store, index: int, rows: list[R]) -> tuple[int, list[R]]:
     @return: the higher one of that and the config entries that were used, and the rows.
     """
     read = store.config_entries.get
-    results = [_running(row, read) for row in rows]
+    results = [_merge_row(row, read) for row in rows]
     changed = any(new is not old for new, old in zip(results, rows, strict=True))
     return max(index, store.config_entries.index) if changed else index, results
 
@@ -189,7 +189,7 @@ def merged_service(service: NodeService, entry: Read) -> NodeService:
     return replace(service, proxy=merged_proxy(service.proxy, defaults))
 
 
-def _running(row: R, entry: Read) -> R:
+def _merge_row(row: R, entry: Read) -> R:
     if isinstance(row, CheckServiceNode):
         service = None if row.service is None else merged_service(row.service, entry)
         return row if service is row.service else replace(row, service=service)
@@ -212,30 +212,30 @@ def _running(row: R, entry: Read) -> R:
 
 
 def entry_keys(store: Store, services: Iterable[NodeService | None]) -> list[Key]:
-    """The config entries that L{running} uses for some services."""
-    asked = [
+    """The config entries that L{with_central_config} uses for some services."""
+    requests = [
         asked_for(service.service, service.kind, service.proxy)
         for service in services
         if service is not None and is_merged(service.kind, service.proxy)
     ]
-    return list(dict.fromkeys([key for request in asked for key in _entries(store, request)]))
+    return list(dict.fromkeys([key for request in requests for key in _entry_keys_of_request(store, request)]))
 
 
-# ---- asked by agents ----
+# ---- requests of agents ----
 
 
-def _entries(store: Store, request: ServiceConfigRequest) -> list[Key]:
+def _entry_keys_of_request(store: Store, request: ServiceConfigRequest) -> list[Key]:
     keys: list[Key] = []
 
-    def noted(kind: str, name: str) -> ConfigEntry | None:
+    def read_and_record(kind: str, name: str) -> ConfigEntry | None:
         keys.append(config_entry(kind, name))
         return store.config_entries.get(kind, name)
 
-    resolve(request, noted)
+    resolve(request, read_and_record)
     return keys
 
 
-@read("ConfigEntry.ResolveServiceConfig", ServiceConfigRequest, lambda request: (), watch_state=_entries)
+@read("ConfigEntry.ResolveServiceConfig", ServiceConfigRequest, lambda request: (), watch_state=_entry_keys_of_request)
 def resolve_service_config(
     store: Store, request: ServiceConfigRequest, authorizer: Authorizer
 ) -> tuple[int, ServiceConfigResponse]:

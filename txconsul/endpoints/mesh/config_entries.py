@@ -1,5 +1,5 @@
 """
-ConfigEntry: config entries, which hold for a whole cluster.
+ConfigEntry: config entries, which apply to a whole cluster.
 
 They are written in the primary datacenter, whichever a request names.
 
@@ -72,22 +72,22 @@ def apply(
     entry = request.entry.normalized()
     yield
     yield from entry.validating()
-    _check_certificate(entry)
+    _validate_certificate(entry)
     _require_write(entry, authorizer)
     yield from validate_entry(entry)
     entry = replace(entry, hash=(yield from hashing(entry)))
     # after the last step, since the stored entry may change between steps
     WritePermissions(store, leader.pending, authorizer).require_config_entry(type(entry), entry.entry_name)
-    present = store.config_entries.get(entry.KIND, entry.entry_name)
-    if present is not None:
-        indexes = {"create_index": present.create_index, "modify_index": present.modify_index}
-        if replace(entry, **indexes) == present:
+    existing = store.config_entries.get(entry.KIND, entry.entry_name)
+    if existing is not None:
+        indexes = {"create_index": existing.create_index, "modify_index": existing.modify_index}
+        if replace(entry, **indexes) == existing:
             return NoCommit(True)
     op = "upsert-cas" if request.op == "upsert-cas" else "upsert"
     return ConfigEntryRequest(datacenter=request.datacenter, op=op, entry=entry)
 
 
-def _check_certificate(entry: ConfigEntry) -> None:
+def _validate_certificate(entry: ConfigEntry) -> None:
     if isinstance(entry, InlineCertificateConfigEntry):
         try:
             check_key_pair(entry.certificate, entry.private_key)
@@ -130,7 +130,7 @@ def _require_read(kind: type[ConfigEntry], name: str, authorizer: Authorizer) ->
         authorizer.require("read", kind.READ, "" if kind.READ == "mesh" else name)
 
 
-def _may_see(authorizer: Authorizer, entry: ConfigEntry) -> bool:
+def _may_read(authorizer: Authorizer, entry: ConfigEntry) -> bool:
     try:
         _require_read(type(entry), entry.entry_name, authorizer)
     except PermissionDenied:
@@ -145,7 +145,7 @@ def _may_see(authorizer: Authorizer, entry: ConfigEntry) -> bool:
     absent=lambda entry: entry is None,
 )
 def get(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> tuple[int, ConfigEntry | None]:
-    """One entry; None if there is none."""
+    """One config entry by kind and name; None if there is none."""
     _require_read(record_of(request.kind), request.name, authorizer)
     return store.config_entries.index, store.config_entries.get(request.kind, request.name)
 
@@ -162,10 +162,10 @@ def list_(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> lo
         record_of(request.kind)
     if request.options.filter and request.kind != ServiceConfigEntry.KIND:
         raise InvalidRequest(f"filtering not supported for config entry kind={request.kind}")
-    chosen = long_reads.filter_of(request, ServiceConfigEntry)
+    row_filter = long_reads.filter_of(request, ServiceConfigEntry)
     index, entries = store.config_entries.index, [*store.config_entries.list(request.kind)]
-    visible = yield from long_reads.permitted(authorizer, entries, _may_see)
-    return index, (yield from long_reads.choose(chosen, visible))
+    visible = yield from long_reads.filter_readable(authorizer, entries, _may_read)
+    return index, (yield from long_reads.apply_filter(row_filter, visible))
 
 
 @read(
@@ -190,8 +190,8 @@ def exported_services(
 def list_all(
     store: Store, request: ConfigEntryListAllRequest, authorizer: Authorizer
 ) -> long_reads.Rows[list[ConfigEntry]]:
-    """All entries of several kinds."""
+    """All config entries of several kinds."""
     kinds = frozenset(request.kinds or _FIRST_KINDS)
     index, entries = store.config_entries.index, [*store.config_entries.list()]
-    visible = yield from long_reads.permitted(authorizer, entries, _may_see)
+    visible = yield from long_reads.filter_readable(authorizer, entries, _may_read)
     return index, [entry for entry in visible if entry.KIND in kinds]

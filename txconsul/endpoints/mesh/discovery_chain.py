@@ -25,18 +25,18 @@ def _index(store: Store, request: DiscoveryChainRequest) -> int:
     return store.config_entries.index or 1
 
 
-def _entries(store: Store, request: DiscoveryChainRequest) -> list[Key]:
+def _entry_keys(store: Store, request: DiscoveryChainRequest) -> list[Key]:
     return [config_entry(kind, name) for kind, name in entries_of_chain(request.name, store.config_entries.get)]
 
 
-def _beside(request: DiscoveryChainRequest) -> tuple[Key, ...]:
-    """What changes a chain, but not its index, as in Consul."""
+def _unindexed_keys(request: DiscoveryChainRequest) -> tuple[Key, ...]:
+    """The watch keys of what changes a discovery chain but, as in Consul, not its index."""
     return virtual_ip(request.name), table("connect-ca-config")
 
 
 def chain_of(store: Store, request: DiscoveryChainRequest) -> CompiledDiscoveryChain:
     """
-    The chain of a service.
+    Compile the discovery chain of a service, with its virtual IPs.
 
     @raise InvalidRequest: old config entries, from before they were checked, lead to no target.
     """
@@ -64,15 +64,15 @@ def chain_of(store: Store, request: DiscoveryChainRequest) -> CompiledDiscoveryC
     "DiscoveryChain.Get",
     DiscoveryChainRequest,
     lambda request: (),
-    watch_state=_entries,
+    watch_state=_entry_keys,
     view_index=_index,
-    order_keys=_beside,
+    order_keys=_unindexed_keys,
     cached_as=CachedType("compiled-discovery-chain"),
 )
 def get(
     store: Store, request: DiscoveryChainRequest, authorizer: Authorizer
 ) -> tuple[int, list[CompiledDiscoveryChain]]:
-    """The chain of a service, in a list, so that it can be cached."""
+    """The compiled discovery chain of a service, in a list, so that it can be cached."""
     authorizer.require("read", "service", request.name)
     if not request.name:
         raise InvalidRequest("Must provide service name")

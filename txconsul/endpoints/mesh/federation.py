@@ -31,7 +31,7 @@ _STATES = table("federation-states")
 def apply(
     store: Store, request: FederationStateRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> FederationStateRequest:
-    """Write or delete the state of a datacenter."""
+    """Write or delete the federation state of a datacenter: its mesh gateways."""
     authorizer.require("write", "operator")
     state = request.state
     if state is None or not state.datacenter:
@@ -45,14 +45,14 @@ def apply(
 
 @read("FederationState.Get", FederationStateOf, lambda request: (_STATES,), absent=lambda state: state is None)
 def get(store: Store, request: FederationStateOf, authorizer: Authorizer) -> tuple[int, FederationState | None]:
-    """The state of one datacenter; None if it is unknown."""
+    """The federation state of one datacenter; None if it is unknown."""
     authorizer.require("read", "operator")
     return _index(store), store.tables.federation_states.rows.get(request.name.lower())
 
 
 @read("FederationState.List", DCSpecificRequest, lambda request: (_STATES,))
 def list_(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> tuple[int, list[FederationState]]:
-    """The states of all datacenters."""
+    """The federation states of all datacenters."""
     authorizer.require("read", "operator")
     return _index(store), _all(store)
 
@@ -63,7 +63,7 @@ def mesh_gateways(
 ) -> tuple[int, dict[str, list[CheckServiceNode]]]:
     """The mesh gateways of all datacenters that have any."""
     by_datacenter = {
-        state.datacenter: authorizer.permitted([*state.mesh_gateways], acl_filters.instance)
+        state.datacenter: authorizer.filter_readable([*state.mesh_gateways], acl_filters.instance)
         for state in _all(store)
         if state.mesh_gateways
     }

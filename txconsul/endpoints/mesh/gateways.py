@@ -55,7 +55,7 @@ def gateway_services(
     """The services behind a terminating or ingress gateway."""
     authorizer.require("read", "service", request.service_name)
     index, links = store.catalog.gateway_services(request.service_name)
-    return index, authorizer.permitted(links, acl_filters.gateway_service)
+    return index, authorizer.filter_readable(links, acl_filters.gateway_service)
 
 
 @read(
@@ -76,7 +76,7 @@ def service_gateways(
         raise InvalidRequest("Must provide gateway name")
     authorizer.require("read", "service", request.service_name)
     index, instances = store.catalog.gateway_instances(request.service_kind, request.service_name)
-    return index, authorizer.permitted(instances, acl_filters.instance)
+    return index, authorizer.filter_readable(instances, acl_filters.instance)
 
 
 @write(
@@ -88,27 +88,27 @@ def service_gateways(
 def assign_manual_service_vips(
     store: Store, request: AssignServiceManualVIPsRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> ServiceVirtualIP | NoCommit:
-    """Assign virtual IPs to a service by hand; L{AssignServiceManualVIPsResponse}."""
+    """Assign virtual IPs to a service manually."""
     authorizer.require("write", "mesh")
-    given = tuple(dict.fromkeys(request.manual_vips or ()))
+    addresses = tuple(dict.fromkeys(request.manual_vips or ()))
     if len(request.manual_vips or ()) > MANUAL_MAX:
         raise InvalidRequest(f"cannot associate more than {MANUAL_MAX} manual virtual IPs with the same service")
-    for text in given:
-        _check_ipv4(text)
-    present = store.virtual_ips.manual(request.service)
-    if present is not None and set(present) == set(given):
+    for string in addresses:
+        _validate_ipv4(string)
+    existing = store.virtual_ips.manual(request.service)
+    if existing is not None and set(existing) == set(addresses):
         return NoCommit(AssignServiceManualVIPsResponse(found=True))
     return ServiceVirtualIP(
-        service=PeeredServiceName(service_name=ServiceName(name=request.service)), manual_ips=given or None
+        service=PeeredServiceName(service_name=ServiceName(name=request.service)), manual_ips=addresses or None
     )
 
 
-def _check_ipv4(text: str) -> None:
+def _validate_ipv4(string: str) -> None:
     """@raise InvalidRequest: this is no IPv4 address."""
     try:
-        address = None if "%" in text else ip_address(text)
+        address = None if "%" in string else ip_address(string)
     except ValueError:
         address = None
     if address is None or (isinstance(address, IPv6Address) and address.ipv4_mapped is None):
-        shown = "<nil>" if address is None else str(address)
-        raise InvalidRequest(f'"{shown}" is not a valid IPv4 address')
+        description = "<nil>" if address is None else str(address)
+        raise InvalidRequest(f'"{description}" is not a valid IPv4 address')

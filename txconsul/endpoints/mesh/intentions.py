@@ -84,8 +84,8 @@ def apply(
     store: Store, request: IntentionRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> Steps[IntentionRequest | NoCommit]:
     """Create, change or delete an intention; returns the ID of one that is written by ID."""
-    wanted = request.intention or Intention()
-    if wanted.source_peer:
+    intention = request.intention or Intention()
+    if intention.source_peer:
         raise InvalidRequest("SourcePeer field is not supported on this endpoint. Use config entries instead")
     if not store.intentions.in_entries:
         raise InvalidRequest("Intentions are read only while being upgraded to config entries")
@@ -95,13 +95,13 @@ def apply(
     change: IntentionMutation | None
     match request.op:
         case "create":
-            change = _create_mutation(wanted, permissions, leader)
+            change = _create_mutation(intention, permissions, leader)
         case "update":
-            change = _update_mutation(store, wanted, permissions, leader)
+            change = _update_mutation(store, intention, permissions, leader)
         case "upsert":
-            change = yield from _upsert_mutation(store, wanted, permissions)
+            change = yield from _upsert_mutation(store, intention, permissions)
         case "delete":
-            change = _delete_mutation(store, wanted, permissions)
+            change = _delete_mutation(store, intention, permissions)
         case unknown:
             raise InvalidRequest(f"Invalid Intention operation: {unknown}")
     if change is None:
@@ -109,112 +109,117 @@ def apply(
     return IntentionRequest(datacenter=request.datacenter, op=request.op, mutation=change)
 
 
-def _require_write(wanted: Intention, permissions: WritePermissions) -> None:
+def _require_write(intention: Intention, permissions: WritePermissions) -> None:
     """@raise PermissionDenied: without details, as in Consul."""
-    if not wanted.destination_name:
+    if not intention.destination_name:
         raise PermissionDenied()
     try:
-        permissions.require_config_entry(ServiceIntentionsConfigEntry, wanted.destination_name)
+        permissions.require_config_entry(ServiceIntentionsConfigEntry, intention.destination_name)
     except PermissionDenied:
         raise PermissionDenied() from None
 
 
-def _create_mutation(wanted: Intention, permissions: WritePermissions, leader: LeaderContext) -> IntentionMutation:
-    _require_write(wanted, permissions)
-    if wanted.id:
+def _create_mutation(intention: Intention, permissions: WritePermissions, leader: LeaderContext) -> IntentionMutation:
+    _require_write(intention, permissions)
+    if intention.id:
         raise InvalidRequest("ID must be empty when creating a new intention")
-    wanted = replace(wanted, id=leader.new_id())
-    return IntentionMutation(destination=ServiceName(name=wanted.destination_name), value=_with_id(wanted, leader))
+    intention = replace(intention, id=leader.new_id())
+    return IntentionMutation(
+        destination=ServiceName(name=intention.destination_name), value=_legacy_source(intention, leader)
+    )
 
 
 def _update_mutation(
-    store: Store, wanted: Intention, permissions: WritePermissions, leader: LeaderContext
+    store: Store, intention: Intention, permissions: WritePermissions, leader: LeaderContext
 ) -> IntentionMutation:
-    present = store.intentions.with_id(wanted.id)
-    if present is None:
-        raise InvalidRequest(f"Cannot modify non-existent intention: '{wanted.id}'")
-    _require_write(present, permissions)
-    if present.destination_name != wanted.destination_name:
+    existing = store.intentions.with_id(intention.id)
+    if existing is None:
+        raise InvalidRequest(f"Cannot modify non-existent intention: '{intention.id}'")
+    _require_write(existing, permissions)
+    if existing.destination_name != intention.destination_name:
         raise InvalidRequest("Cannot modify Destination partition/namespace/name for an intention once it exists.")
-    return IntentionMutation(id=wanted.id, value=_with_id(wanted, leader))
+    return IntentionMutation(id=intention.id, value=_legacy_source(intention, leader))
 
 
-def _upsert_mutation(store: Store, wanted: Intention, permissions: WritePermissions) -> Steps[IntentionMutation]:
-    if wanted.id:
+def _upsert_mutation(store: Store, intention: Intention, permissions: WritePermissions) -> Steps[IntentionMutation]:
+    if intention.id:
         raise InvalidRequest("ID must not be specified")
-    _require_write(wanted, permissions)
-    if wanted.meta:
-        present = store.intentions.entry(wanted.destination_name)
-        if present is None:
+    _require_write(intention, permissions)
+    if intention.meta:
+        existing = store.intentions.entry(intention.destination_name)
+        if existing is None:
             raise InvalidRequest("Meta must not be specified")
-        if present.meta != wanted.meta:
+        if existing.meta != intention.meta:
             raise InvalidRequest("Meta must not be specified, or should be unchanged during an update.")
-    if wanted.permissions:
-        yield from validate_permissions(wanted.permissions)
-        _require_write(wanted, permissions)  # the stored entry may have changed between the steps
-    source = replace(_source(wanted), permissions=wanted.permissions)
+    if intention.permissions:
+        yield from validate_permissions(intention.permissions)
+        _require_write(intention, permissions)  # the stored entry may have changed between the steps
+    source = replace(_source(intention), permissions=intention.permissions)
     return IntentionMutation(
-        destination=ServiceName(name=wanted.destination_name), source=ServiceName(name=source.name), value=source
+        destination=ServiceName(name=intention.destination_name), source=ServiceName(name=source.name), value=source
     )
 
 
-def _delete_mutation(store: Store, wanted: Intention, permissions: WritePermissions) -> IntentionMutation | None:
+def _delete_mutation(store: Store, intention: Intention, permissions: WritePermissions) -> IntentionMutation | None:
     """@return: None if there is nothing to delete."""
-    if wanted.id:
-        present = store.intentions.with_id(wanted.id)
-        if present is None:
-            raise InvalidRequest(f"Cannot delete non-existent intention: '{wanted.id}'")
-        _require_write(present, permissions)
-        return IntentionMutation(id=wanted.id)
-    _require_write(wanted, permissions)
-    if store.intentions.of(wanted.source_name, wanted.destination_name) is None:
+    if intention.id:
+        existing = store.intentions.with_id(intention.id)
+        if existing is None:
+            raise InvalidRequest(f"Cannot delete non-existent intention: '{intention.id}'")
+        _require_write(existing, permissions)
+        return IntentionMutation(id=intention.id)
+    _require_write(intention, permissions)
+    if store.intentions.of(intention.source_name, intention.destination_name) is None:
         return None
     return IntentionMutation(
-        destination=ServiceName(name=wanted.destination_name), source=ServiceName(name=wanted.source_name)
+        destination=ServiceName(name=intention.destination_name), source=ServiceName(name=intention.source_name)
     )
 
 
-def _source(wanted: Intention) -> SourceIntention:
+def _source(intention: Intention) -> SourceIntention:
     return SourceIntention(
-        action=wanted.action, description=wanted.description, name=wanted.source_name, type=wanted.source_type
+        action=intention.action,
+        description=intention.description,
+        name=intention.source_name,
+        type=intention.source_type,
     )
 
 
-def _with_id(wanted: Intention, leader: LeaderContext) -> SourceIntention:
+def _legacy_source(intention: Intention, leader: LeaderContext) -> SourceIntention:
     """
-    The intention of a request by ID.
+    Validate an intention that is written by ID, and convert it to a source of its config entry.
 
-    @raise InvalidRequest: it is not valid; the text has all errors.
+    @raise InvalidRequest: it is not valid; the message has all errors.
     """
-    wanted = replace(wanted, source_type=wanted.source_type or _CONSUL)
-    problems = _problems(wanted)
+    intention = replace(intention, source_type=intention.source_type or _CONSUL)
+    problems = _validation_errors(intention)
     if problems:
         raise InvalidRequest(several(problems))
     now = pack_time(leader.wall())
     return replace(
-        _source(wanted),
-        legacy_id=wanted.id,
-        legacy_meta=wanted.meta or {},
+        _source(intention),
+        legacy_id=intention.id,
+        legacy_meta=intention.meta or {},
         legacy_create_time=now,
         legacy_update_time=now,
     )
 
 
-def _problems(wanted: Intention) -> list[str]:
+def _validation_errors(intention: Intention) -> list[str]:
     problems = []
-    for field, name in (("SourceName", wanted.source_name), ("DestinationName", wanted.destination_name)):
+    for field, name in (("SourceName", intention.source_name), ("DestinationName", intention.destination_name)):
         if not name:
             problems.append(f"{field} must be set")
         elif name != ANY and ANY in name:
             problems.append(f"{field}: wildcard character '*' cannot be used with partial values")
-    if len(wanted.description.encode("utf-8", "surrogateescape")) > _DESCRIPTION_BYTES_MAX:
+    if len(intention.description.encode("utf-8", "surrogateescape")) > _DESCRIPTION_BYTES_MAX:
         problems.append(f"Description exceeds maximum length {_DESCRIPTION_BYTES_MAX}")
-    problems += check_meta(wanted.meta)
-    if wanted.action not in ("allow", "deny"):
+    problems += check_meta(intention.meta)
+    if intention.action not in ("allow", "deny"):
         problems.append("Action must be set to 'allow' or 'deny'")
-    if wanted.permissions:
+    if intention.permissions:
         problems.append("Permissions must not be set when using the legacy APIs")
-    if wanted.source_type != _CONSUL:
+    if intention.source_type != _CONSUL:
         problems.append("SourceType must be set to 'consul'")
     return problems
 
@@ -222,12 +227,12 @@ def _problems(wanted: Intention) -> list[str]:
 # ---- reading ----
 
 
-def seen_intentions(found: Iterable[Intention], authorizer: Authorizer) -> list[Intention]:
+def readable_intentions(intentions: Iterable[Intention], authorizer: Authorizer) -> list[Intention]:
     """The intentions of which the token may read the source or the destination."""
-    return authorizer.permitted([*found], _may_see)
+    return authorizer.filter_readable([*intentions], _may_read)
 
 
-def _may_see(authorizer: Authorizer, intention: Intention) -> bool:
+def _may_read(authorizer: Authorizer, intention: Intention) -> bool:
     return any(authorizer.may("read", "intention", name) for name in _sides(intention))
 
 
@@ -237,25 +242,25 @@ def _sides(intention: Intention) -> tuple[str, ...]:
     )
 
 
-def _require_default(what: str, namespace: str) -> None:
+def _require_default_namespace(field: str, namespace: str) -> None:
     if namespace.lower() not in ("", DEFAULT_NAMESPACE):
-        raise InvalidRequest(f"Invalid {what} {quote(namespace)}: {_ENTERPRISE}")
+        raise InvalidRequest(f"Invalid {field} {quote(namespace)}: {_ENTERPRISE}")
 
 
-def _of_one(request: IntentionQueryRequest) -> Key:
+def _intention_key(request: IntentionQueryRequest) -> Key:
     exact = request.exact
     return config_entries(KIND) if exact is None else config_entry(KIND, exact.destination_name)
 
 
-@read("Intention.Get", IntentionQueryRequest, lambda request: (_of_one(request),))
+@read("Intention.Get", IntentionQueryRequest, lambda request: (_intention_key(request),))
 def get(store: Store, request: IntentionQueryRequest, authorizer: Authorizer) -> tuple[int, list[Intention]]:
-    """One intention, in a list."""
+    """One intention, by its ID or by its source and destination, in a list."""
     intention, exact = None, request.exact
     if request.intention_id:
         intention = store.intentions.with_id(request.intention_id)
     elif exact is not None:
-        _require_default("SourceNS", exact.source_ns)
-        _require_default("DestinationNS", exact.destination_ns)
+        _require_default_namespace("SourceNS", exact.source_ns)
+        _require_default_namespace("DestinationNS", exact.destination_ns)
         missing = [
             f"{field} is missing"
             for field, name in (("SourceName", exact.source_name), ("DestinationName", exact.destination_name))
@@ -266,7 +271,7 @@ def get(store: Store, request: IntentionQueryRequest, authorizer: Authorizer) ->
         intention = store.intentions.of(exact.source_name, exact.destination_name, exact.source_peer)
     if intention is None:
         raise IntentionNotFound()
-    if not seen_intentions([intention], authorizer):
+    if not readable_intentions([intention], authorizer):
         raise PermissionDenied()
     return store.config_entries.index, [intention]
 
@@ -274,13 +279,15 @@ def get(store: Store, request: IntentionQueryRequest, authorizer: Authorizer) ->
 @read("Intention.List", IntentionListRequest, lambda request: (config_entries(KIND),))
 def list_(store: Store, request: IntentionListRequest, authorizer: Authorizer) -> long_reads.Rows[list[Intention]]:
     """All intentions, by precedence."""
-    index, chosen = store.config_entries.index, long_reads.filter_of(request, Intention)
+    index, row_filter = store.config_entries.index, long_reads.filter_of(request, Intention)
     intentions = yield from long_reads.gather(() if request.legacy else store.intentions.each())
-    visible = yield from long_reads.permitted(authorizer, intentions, _may_see)
-    return index, (yield from long_reads.ordered((yield from long_reads.choose(chosen, visible)), precedence_order))
+    visible = yield from long_reads.filter_readable(authorizer, intentions, _may_read)
+    return index, (
+        yield from long_reads.ordered((yield from long_reads.apply_filter(row_filter, visible)), precedence_order)
+    )
 
 
-def _of_matches(request: IntentionQueryRequest) -> list[Key]:
+def _match_keys(request: IntentionQueryRequest) -> list[Key]:
     match = request.match or IntentionQueryMatch()
     if match.type != "destination":
         return [config_entries(KIND)]
@@ -290,21 +297,21 @@ def _of_matches(request: IntentionQueryRequest) -> list[Key]:
 @read(
     "Intention.Match",
     IntentionQueryRequest,
-    _of_matches,
-    absent=lambda found: not any(found),
+    _match_keys,
+    absent=lambda matches: not any(matches),
     cached_as=CachedType("intention-match"),
 )
 def match(store: Store, request: IntentionQueryRequest, authorizer: Authorizer) -> tuple[int, list[list[Intention]]]:
     """The intentions for each of some services, as source or as destination, by precedence."""
-    wanted = request.match or IntentionQueryMatch()
-    entries = wanted.entries or ()
+    query = request.match or IntentionQueryMatch()
+    entries = query.entries or ()
     for entry in entries:
-        _require_default("match entry namespace", entry.namespace)
+        _require_default_namespace("match entry namespace", entry.namespace)
         if entry.name:
             authorizer.require("read", "intention", entry.name)
-    if wanted.type not in ("source", "destination"):
-        raise InvalidRequest(f"invalid intention match type: {wanted.type}")
-    about = store.intentions.about_source if wanted.type == "source" else store.intentions.about_destination
+    if query.type not in ("source", "destination"):
+        raise InvalidRequest(f"invalid intention match type: {query.type}")
+    about = store.intentions.about_source if query.type == "source" else store.intentions.about_destination
     return store.config_entries.index, [about(entry.name) for entry in entries]
 
 
@@ -317,8 +324,8 @@ def check(server: ServerContext, request: IntentionQueryRequest, authorizer: Aut
     pair = request.check
     if pair is None:
         raise InvalidRequest("Check must be specified on args")
-    _require_default("source namespace", pair.source_ns)
-    _require_default("destination namespace", pair.destination_ns)
+    _require_default_namespace("source namespace", pair.source_ns)
+    _require_default_namespace("destination namespace", pair.destination_ns)
     if pair.source_type != _CONSUL:
         raise InvalidRequest(f"unsupported SourceType: {quote(pair.source_type)}")
     if pair.destination_name:
@@ -346,13 +353,13 @@ def authorize(
     authorizer.require("write", "service", request.target)
     if id.partition.lower() != DEFAULT:
         raise BadRequest(f"Mismatched partitions: {quote(id.partition.lower())} != {quote(DEFAULT)}")
-    wanted = IntentionQueryRequest(
+    match_request = IntentionQueryRequest(
         datacenter=server.status.datacenter,
         match=IntentionQueryMatch(entries=(IntentionMatchEntry(name=request.target),), type="destination"),
         options=QueryOptions(use_cache=True),
     )
     ask = server.ask if server.agent.cache is None else server.agent.cache.call
-    matching = call_method(ask, match, wanted, Context(token=request.token))
+    matching = call_method(ask, match, match_request, Context(token=request.token))
     return matching.addCallback(_decide_connection, id, server, authorizer)
 
 
@@ -371,12 +378,12 @@ def _decide_connection(
     )
     if match is None:
         policy = server.agent.intention_policy
-        verdict = ConnectAuthorization(
+        authorization = ConnectAuthorization(
             authorized=policy == "allow" if policy else authorizer.default,
             reason="Default intention policy" if policy else "Default behavior configured by ACLs",
         )
     else:
         layer = 7 if match.permissions else 4
         allowed = match.action == "allow" and not match.permissions
-        verdict = ConnectAuthorization(authorized=allowed, reason=f"Matched L{layer} intention: {match}")
-    return response.with_value(verdict)
+        authorization = ConnectAuthorization(authorized=allowed, reason=f"Matched L{layer} intention: {match}")
+    return response.with_value(authorization)

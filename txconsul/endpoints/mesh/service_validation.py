@@ -21,20 +21,20 @@ _PORTLESS = GATEWAYS[2:]
 
 _EXPOSED_PROTOCOLS = frozenset({"", "http", "http2"})
 _UPSTREAM_TYPES = frozenset({"", "service", "prepared_query"})
-_ANYBODY = "*"
+_WILDCARD = "*"
 #: The longest directory for Envoy's socket: its name has 32 characters, and some systems allow 104 for the path.
 _SOCKET_DIRECTORY = "envoy_hcp_metrics_bind_socket_dir"
 _SOCKET_DIRECTORY_CHARACTERS_MAX = 70
 
 #: Characters that are not valid in a DNS label. A backslash is allowed, as in Consul.
-_NOT_OF_NAMES = re.compile(r"[^A-Za-z0-9\\-]")
+_INVALID_IN_DNS = re.compile(r"[^A-Za-z0-9\\-]")
 _LABEL_LENGTH_MAX = 63
 #: Tags whose addresses must have one IP version. Consul does not check C{wan_ipv6}.
 _VERSION_OF_TAG = {"lan_ipv4": 4, "wan_ipv4": 4, "lan_ipv6": 6}
 
 
 def check_service(service: NodeService) -> None:
-    """@raise InvalidRequest: the registration breaks rules; the text has all of them."""
+    """@raise InvalidRequest: the registration breaks rules; the message has all of them."""
     problem = service_problem(service)
     if problem:
         raise InvalidRequest(problem)
@@ -43,7 +43,7 @@ def check_service(service: NodeService) -> None:
 def dns_name_warning(name: str) -> str:
     """Why DNS cannot find a service with this name, which is valid otherwise; empty if it can."""
     start = "Service name will not be discoverable via DNS due to"
-    if _NOT_OF_NAMES.search(name):
+    if _INVALID_IN_DNS.search(name):
         return f"{start} invalid characters. Valid characters include all alpha-numerics and dashes."
     if len(name) > _LABEL_LENGTH_MAX:
         return f"{start} it being too long. Valid lengths are between 1 and {_LABEL_LENGTH_MAX} bytes."
@@ -58,10 +58,10 @@ def check_tagged_addresses(service: NodeService) -> None:
             raise InvalidRequest(f'Service tagged address "{tag}" must be a valid ipv{version} address')
 
 
-def _version_of(text: str) -> int:
-    """4 or 6; 0 if this is no IP address. An IPv4-mapped IPv6 address is 4."""
+def _version_of(string: str) -> int:
+    """The IP version of an address, 4 or 6; 0 if it is no IP address. An IPv4-mapped IPv6 address is 4."""
     try:
-        address = ip_address(text)
+        address = ip_address(string)
     except ValueError:
         return 0
     return 4 if isinstance(address, IPv6Address) and address.ipv4_mapped is not None else address.version
@@ -69,7 +69,7 @@ def _version_of(text: str) -> int:
 
 def service_problem(service: NodeService, complete: bool = True) -> str:
     """
-    All rules that a registration breaks, as one text; empty for none.
+    All rules that a registration breaks, as one message; empty for none.
 
     @param complete: the registration must be complete: no agent will add the port of a sidecar.
     """
@@ -109,7 +109,9 @@ def _problems(service: NodeService) -> Iterator[str]:
 
 
 def _problems_of_ports(service: NodeService) -> Iterator[str]:
-    """Several names may have one number, since several protocols may share a port."""
+    """
+    The errors in the named ports of a service. Several names may have one number, for protocols that share a port.
+    """
     if service.kind or service.connect != _PLAIN.connect:
         yield "Ports cannot be set for a proxy, a gateway or a service in the mesh. Use Port"
     names: set[str] = set()
@@ -126,7 +128,7 @@ def _problems_of_ports(service: NodeService) -> Iterator[str]:
     defaults = [port.port for port in service.ports if port.default]
     if len(defaults) != 1:
         yield f"Exactly one of the Ports must be the Default, not {len(defaults)}"
-    elif service.port not in (0, defaults[0]):  # answers have both
+    elif service.port not in (0, defaults[0]):  # responses have both
         yield "Port and Ports cannot both be set"
 
 
@@ -134,7 +136,7 @@ def _problems_of_proxy(service: NodeService) -> Iterator[str]:
     proxy = service.proxy
     if not proxy.destination_service_name.strip():
         yield "Proxy.DestinationServiceName must be non-empty for Connect proxy services"
-    if proxy.destination_service_name == _ANYBODY:
+    if proxy.destination_service_name == _WILDCARD:
         yield "Proxy.DestinationServiceName must not be a wildcard for Connect proxy services"
     if service.connect.native:
         yield "A Proxy cannot also be Connect Native, only typical services"
@@ -148,26 +150,26 @@ def _problems_of_proxy(service: NodeService) -> Iterator[str]:
 
 def _problems_of_upstreams(upstreams: Iterable[Upstream]) -> Iterator[str]:
     keys: set[str] = set()
-    places: set[str] = set()
+    addresses: set[str] = set()
     for upstream in upstreams:
         problem = _problem_of_partition(upstream) or _problem_of_upstream(upstream)
         if problem:
             yield problem
             continue
-        key = _key(upstream)
+        key = _upstream_key(upstream)
         if key in keys:
             yield f"upstreams cannot contain duplicates of {key}"
             continue
         keys.add(key)
-        place = _place(upstream)
+        address = _bind_address(upstream)
         # upstreams from config entries have no listener
-        if place in places and not upstream.centrally_configured:
+        if address in addresses and not upstream.centrally_configured:
             yield (
                 "upstreams cannot contain duplicates by local bind address and port or unix path;"
-                f" {quote(place)} is specified twice"
+                f" {quote(address)} is specified twice"
             )
             continue
-        places.add(place)
+        addresses.add(address)
 
 
 def _problem_of_partition(upstream: Upstream) -> str:
@@ -185,7 +187,7 @@ def _problem_of_upstream(upstream: Upstream) -> str:
     if not upstream.destination_name:
         return "upstream destination name cannot be empty"
     central = upstream.centrally_configured
-    if upstream.destination_name == _ANYBODY and not central:
+    if upstream.destination_name == _WILDCARD and not central:
         return "upstream destination name cannot be a wildcard"
     if upstream.destination_peer and upstream.datacenter:
         return "upstream cannot specify both destination peer and datacenter"
@@ -196,7 +198,7 @@ def _problem_of_upstream(upstream: Upstream) -> str:
     return ""
 
 
-def _key(upstream: Upstream) -> str:
+def _upstream_key(upstream: Upstream) -> str:
     """What identifies an upstream, for errors."""
     parts = {
         "type": upstream.destination_type,
@@ -209,7 +211,7 @@ def _key(upstream: Upstream) -> str:
     return "[" + ", ".join(f"{name}={quote(value)}" for name, value in parts.items()) + "]"
 
 
-def _place(upstream: Upstream) -> str:
+def _bind_address(upstream: Upstream) -> str:
     """The address on which a proxy listens for an upstream's clients."""
     if not upstream.local_bind_port and not upstream.local_bind_address and upstream.local_bind_socket_path:
         return upstream.local_bind_socket_path
@@ -238,7 +240,7 @@ def _problems_of_gateway(service: NodeService) -> Iterator[str]:
         yield f"Port must be non-zero for a {kind}"
     if service.connect.sidecar_service is not None:
         yield f"A {kind} cannot have a sidecar service defined"
-    given = {
+    proxy_fields = {
         "DestinationServiceName": proxy.destination_service_name,
         "DestinationServiceID": proxy.destination_service_id,
         "LocalServiceAddress": proxy.local_service_address,
@@ -246,6 +248,6 @@ def _problems_of_gateway(service: NodeService) -> Iterator[str]:
         "LocalServiceSocketPath": proxy.local_service_socket_path,
         "Upstreams": proxy.upstreams,
     }
-    for name, value in given.items():
+    for name, value in proxy_fields.items():
         if value:
             yield f"The Proxy.{name} configuration is invalid for a {kind}"

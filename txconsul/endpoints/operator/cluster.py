@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, DeferredList
 from twisted.python.failure import Failure
 
-from txconsul.door.agent_context import needed
+from txconsul.door.agent_context import require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.leader_context import LeaderContext
@@ -56,7 +56,7 @@ def raft_configuration(
     authorizer.require("read", "operator")
     consensus = server.consensus
 
-    def shown(member: Server) -> RaftServer:
+    def to_raft_server(member: Server) -> RaftServer:
         node = server.node_name(member.id)
         return RaftServer(
             id=member.id,
@@ -70,11 +70,13 @@ def raft_configuration(
             else server.autopilot.last_index(member.id),
         )
 
-    return RaftConfigurationResponse(servers=tuple([shown(member) for member in consensus.configuration.servers]))
+    return RaftConfigurationResponse(
+        servers=tuple([to_raft_server(member) for member in consensus.configuration.servers])
+    )
 
 
-def _remove(server: ServerContext, found: Iterable[Server], missing: str) -> Deferred[dict[str, object]]:
-    for member in found:
+def _remove(server: ServerContext, matches: Iterable[Server], missing: str) -> Deferred[dict[str, object]]:
+    for member in matches:
         return server.consensus.remove(member.id).addCallback(lambda _: {})
     raise InvalidRequest(f"{missing} was not found in the Raft configuration")
 
@@ -112,16 +114,16 @@ def transfer_leader(
     if request.id and all(member.id != request.id for member in server.consensus.configuration.servers):
         raise InvalidRequest(f"Could not find address for server id {request.id}")
     done = server.consensus.transfer_leadership(request.id or None)
-    return done.addCallbacks(lambda _: TransferLeaderResponse(success=True), _not_transferred)
+    return done.addCallbacks(lambda _: TransferLeaderResponse(success=True), _on_transfer_refused)
 
 
-def _not_transferred(reason: Failure) -> NoReturn:
-    """There is no such voter, or no other one: Consul returns status 500 for that."""
+def _on_transfer_refused(reason: Failure) -> NoReturn:
+    """Turn a refused leadership transfer (no such voter, or no other one) into status 500, as in Consul."""
     reason.trap(RequestRefused)
     raise InvalidRequest(str(reason.value))
 
 
-def _look(server: ServerContext) -> AutopilotState:
+def _current_autopilot_state(server: ServerContext) -> AutopilotState:
     """@raise NotYetWritten: autopilot has not checked the group yet, or another server is the leader."""
     state = server.autopilot.state()
     if not state.servers or state.leader != server.consensus.leader_id:
@@ -133,7 +135,7 @@ def _look(server: ServerContext) -> AutopilotState:
 def server_health(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> AutopilotHealthReply:
     """The health of all servers."""
     authorizer.require("read", "operator")
-    _look(server)
+    _current_autopilot_state(server)
     return server.autopilot.reply()
 
 
@@ -141,7 +143,7 @@ def server_health(server: ServerContext, request: DCSpecificRequest, authorizer:
 def autopilot_state(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> AutopilotState:
     """Autopilot's state of each server."""
     authorizer.require("read", "operator")
-    return _look(server)
+    return _current_autopilot_state(server)
 
 
 def _usage_keys(request: OperatorUsageRequest) -> list[Key]:
@@ -150,18 +152,18 @@ def _usage_keys(request: OperatorUsageRequest) -> list[Key]:
 
 @read("Operator.UsageHere", OperatorUsageRequest, watch=_usage_keys, rule=Rule.AGENT)
 def usage_here(store: Store, request: OperatorUsageRequest, authorizer: Authorizer) -> tuple[int, ServiceUsage]:
-    """What is registered in this datacenter, as far as this server knows."""
+    """The numbers of nodes, services and instances in this server's state."""
     authorizer.require("read", "operator")
     tables = store.tables
     counts = tables.usage.counts
-    found = ServiceUsage(
+    local_usage = ServiceUsage(
         services=len(tables.services_by_name),
         service_instances=len(tables.services.rows),
         connect_service_instances={kind: counts[kind] for kind in MESH},
         billable_service_instances=counts[BILLABLE],
         nodes=len(tables.nodes.rows),
     )
-    return max(store.catalog.nodes_index(), store.catalog.services_index()), found
+    return max(store.catalog.nodes_index(), store.catalog.services_index()), local_usage
 
 
 @server("Operator.Usage", OperatorUsageRequest)
@@ -169,16 +171,16 @@ async def usage(
     server: ServerContext, request: OperatorUsageRequest, authorizer: Authorizer
 ) -> ReadResponse[dict[str, ServiceUsage]]:
     """
-    What is registered, by datacenter: in this one, or with C{?global} in all that answer. Any server returns its own
-    count, even without a leader.
+    The numbers of nodes, services and instances in this datacenter, or with C{?global} in all that respond. A server
+    returns its own counts, even without a leader.
     """
     context = Context(token=request.token, source="usage")
     by_datacenter: dict[str, ServiceUsage] = {}
     others = server.other_datacenters() if request.global_ else []
-    there = [OperatorUsageRequest(datacenter=name, token=request.token) for name in others]
-    asked = [call_method(server.ask, usage, usage_request, context) for usage_request in there]
-    for answered, response in await DeferredList(asked, consumeErrors=True):
-        if answered:
+    requests = [OperatorUsageRequest(datacenter=name, token=request.token) for name in others]
+    calls = [call_method(server.ask, usage, usage_request, context) for usage_request in requests]
+    for succeeded, response in await DeferredList(calls, consumeErrors=True):
+        if succeeded:
             by_datacenter |= response.value
     options = request.options
     if not options.require_consistent:
@@ -193,7 +195,7 @@ async def usage(
 
 @server("Operator.AutopilotGetConfiguration", DCSpecificRequest, Rule.READ, reply=AutopilotConfig)
 def autopilot_settings(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> AutopilotConfig:
-    """The settings."""
+    """The configuration of autopilot."""
     authorizer.require("read", "operator")
     settings = server.store.tables.autopilot.rows.get("")
     if settings is None:  # the leader's first entry is not there yet
@@ -201,15 +203,15 @@ def autopilot_settings(server: ServerContext, request: DCSpecificRequest, author
     return settings
 
 
-def _autopilot_set(request: AutopilotSetConfigRequest, result: object, leader: LeaderContext) -> bool:
+def _cas_succeeded(request: AutopilotSetConfigRequest, result: object, leader: LeaderContext) -> bool:
     return result is not False
 
 
-@write("Operator.AutopilotSetConfiguration", AutopilotSetConfigRequest, Command.AUTOPILOT, after=_autopilot_set)
+@write("Operator.AutopilotSetConfiguration", AutopilotSetConfigRequest, Command.AUTOPILOT, after=_cas_succeeded)
 def set_autopilot_settings(
     store: Store, request: AutopilotSetConfigRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> AutopilotSetConfigRequest:
-    """Change the settings; False if they have changed since the client read them."""
+    """Change the configuration of autopilot; False if C{?cas} prevented that."""
     authorizer.require("write", "operator")
     return request
 
@@ -221,14 +223,14 @@ def set_autopilot_settings(
 def agent_report(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> Deferred[AgentReport]:
     """The state of this server and of its connections."""
     authorizer.require("read", "operator")
-    return needed(server.agent.examiner, _STARTING).report()
+    return require_part(server.agent.examiner, _STARTING).report()
 
 
 @server("Operator.Diagnose", DCSpecificRequest, Rule.AGENT)
 async def diagnose_datacenter(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> Diagnosis:
     """What is wrong in the datacenter, as seen from this agent."""
     authorizer.require("read", "operator")
-    examination = await needed(server.agent.examiner, _STARTING).examine(authorizer.secret)
+    examination = await require_part(server.agent.examiner, _STARTING).examine(authorizer.secret)
     return Diagnosis(findings=tuple(diagnose(examination)), examination=examination)
 
 
@@ -238,16 +240,16 @@ def request_counts(
 ) -> Deferred[RequestCounts]:
     """Count the HTTP requests to this agent for some seconds."""
     authorizer.require("read", "operator")
-    return needed(server.agent.count_requests, _STARTING)(request.seconds)
+    return require_part(server.agent.count_requests, _STARTING)(request.seconds)
 
 
-# ---- facts about the cluster ----
+# ---- system metadata ----
 
 
 @write("SystemMetadata.Apply", SystemMetadataRequest, Command.SYSTEM_METADATA)
 def write_metadata(
     store: Store, request: SystemMetadataRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> SystemMetadataRequest:
-    """Set or delete a fact. Only the leader itself calls this."""
+    """Set or delete an entry of the system metadata. Only the leader itself calls this."""
     authorizer.require("write", "acl")
     return request

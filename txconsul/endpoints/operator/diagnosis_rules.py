@@ -31,9 +31,11 @@ _NAMES_MAX = 5
 
 
 def diagnose(examination: Examination) -> list[Finding]:
-    """What is wrong, the most urgent first; empty if nothing is."""
+    """The problems that the agents' reports show, the most urgent first; empty if there are none."""
     findings = [*_quorum(examination), *_two_voters(examination), *_leaderless(examination)]
-    if all(one.problem not in ("lost-quorum", "no-servers") for one in findings):  # these name the silent servers
+    if all(
+        finding.problem not in ("lost-quorum", "no-servers") for finding in findings
+    ):  # these name the silent servers
         findings += _silent_servers(examination)
     findings += _clocks(examination)
     for rule in (_full_disk, _slow_disk, _closed_ports, _blocked_udp, _certificates, _permissions):
@@ -48,7 +50,7 @@ def _quorum(examination: Examination) -> Iterator[Finding]:
     voters = max((report.voters for report in servers), key=len, default=())
     names = {silent.address: silent.node for silent in examination.silent}
     missing = [address for address in voters if address not in {server.address for server in servers}]
-    missing_names = _names([f"{names[one]} ({one})" if one in names else one for one in missing])
+    missing_names = _names([f"{names[address]} ({address})" if address in names else address for address in missing])
     if not servers:
         tried = [f"{silent.node} ({silent.address}): {silent.error}" for silent in examination.silent]
         cause = f"{reports[0].node} reaches no server" + (f": {_names(tried)}" if tried else ", and knows none.")
@@ -60,11 +62,11 @@ def _quorum(examination: Examination) -> Iterator[Finding]:
             action="Start as many servers as bootstrap_expect says, and check retry_join.",
         )
     elif not any(server.leader for server in servers):
-        needed, there = len(voters) // 2 + 1, len(voters) - len(missing)
-        if there < needed:
+        needed, alive = len(voters) // 2 + 1, len(voters) - len(missing)
+        if alive < needed:
             yield Finding(
                 problem="lost-quorum",
-                cause=f"The quorum is lost: {there} of {len(voters)} voting servers answer, and {needed} are needed. "
+                cause=f"The quorum is lost: {alive} of {len(voters)} voting servers answer, and {needed} are needed. "
                 f"No answer from {missing_names}.",
                 action="Start the missing servers. If their data is lost, see 'Most servers are lost' in the "
                 "documentation.",
@@ -72,14 +74,14 @@ def _quorum(examination: Examination) -> Iterator[Finding]:
         else:
             yield Finding(
                 problem="no-leader",
-                cause=f"There is no leader, although {there} of {len(voters)} voting servers answer.",
+                cause=f"There is no leader, although {alive} of {len(voters)} voting servers answer.",
                 action="Wait for the election, which takes some seconds. If there is still no leader, look for "
                 "other findings here, and for errors in the servers' logs.",
             )
 
 
 def _two_voters(examination: Examination) -> Iterator[Finding]:
-    """Two voting servers cannot lose one. A single one is a choice; two are what a failure or a restart leaves."""
+    """Report a group of two voters: it cannot lose one. A single voter is a choice; two are left by a failure."""
     report = max(examination.reports, key=lambda report: len(report.voters))
     if len(report.voters) == 2 and report.leader:
         yield Finding(
@@ -92,22 +94,22 @@ def _two_voters(examination: Examination) -> Iterator[Finding]:
 
 
 def _leaderless(examination: Examination) -> Iterator[Finding]:
-    """Servers that do not hear the leader, although there is one."""
+    """Report servers that know no leader, although there is one."""
     servers = [report for report in examination.reports if report.address]
-    knowing = next((server for server in servers if server.leader), None)
+    witness = next((server for server in servers if server.leader), None)
     for server in servers:
-        if knowing is not None and not server.leader:
+        if witness is not None and not server.leader:
             yield Finding(
                 problem="no-leader",
-                cause=f"{server.node} hears nothing from the leader, which is {knowing.leader} according to "
-                f"{knowing.node}.",
+                cause=f"{server.node} hears nothing from the leader, which is {witness.leader} according to "
+                f"{witness.node}.",
                 action=f"Look for lines about Raft in the logs of {server.node} and of the leader.",
             )
 
 
 def _silent_servers(examination: Examination) -> Iterator[Finding]:
-    """Servers that do not answer. If only one port is closed, L{_closed_ports} names it."""
-    asked = examination.reports[0]
+    """Report servers that do not respond. If only one port is closed, L{_closed_ports} reports it."""
+    local = examination.reports[0]
     unreachable = _unreachable(examination)
     for silent in examination.silent:
         server, start = f"Server {silent.node} ({silent.address})", f"Start {silent.node}"
@@ -115,10 +117,10 @@ def _silent_servers(examination: Examination) -> Iterator[Finding]:
             cause = f"{server} has failed: {silent.error}"
             action = f"{start}. If it will not come back: txconsul force-leave {silent.node}"
         elif silent.node in unreachable:
-            cause = f"{server} does not answer {asked.node} at any port: {silent.error}"
-            action = f"{start}. If it runs, allow TCP from {asked.node} to it in firewalls and security groups."
-        elif all(port.node != silent.node for port in asked.closed):
-            cause = f"{server} does not report to {asked.node}, although its ports are open: {silent.error}"
+            cause = f"{server} does not answer {local.node} at any port: {silent.error}"
+            action = f"{start}. If it runs, allow TCP from {local.node} to it in firewalls and security groups."
+        elif all(port.node != silent.node for port in local.closed):
+            cause = f"{server} does not report to {local.node}, although its ports are open: {silent.error}"
             action = f"Look at the log and the load of {silent.node}."
         else:
             continue
@@ -132,7 +134,7 @@ def _unreachable(examination: Examination) -> set[str]:
 
 
 def _clocks(examination: Examination) -> Iterator[Finding]:
-    """Compare the clocks with the middle one."""
+    """Report clocks that differ too much from the median."""
     clocks = examination.clocks
     if not clocks:
         return
@@ -141,10 +143,10 @@ def _clocks(examination: Examination) -> Iterator[Finding]:
     for node, ahead in clocks.items():
         seconds = abs(ahead - middle) / SECOND
         if abs(ahead - middle) > CLOCK_MAX:
-            way = "ahead of" if ahead > middle else "behind"
+            direction = "ahead of" if ahead > middle else "behind"
             yield Finding(
                 problem="clock-skew",
-                cause=f"The clock of {node} is {seconds:.1f} s {way} that of {reference}.",
+                cause=f"The clock of {node} is {seconds:.1f} s {direction} that of {reference}.",
                 action="Synchronize the clocks of both machines with NTP. Certificates and logins depend on them.",
             )
 
@@ -220,12 +222,12 @@ def _certificates(report: AgentReport, examination: Examination) -> Iterator[Fin
 
 def _permissions(report: AgentReport, examination: Examination) -> Iterator[Finding]:
     if report.refused:
-        about, text = next(iter(report.refused.items()))
-        error = text.removeprefix("rpc error making call: ").rstrip(".")
+        subject, message = next(iter(report.refused.items()))
+        error = message.removeprefix("rpc error making call: ").rstrip(".")
         more = f" {len(report.refused) - 1} more were refused." if len(report.refused) > 1 else ""
         yield Finding(
             problem="missing-permission",
-            cause=f"{report.node} may not write {about} to the catalog: {error}.{more}",
+            cause=f"{report.node} may not write {subject} to the catalog: {error}.{more}",
             action=f"Create a token with txconsul acl token create -node-identity {report.node}:DATACENTER, then run "
             f"on {report.node}: txconsul acl set-agent-token agent SECRET_ID"
             if error.partition(": ")[2].startswith("anonymous token")
@@ -233,7 +235,7 @@ def _permissions(report: AgentReport, examination: Examination) -> Iterator[Find
         )
 
 
-# ---- words ----
+# ---- formatting ----
 
 
 def _names(names: list[str]) -> str:

@@ -14,7 +14,7 @@ import msgspec
 from twisted.internet.defer import Deferred, FirstError, gatherResults, succeed
 from twisted.python.failure import Failure
 
-from txconsul.door.agent_context import Pool, Pools, needed
+from txconsul.door.agent_context import Pool, Pools, require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import ReadResponse, call_method, server
 from txconsul.door.server_context import ServerContext
@@ -32,10 +32,9 @@ def keyring_operation(
     server: ServerContext, request: KeyringRequest, authorizer: Authorizer
 ) -> Deferred[ReadResponse[KeyringResponses]]:
     """
-    Change or list keys.
+    Install, use, remove or list gossip keys in the pools of all datacenters.
 
-    @return: a Deferred of a L{ReadResponse} of L{KeyringResponses}. Errors of a pool stand in that; it fails if another
-        datacenter cannot be reached.
+    @return: one response for each pool, with its errors. It fails if another datacenter cannot be reached.
     """
     if request.local_only and request.operation != "list":
         raise InvalidRequest("argument error: LocalOnly can only be used for List operations")
@@ -47,43 +46,43 @@ def keyring_operation(
         raise InvalidRequest(f'Invalid keyring operation "{request.operation}"')
     if not 0 <= request.relay_factor < 1 << 8:
         raise InvalidRequest(f"Invalid relay factor {request.relay_factor}")
-    pools = needed(server.agent.pools, "This server belongs to no gossip pool")
-    return Deferred.fromCoroutine(_together([*_query_pools(server, pools, request)]))
+    pools = require_part(server.agent.pools, "This server belongs to no gossip pool")
+    return Deferred.fromCoroutine(_gather_responses([*_query_pools(server, pools, request)]))
 
 
-async def _together(asked: list[Deferred[list[KeyringResponse]]]) -> ReadResponse[KeyringResponses]:
+async def _gather_responses(calls: list[Deferred[list[KeyringResponse]]]) -> ReadResponse[KeyringResponses]:
     try:
-        answers = await gatherResults(asked, consumeErrors=True)
+        results = await gatherResults(calls, consumeErrors=True)
     except FirstError as error:
         error.subFailure.raiseException()
-    responses = KeyringResponses(responses=tuple([response for answer in answers for response in answer]))
+    responses = KeyringResponses(responses=tuple([response for result in results for response in result]))
     return ReadResponse(0, responses, 0.0, False)  # it is not from the state, so there is no index
 
 
 def _query_pools(
     server: ServerContext, pools: Pools, request: KeyringRequest
 ) -> Iterator[Deferred[list[KeyringResponse]]]:
-    """The replies of all pools that the request means, in the order of the response."""
+    """Start the keyring operation in each pool that the request covers, in the order of the response."""
     wan = None if request.local_only or request.forwarded else pools.wan
     if wan is not None:
-        yield _of_pool(wan, request, KeyringResponse(wan=True, datacenter=server.status.datacenter))
-    yield _of_pool(pools.lan, request, KeyringResponse(datacenter=server.status.datacenter))
+        yield _query_pool(wan, request, KeyringResponse(wan=True, datacenter=server.status.datacenter))
+    yield _query_pool(pools.lan, request, KeyringResponse(datacenter=server.status.datacenter))
     if wan is not None:
         for name in server.other_datacenters():
-            yield _of_datacenter(server, name, request)
+            yield _query_datacenter(server, name, request)
 
 
-def _of_pool(pool: Pool, request: KeyringRequest, shown: KeyringResponse) -> Deferred[list[KeyringResponse]]:
+def _query_pool(pool: Pool, request: KeyringRequest, template: KeyringResponse) -> Deferred[list[KeyringResponse]]:
     """
-    The reply of the members of one pool.
+    Run a keyring operation on the members of one gossip pool.
 
-    @param shown: names the pool.
+    @param template: a response that only names the pool.
     """
 
-    def said(results: KeyResults) -> list[KeyringResponse]:
+    def on_results(results: KeyResults) -> list[KeyringResponse]:
         return [
             msgspec.structs.replace(
-                shown,
+                template,
                 messages=results.messages,
                 keys=results.keys,
                 primary_keys=results.primary_keys,
@@ -92,25 +91,27 @@ def _of_pool(pool: Pool, request: KeyringRequest, shown: KeyringResponse) -> Def
             )
         ]
 
-    def refused(failure: Failure) -> list[KeyringResponse]:
+    def on_refusal(failure: Failure) -> list[KeyringResponse]:
         failure.trap(RequestRefused)
-        return [_in_error(shown, str(failure.value))]
+        return [_error_response(template, str(failure.value))]
 
     try:
         key = b"" if request.operation == "list" else decode_base64(request.key)
     except BadBase64 as error:
-        return succeed([_in_error(shown, str(error))])
-    return pool.change_keys(request.operation, key, relay_factor=request.relay_factor).addCallbacks(said, refused)
+        return succeed([_error_response(template, str(error))])
+    return pool.change_keys(request.operation, key, relay_factor=request.relay_factor).addCallbacks(
+        on_results, on_refusal
+    )
 
 
-def _in_error(shown: KeyringResponse, problem: str) -> KeyringResponse:
-    """The reply for a pool that could not be asked."""
-    return msgspec.structs.replace(shown, messages={}, keys={}, primary_keys={}, error=problem)
+def _error_response(template: KeyringResponse, problem: str) -> KeyringResponse:
+    """The keyring response for a pool in which the operation could not start."""
+    return msgspec.structs.replace(template, messages={}, keys={}, primary_keys={}, error=problem)
 
 
-def _of_datacenter(server: ServerContext, name: str, request: KeyringRequest) -> Deferred[list[KeyringResponse]]:
-    """The reply of another datacenter's pool."""
-    there = msgspec.structs.replace(request, datacenter=name, forwarded=True)
+def _query_datacenter(server: ServerContext, name: str, request: KeyringRequest) -> Deferred[list[KeyringResponse]]:
+    """Forward a keyring operation to another datacenter, for its LAN pool."""
+    forwarded_request = msgspec.structs.replace(request, datacenter=name, forwarded=True)
     context = Context(token=request.token, source="keyring")
-    asked = call_method(server.ask, keyring_operation, there, context)
-    return asked.addCallback(lambda response: list(response.value.responses or ()))
+    call = call_method(server.ask, keyring_operation, forwarded_request, context)
+    return call.addCallback(lambda response: list(response.value.responses or ()))

@@ -20,10 +20,10 @@ from txconsul.records.operator.snapshot_requests import SnapshotRequest
 def save(server: ServerContext, request: SnapshotRequest, authorizer: Authorizer) -> Deferred[Saved]:
     """Take a snapshot of the leader's state; with C{?stale}, of this server's state, even without a leader."""
     authorizer.require("write", "acl")
-    known = server.answer(0, None)
+    metadata = server.read_response(0, None)
 
     def with_freshness(saved: Saved) -> Saved:
-        return replace(saved, last_contact=known.last_contact, known_leader=known.known_leader)
+        return replace(saved, last_contact=metadata.last_contact, known_leader=metadata.known_leader)
 
     return server.snapshots.save().addCallback(with_freshness)
 

@@ -27,17 +27,17 @@ def peers(server: ServerContext, request: DCSpecificRequest, authorizer: Authori
 
 @server("Status.Ping", DCSpecificRequest, checks_token=False)
 def ping(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> None:
-    """Whether this server answers."""
+    """Do nothing: other agents call this to check that the server responds."""
 
 
 @server("Status.RaftStats", DCSpecificRequest, checks_token=False)
 def raft_stats(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> RaftStats:
     """The last log index and term of this server, for autopilot. During its start, it has no contact and no log."""
-    known = server.consensus.stats()
-    if not known:
+    stats = server.consensus.stats()
+    if not stats:
         return RaftStats(last_contact="never", last_index=0, last_term=0)
     return RaftStats(
-        last_contact=known["last_contact"],
-        last_index=int(known["last_log_index"]),
-        last_term=int(known["last_log_term"]),
+        last_contact=stats["last_contact"],
+        last_index=int(stats["last_log_index"]),
+        last_term=int(stats["last_log_term"]),
     )
