@@ -11,9 +11,10 @@ from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectionLost, ConnectionRefusedError
 from twisted.trial.unittest import SynchronousTestCase
 
+import txconsul.testing
 from txconsul.agent.configuration import ConfigurationError
 from txconsul.net.memory import Conditions
-from txconsul.testing import Answer, MemoryCluster
+from txconsul.testing import MemoryCluster, Response
 
 
 class LoneServerTests(SynchronousTestCase):
@@ -216,7 +217,7 @@ class CostTests(SynchronousTestCase):
 class SeedTests(SynchronousTestCase):
     """The same seed gives the same run."""
 
-    def run_once(self, seed: int) -> list[Answer]:
+    def run_once(self, seed: int) -> list[Response]:
         """Return all responses."""
         cluster = MemoryCluster(seed=seed, conditions=Conditions(delay=0.01, late=0.2, loss=0.1)).start()
         server = cluster["server1"]
@@ -249,3 +250,15 @@ class ConfigurationTests(SynchronousTestCase):
         """An invalid configuration is refused."""
         cluster = MemoryCluster(configuration={"retry_interval": "x"})
         self.assertRaises(ConfigurationError, cluster.start)
+
+
+class DeprecatedNameTests(SynchronousTestCase):
+    """The former name of L{Response}."""
+
+    def test_answer(self) -> None:
+        """C{Answer} is the same class, and each use warns."""
+        for _ in range(2):
+            self.assertIs(txconsul.testing.Answer, Response)
+            (warning,) = self.flushWarnings([self.test_answer])
+            self.assertIs(warning["category"], DeprecationWarning)
+            self.assertIn("use txconsul.testing.Response", warning["message"])

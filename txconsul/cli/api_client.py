@@ -33,7 +33,7 @@ _REDIRECTS_MAX = 10
 
 Body = bytes | Iterable[bytes] | None
 #: The same, or an object that is sent as JSON.
-Content = Body | dict[str, Any]
+Content = Body | Mapping[str, object]
 #: Parameters of a request by name; a list stands for a parameter that is given several times.
 Params = Mapping[str, str | Sequence[str]]
 
@@ -213,7 +213,7 @@ class Client:
         @param lead: how the messages of errors start, also of those in the response.
         @raise ApiError: the request fails, or the status is not in C{allowed}.
         """
-        data = json.dumps(body).encode() if isinstance(body, dict) else body
+        data = json.dumps(body).encode() if isinstance(body, Mapping) else body
         response = self._exchange(self._request(method, path, params or {}, data, headers or {}), lead)
         response.lead = lead
         if response.status not in allowed:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from inspect import cleandoc
 from io import BytesIO
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, BinaryIO
 
 from txconsul.cli.go_error_messages import to_bytes
 from txconsul.errors import TxconsulError
@@ -117,14 +117,14 @@ class Call:
         """The query parameter of the flag C{-stale}."""
         return {"stale": ""} if self.flags["stale"] else {}
 
-    def required(self, flag: str, missing: str = "") -> Any:
+    def required(self, flag: str, missing: str = "") -> str:
         """
-        The value of a flag.
+        The value of a string flag that must be set.
 
         @param missing: the error message without one, instead of the usual one.
         @raise Failed: the flag is not given, or empty.
         """
-        value = self.flags[flag]
+        value: str = self.flags[flag]
         if not value:
             raise Failed(missing or f"Must specify the -{flag} parameter")
         return value

@@ -11,7 +11,7 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 from io import BytesIO
-from typing import Any, BinaryIO
+from typing import BinaryIO
 
 from txconsul.cli.command_call import Failed
 from txconsul.cli.go_error_messages import to_bytes
@@ -110,7 +110,7 @@ def text_from(data: bytes, name: str) -> str:
         raise Failed(str(error)) from None
 
 
-def parsed_json(text: str, warn: Callable[[str], object] | None = None) -> Any:
+def parsed_json(text: str, warn: Callable[[str], object] | None = None) -> object:
     """
     The value of a JSON text.
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from base64 import b64decode, b64encode
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -55,13 +55,13 @@ def poll(client: Client, key: str, params: Mapping[str, str]) -> tuple[list[Entr
     @return: the keys, and the index of the response.
     """
     response = client.call("GET", key_path(key), params, allowed=(200, 404))
-    return list(_entries(_response_items(response))), response.index
+    return list(_entries(response)), response.index
 
 
 def keys(client: Client, prefix: str, separator: str, stale: bool) -> Iterator[str]:
     """The names of keys with a prefix, cut after the first separator behind the prefix, as they arrive."""
     params = {"keys": "", **({"separator": separator} if separator else {})}
-    return map(str, _read(client, prefix, params, stale))
+    return map(str, _response_items(_read(client, prefix, params, stale)))
 
 
 def put(client: Client, key: str, value: bytes, params: Mapping[str, str], flags: int = 0, ttl: int = 0) -> bool:
@@ -99,9 +99,9 @@ def delete(client: Client, key: str, params: Mapping[str, str]) -> bool:
     return b"true" in client.call("DELETE", key_path(key), params).read()
 
 
-def _entries(found: Iterable[Any]) -> Iterator[Entry]:
+def _entries(response: Response) -> Iterator[Entry]:
     try:
-        yield from map(_entry, found)
+        yield from map(_entry, _response_items(response))
     except (KeyError, TypeError, ValueError, OverflowError) as error:
         raise ApiError(f"the agent's answer is no list of keys: {error}") from None
 
@@ -123,9 +123,9 @@ def _entry(fields: Mapping[str, Any]) -> Entry:
     )
 
 
-def _read(client: Client, key: str, params: Mapping[str, str], stale: bool) -> Iterator[Any]:
+def _read(client: Client, key: str, params: Mapping[str, str], stale: bool) -> Response:
     query = {**params, **({"stale": ""} if stale else {})}
-    return _response_items(client.call("GET", key_path(key), query, allowed=(200, 404)))
+    return client.call("GET", key_path(key), query, allowed=(200, 404))
 
 
 def _response_items(response: Response) -> Iterator[Any]:

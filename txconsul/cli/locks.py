@@ -19,10 +19,9 @@ from txconsul.cli import kv_requests
 from txconsul.cli.api_client import ApiError, Client
 from txconsul.cli.command_call import failing
 from txconsul.cli.kv_requests import Entry
+from txconsul.codec.lock_flags import MUTEX_FLAGS, SEMAPHORE_FLAGS
 
-#: The flags of a key mark it as a lock or as a semaphore. The numbers are those of the client library.
-MUTEX_FLAGS = 0x2DDCCBC058A50C18
-_SEMAPHORE_FLAGS = 0xE0F69A2BAA414DE0
+#: The key of a lock, below its prefix.
 _NAME = ".lock"
 
 #: Seconds that one request waits for a lock that is held, and seconds between two tries during the lock delay.
@@ -190,7 +189,7 @@ class Semaphore:
 
     def acquire(self, client: Client, session: str, seconds: float | None, clock: Clock) -> bool:
         with failing("failed to make contender entry", ApiError, raised=LockError):
-            made = kv_requests.put(client, self._contender(session), b"", {"acquire": session}, _SEMAPHORE_FLAGS)
+            made = kv_requests.put(client, self._contender(session), b"", {"acquire": session}, SEMAPHORE_FLAGS)
         if not made:
             raise LockError("failed to make contender entry")
         times, index = _WaitTimes(seconds, clock), 0
@@ -242,7 +241,7 @@ class Semaphore:
         return holders._replace(sessions=holders.sessions & alive)
 
     def _decode(self, entry: Entry | None) -> _Holders:
-        if entry is not None and entry.flags != _SEMAPHORE_FLAGS:
+        if entry is not None and entry.flags != SEMAPHORE_FLAGS:
             raise LockError("Existing key does not match semaphore use")
         if entry is None or not entry.value:
             return _Holders(self.limit, frozenset(), entry.modify_index if entry else 0)
@@ -256,4 +255,4 @@ class Semaphore:
         value = {"Limit": before.limit, "Holders": dict.fromkeys(sorted(sessions), True)}
         data = json.dumps(value, separators=(",", ":")).encode()
         with failing("failed to update lock", ApiError, raised=LockError):
-            return kv_requests.put(client, self._key, data, {"cas": str(before.version)}, _SEMAPHORE_FLAGS)
+            return kv_requests.put(client, self._key, data, {"cas": str(before.version)}, SEMAPHORE_FLAGS)

@@ -26,7 +26,7 @@ def running_loop() -> asyncio.AbstractEventLoop | None:
         return None
 
 
-def _task() -> asyncio.Task[Any] | None:
+def _task() -> asyncio.Task[object] | None:
     return None if running_loop() is None else asyncio.current_task()
 
 
@@ -37,14 +37,14 @@ class Result(Deferred[T]):
     It has the methods of a coroutine, since C{asyncio.create_task} accepts nothing else.
     """
 
-    _steps: Generator[Any, Any, T] | None = None
+    _steps: Generator[object, object, T] | None = None
 
     def __await__(self) -> Generator[Any, Any, T]:
         if _task() is not None:
             return self._await_in_task()
         return Deferred.__iter__(_chain(self))  # older releases of Twisted would run this object as a coroutine
 
-    def send(self, value: Any) -> Any:
+    def send(self, value: object) -> Any:
         if self._steps is None:
             self._steps = self.__await__()
         return self._steps.send(value)
@@ -62,7 +62,7 @@ class Result(Deferred[T]):
         if self._steps is not None:
             self._steps.close()
 
-    def _await_in_task(self) -> Generator[Any, Any, T]:
+    def _await_in_task(self) -> Generator[object, object, T]:
         future = self.asFuture(asyncio.get_running_loop())
         for waiting in future.__await__():
             if (yield waiting) is waiting:
@@ -71,7 +71,7 @@ class Result(Deferred[T]):
         return future.result()
 
 
-def _chain(inner: Deferred[Any], outer: Deferred[Any] | None = None) -> Deferred[Any]:
+def _chain(inner: Deferred[T], outer: Deferred[None] | None = None) -> Deferred[T]:
     """
     Let a Deferred have the result of another one. Cancelling it cancels the other one, and waits for what that does
     then.
@@ -81,7 +81,7 @@ def _chain(inner: Deferred[Any], outer: Deferred[Any] | None = None) -> Deferred
     return outer.addCallback(lambda _: inner)
 
 
-def starts(function: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Result[T]]:
+def starts(function: Callable[P, Coroutine[Deferred[object], object, T]]) -> Callable[P, Result[T]]:
     """Let a coroutine function run at once, by Twisted, and return a L{Result}."""
 
     @wraps(function)
@@ -111,7 +111,7 @@ class Body(Protocol):
 class _TaskBody:
     """A task of asyncio. As with C{asyncio.timeout}, our own cancellation ends at the end of the block."""
 
-    def __init__(self, task: asyncio.Task[Any]) -> None:
+    def __init__(self, task: asyncio.Task[object]) -> None:
         self._task = task
         self._before = task.cancelling()
 
@@ -122,10 +122,16 @@ class _TaskBody:
         return self._task.uncancel() > self._before
 
 
-class _TwistedBody:
-    """@param status: Twisted's state of the coroutine."""
+class _CoroutineStatus(Protocol):
+    """Twisted's state of a running coroutine."""
 
-    def __init__(self, status: Any) -> None:
+    waitingOn: Deferred[object]
+
+
+class _TwistedBody:
+    """A coroutine that Twisted runs."""
+
+    def __init__(self, status: _CoroutineStatus) -> None:
         self._status = status
 
     def cancel(self) -> None:
@@ -142,7 +148,7 @@ class _Driver(Deferred[None]):
     Twisted has no public way to cancel a coroutine from inside, as asyncio has with C{current_task}.
     """
 
-    status: Any = None
+    status: _CoroutineStatus | None = None
 
     def addBoth(self, callback: Any, *args: Any, **kwargs: Any) -> Any:
         self.status = next((item for item in args if hasattr(item, "waitingOn")), None)
@@ -150,7 +156,7 @@ class _Driver(Deferred[None]):
 
 
 class _CurrentBody:
-    def __await__(self) -> Generator[Any, Any, Body]:
+    def __await__(self) -> Generator[object, object, Body]:
         task = _task()
         if task is not None:
             future = asyncio.get_running_loop().create_future()
@@ -165,7 +171,7 @@ class _CurrentBody:
         return _TwistedBody(driver.status)
 
 
-def _is_accepted(future: asyncio.Future[None]) -> Generator[Any, Any, bool]:
+def _is_accepted(future: asyncio.Future[None]) -> Generator[object, object, bool]:
     """Whether the coroutine is run by a task; see L{Result}."""
     for waiting in future.__await__():
         if (yield waiting) is waiting:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from collections.abc import Awaitable, Callable, Mapping
+from typing import TypeVar
 
 from txconsul.client.async_results import starts
 from txconsul.client.connection import Connection
@@ -69,7 +69,7 @@ class Election:
     def watch(self) -> Watch[str | None]:
         """@return: the value of the leader, and each new one; None while there is none."""
 
-        def leader(fields: Any) -> str | None:
+        def leader(fields: Mapping[str, object]) -> str | None:
             entry = entry_of(fields)
             return entry.text if entry.session else None
 

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from random import shuffle
-from typing import Any
 
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectError
-from twisted.internet.interfaces import IStreamClientEndpoint
+from twisted.internet.interfaces import IProtocol, IProtocolFactory, IStreamClientEndpoint
 from zope.interface import implementer
 
 from txconsul.client.client import Client
 from txconsul.client.errors import ClientError
 from txconsul.errors import several
 from txconsul.net.dialing import CannotDial, Target, dial
+from txconsul.net.interfaces import IReactor
 from txconsul.net.reactor import ReactorNetwork
 
 #: Seconds for the connection to one instance.
@@ -49,7 +49,8 @@ class ServiceEndpoint:
         timeout: float = TIMEOUT,
     ) -> None:
         """
-        @param tag, datacenter, near: see L{Services.healthy<txconsul.client.services.Services.healthy>}.
+        C{tag}, C{datacenter} and C{near} are as for L{Services.healthy<txconsul.client.services.Services.healthy>}.
+
         @param timeout: seconds for the connection to one instance.
         """
         self._client = client
@@ -57,7 +58,7 @@ class ServiceEndpoint:
         self._filter = {"tag": tag, "datacenter": datacenter, "near": near}
         self._timeout = timeout
 
-    def connect(self, protocolFactory: Any) -> Deferred[Any]:
+    def connect(self, protocolFactory: IProtocolFactory) -> Deferred[IProtocol]:
         """
         See L{IStreamClientEndpoint}.
 
@@ -65,7 +66,7 @@ class ServiceEndpoint:
         """
         return Deferred.fromCoroutine(self._connect(protocolFactory))
 
-    async def _connect(self, factory: Any) -> Any:
+    async def _connect(self, factory: IProtocolFactory) -> IProtocol:
         asked = f"service {self._service!r}" + "".join(
             f" {key}={value}" for key, value in self._filter.items() if value
         )
@@ -84,14 +85,15 @@ class ServiceEndpoint:
                 continue
             try:
                 target = Target(instance.address, instance.port)
-                return await dial(self._client.network, target, factory, self._timeout)
+                protocol: IProtocol = await dial(self._client.network, target, factory, self._timeout)
+                return protocol
             except CannotDial as error:
                 failures.append(f"{instance.id} on {instance.node}: {error}")
         raise NoInstance(f"{asked}: {several(failures)}")
 
 
 def of_description(
-    reactor: Any, service: str, tag: str = "", dc: str = "", near: str = "", timeout: str = f"{TIMEOUT:g}"
+    reactor: IReactor, service: str, tag: str = "", dc: str = "", near: str = "", timeout: str = f"{TIMEOUT:g}"
 ) -> ServiceEndpoint:
     """
     The endpoint for C{consul:SERVICE:tag=TAG:dc=DATACENTER:near=NODE:timeout=SECONDS}. The agent is that of the

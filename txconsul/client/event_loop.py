@@ -12,11 +12,10 @@ import socket
 import sys
 import time
 from collections.abc import Sequence
-from typing import Any
 
 from twisted.internet.address import IPv4Address, IPv6Address
 from twisted.internet.asyncioreactor import AsyncioSelectorReactor
-from twisted.internet.interfaces import IHostnameResolver, IHostResolution
+from twisted.internet.interfaces import IAddress, IHostnameResolver, IHostResolution, IResolutionReceiver
 from twisted.python.threadable import isInIOThread
 from zope.interface import implementer
 
@@ -42,7 +41,7 @@ def current_network() -> INetwork:
     @raise RuntimeError: there is neither, so nothing would ever happen.
     """
     loop = running_loop()
-    installed: Any = sys.modules.get("twisted.internet.reactor")
+    installed = sys.modules.get("twisted.internet.reactor")
     if loop is None and installed is None:
         raise RuntimeError("no event loop is running: call the client's methods inside a coroutine")
     if loop is None or (installed is not None and installed.running and isInIOThread()):
@@ -86,10 +85,10 @@ class _LoopResolver:
 
     def resolveHostName(
         self,
-        resolutionReceiver: Any,
+        resolutionReceiver: IResolutionReceiver,
         hostName: str,
         portNumber: int = 0,
-        addressTypes: Sequence[Any] | None = None,
+        addressTypes: Sequence[type[IAddress]] | None = None,
         transportSemantics: str = "TCP",
     ) -> IHostResolution:
         types = {socket.AF_INET: IPv4Address, socket.AF_INET6: IPv6Address}

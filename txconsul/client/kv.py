@@ -97,7 +97,7 @@ class KV:
     def watch_config(self, name: str) -> Watch[dict[str, str]]: ...
     @overload
     def watch_config(self, name: str, kind: type[T]) -> Watch[T]: ...
-    def watch_config(self, name: str, kind: Any = dict[str, str]) -> Watch[Any]:
+    def watch_config(self, name: str, kind: object = dict[str, str]) -> Watch[Any]:
         """
         Watch the configuration of a program.
 
@@ -114,7 +114,7 @@ class KV:
             return Watch(self._connection, plan, lambda text: _convert(name, kind, of_text, text))
         start = len(name.removeprefix("/"))
 
-        def texts(entries: Any) -> dict[str, str]:
+        def texts(entries: list[dict[str, object]]) -> dict[str, str]:
             decoded = map(entry_of, entries)
             return {entry.key[start:]: entry.text for entry in decoded if not entry.key.endswith("/")}
 
@@ -163,7 +163,7 @@ class _MissingKeys:
         return {self._folder + field for field in self._fields if field not in present}
 
 
-def _convert(name: str, kind: Any, convert: Callable[[Any, Any], Any], data: Any) -> Any:
+def _convert(name: str, kind: object, convert: Callable[[T, object], object], data: T | None) -> object:
     """@param data: None for a key that does not exist."""
     try:
         return msgspec.convert(None, kind) if data is None else convert(data, kind)

@@ -25,9 +25,8 @@ from txconsul.client.errors import ClientError, LockLost, NotAcquired, Refused, 
 from txconsul.client.kv import Entry, entries_of
 from txconsul.client.sessions import RenewedSession, destroy
 from txconsul.codec.apipath import key_path
+from txconsul.codec.lock_flags import MUTEX_FLAGS
 
-#: The flags that mark a key as a lock, also for Consul's client library and the command C{lock}.
-MUTEX_FLAGS = 0x2DDCCBC058A50C18
 #: Seconds until the next try during a lock delay, and after a failed request.
 RETRY_SECONDS = 1.0
 #: The longest lock delay that Consul accepts, in seconds.

@@ -10,6 +10,7 @@ from typing import Any
 
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.interfaces import IProtocolFactory, IStreamServerEndpoint
 from twisted.python.failure import Failure
 
 from txconsul.client.async_results import starts
@@ -142,7 +143,9 @@ class RegisteredServer(Service):
     At its end, it is deregistered, clients get time to notice, and only then the listener stops.
     """
 
-    def __init__(self, endpoint: Any, factory: Any, register: Callable[[int], Registration]) -> None:
+    def __init__(
+        self, endpoint: IStreamServerEndpoint, factory: IProtocolFactory, register: Callable[[int], Registration]
+    ) -> None:
         """
         @param endpoint: where to listen, such as C{serverFromString(reactor, "tcp:8080")}.
         @param factory: of the server's protocols.
@@ -166,7 +169,7 @@ class RegisteredServer(Service):
         return serving
 
     async def _serve(self) -> None:
-        port = await self._endpoint.listen(self._factory)
+        port: Any = await self._endpoint.listen(self._factory)
         try:
             await self._register(port.getHost().port).hold()
         finally:

@@ -53,7 +53,7 @@ class Services:
         address: str = "",
         tags: Sequence[str] = (),
         meta: Mapping[str, str] | None = None,
-        check: Mapping[str, Any] | None = None,
+        check: Mapping[str, object] | None = None,
     ) -> None:
         """
         Register an instance, or change it.
@@ -122,7 +122,7 @@ class Services:
 
 def _definition(
     name: str, port: int, id: str, address: str, tags: Sequence[str], meta: Mapping[str, str] | None
-) -> dict[str, Any]:
+) -> dict[str, object]:
     return {"Name": name, "ID": id, "Port": port, "Address": address, "Tags": list(tags), "Meta": dict(meta or {})}
 
 
@@ -134,7 +134,7 @@ def _query(name: str, tag: str, datacenter: str, near: str) -> tuple[str, dict[s
     }
 
 
-def _instance_fields(entries: Any) -> list[dict[str, Any]]:
+def _instance_fields(entries: Sequence[Mapping[str, Any]]) -> list[dict[str, object]]:
     """What an L{Instance} has. Other changes, such as a check's output, are none for a watch."""
     instances = []
     for entry in entries:
@@ -152,11 +152,11 @@ def _instance_fields(entries: Any) -> list[dict[str, Any]]:
     return instances
 
 
-def _port(service: Mapping[str, Any]) -> Any:
+def _port(service: Mapping[str, Any]) -> object:
     """The port, or else the default one of the named ports, or else 0. Responses leave out a port that is 0."""
     defaults = [port["Port"] for port in service.get("Ports") or () if port.get("Default")]
     return service.get("Port") or next(iter(defaults), 0)
 
 
-def _instances(found: list[dict[str, Any]]) -> list[Instance]:
+def _instances(found: list[dict[str, object]]) -> list[Instance]:
     return msgspec.convert(found, list[Instance])

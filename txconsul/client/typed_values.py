@@ -10,7 +10,7 @@ from typing import Any, Union, get_args, get_origin, get_type_hints
 import msgspec
 
 
-def of_text(text: str, kind: Any) -> Any:
+def of_text(text: str, kind: object) -> object:
     """
     The value of one key: for most types as text, for others as JSON.
 
@@ -22,7 +22,7 @@ def of_text(text: str, kind: Any) -> Any:
     return msgspec.convert(_plain(text, kind), kind, strict=False)
 
 
-def of_texts(texts: Mapping[str, str], kind: Any) -> Any:
+def of_texts(texts: Mapping[str, str], kind: object) -> object:
     """
     The values of several keys, by their names. Slashes in a name lead to inner fields, but not in a C{dict}.
 
@@ -34,19 +34,19 @@ def of_texts(texts: Mapping[str, str], kind: Any) -> Any:
     return msgspec.convert(_object(texts, kind), kind, strict=False)
 
 
-def field_names(kind: Any) -> list[str]:
+def field_names(kind: object) -> list[str]:
     """The names of the keys or folders that L{of_texts} reads for this type; none for a C{dict}."""
     kind = _without_none(kind)
     return [] if dict in (kind, get_origin(kind)) else list(_fields(kind))
 
 
-def _without_none(kind: Any) -> Any:
+def _without_none(kind: object) -> object:
     if isinstance(kind, UnionType) or get_origin(kind) is Union:
         return next(item for item in get_args(kind) if item is not type(None))
     return kind
 
 
-def _plain(text: str, kind: Any) -> Any:
+def _plain(text: str, kind: object) -> object:
     """What L{msgspec.convert} can convert: the text itself if it can, else the JSON in it."""
     try:
         msgspec.convert(text, kind, strict=False)
@@ -59,10 +59,10 @@ def _plain(text: str, kind: Any) -> Any:
         return text
 
 
-def _object(texts: Mapping[str, str], kind: Any) -> dict[str, Any]:
+def _object(texts: Mapping[str, str], kind: object) -> dict[str, object]:
     kind = _without_none(kind)
     if dict in (kind, get_origin(kind)):
-        value = (*get_args(kind), Any, Any)[1]
+        value = arguments[1] if len(arguments := get_args(kind)) > 1 else Any
         return {name: _plain(text, value) for name, text in texts.items()}
     kinds = _fields(kind)
     fields, inner = {}, dict[str, dict[str, str]]()
@@ -75,7 +75,7 @@ def _object(texts: Mapping[str, str], kind: Any) -> dict[str, Any]:
     return fields | {name: _object(below, kinds.get(name, dict)) for name, below in inner.items()}
 
 
-def _fields(kind: Any) -> dict[str, Any]:
+def _fields(kind: object) -> dict[str, object]:
     """The types of the fields, by their names in data."""
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
         return {field.encode_name: field.type for field in msgspec.structs.fields(kind)}

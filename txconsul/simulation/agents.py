@@ -8,7 +8,6 @@ have ended, requests must succeed again. An unexpected error in the log is a fai
 from __future__ import annotations
 
 from random import Random
-from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.python.failure import Failure
@@ -39,7 +38,7 @@ CLIENT_AGENTS = (0, 1, 2)
 #: The share of simulations with two datacenters, each with one initial server. The second one copies keys of the first.
 WIDE_SHARE = 0.1
 #: Fast elections, so that much happens in a few seconds.
-CONFIGURATION: dict[str, Any] = {"performance": {"raft_multiplier": 1}}
+CONFIGURATION: dict[str, object] = {"performance": {"raft_multiplier": 1}}
 #: The share of simulations with keys that expire.
 EXPIRING_SHARE = 0.4
 #: The share of simulations with ACLs. Requests without a token use the agent's default token there.
@@ -49,14 +48,14 @@ FOLLOWED_SHARE = 0.3
 #: The number of these clients.
 FOLLOWERS = 2
 TOKEN = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
-GUARD: dict[str, Any] = {
+GUARD: dict[str, object] = {
     "enabled": True,
     "default_policy": "deny",
     "tokens": dict.fromkeys(("initial_management", "agent", "default", "replication"), TOKEN),
 }
 
 
-def _configuration(seed: int) -> dict[str, Any]:
+def _configuration(seed: int) -> dict[str, object]:
     """
     The configuration of all agents. It has its own random generators, so that ACLs and events do not change the rest of
     a simulation.

@@ -7,9 +7,9 @@ A refused request had no effect. If a request was interrupted, or its error does
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from random import Random
-from typing import Any, Protocol
+from typing import Protocol, TypedDict
 
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectError, ConnectingCancelledError
@@ -20,6 +20,7 @@ from twisted.python.failure import Failure
 from txconsul.net.http.http1 import Response
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.testing.linearizability import History, Model
+from txconsul.testing.memory_agent import Body
 
 #: The datacenter of the shared objects, for requests to any agent.
 DATACENTER = "dc1"
@@ -32,6 +33,15 @@ REFUSALS = (b"No cluster leader", b"No known Consul servers")
 UNJUDGED = b"'primary-dc-down'"
 #: Expected statuses besides 200: not found, a transaction that was rolled back, and events that are not kept any more.
 STATUSES = (200, 404, 409, 410)
+
+
+class Row(TypedDict, total=False):
+    """The fields that workloads use of a key, or of a service instance."""
+
+    Value: str | None
+    ModifyIndex: int
+    Session: str
+    Service: dict[str, dict[str, str]]
 
 
 class Refused(Exception):
@@ -53,7 +63,7 @@ class SentRequest(Protocol):
     def name(self) -> str:
         """See above."""
 
-    def request(self, method: str, target: str, body: Any = b"") -> Deferred[Response]:
+    def request(self, method: str, target: str, body: Body = b"") -> Deferred[Response]:
         """Send an HTTP request. See L{request<txconsul.net.http.client.request>}."""
 
 
@@ -138,7 +148,7 @@ class Client:
         self,
         method: str,
         target: str,
-        body: Any = b"",
+        body: Body = b"",
         *,
         agent: SentRequest | None = None,
         datacenter: str = DATACENTER,
@@ -199,7 +209,7 @@ class Workload(Client):
         self._history = history
         self._indexes: dict[str, int] = {}
         #: The rows of each object at its last read.
-        self._rows: dict[str, list[Any]] = {}
+        self._rows: dict[str, list[Row]] = {}
 
     async def step(self) -> None:
         """See L{Client}."""
@@ -217,11 +227,11 @@ class Workload(Client):
         """Change an object with L{noted} requests."""
         raise AssertionError("a workload that changes nothing")
 
-    def seen(self, rows: list[Any]) -> Any:
+    def seen(self, rows: list[Row]) -> Hashable:
         """Convert the rows of a read into a state of the model."""
         raise AssertionError("a workload that sees nothing")
 
-    async def read(self, key: str, mode: str, waits: bool = False) -> Any:
+    async def read(self, key: str, mode: str, waits: bool = False) -> object:
         """
         Read an object: its present state or, if C{mode} promises no more, an older one.
 
@@ -231,7 +241,7 @@ class Workload(Client):
         if waits and key in self._indexes:
             target += f"&index={self._indexes[key]}&wait=2s"
 
-        def understand(answer: Response) -> Any:
+        def understand(answer: Response) -> object:
             rows = self._rows[key] = [] if answer.status == 404 else answer.json()
             self._indexes[key] = answer.index
             return self.seen(rows)
@@ -242,14 +252,14 @@ class Workload(Client):
     async def noted(
         self,
         key: str,
-        input: Any,
+        input: Hashable,
         method: str,
         target: str,
-        body: Any = b"",
+        body: Body = b"",
         *,
-        understand: Callable[[Response], Any] = Response.json,
+        understand: Callable[[Response], object] = Response.json,
         is_old: bool = False,
-    ) -> Any:
+    ) -> object:
         """
         Do an operation and record it.
 

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IReactorTime
+from twisted.internet.interfaces import IProtocol, IReactorTime
 from twisted.internet.protocol import Factory
 
 from txconsul.net.http.http1 import HTTPClientProtocol
@@ -72,7 +72,7 @@ class Following(Client):
         world: World,
         number: int,
         rng: Random,
-        connect: Callable[[MemoryAgent, Factory], Deferred[Any]],
+        connect: Callable[[MemoryAgent, Factory], Deferred[IProtocol]],
     ) -> None:
         """@param connect: opens a connection to an agent's HTTP API."""
         super().__init__(world, number, rng)
@@ -103,7 +103,7 @@ class Following(Client):
         """Follow a stream for some time, or until the connection is lost."""
         agent: Any = self._world.any_agent(self._rng)
         stream = _Stream()
-        factory: Any = Factory.forProtocol(lambda: stream)  # type: ignore[arg-type]
+        factory: Factory = Factory.forProtocol(lambda: stream)  # type: ignore[arg-type]
         factory.noisy = False
         clock: IReactorTime = self._world.clock
         try:

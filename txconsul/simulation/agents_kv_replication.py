@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from base64 import b64decode
 from random import Random
-from typing import Any
 
 from txconsul.simulation.agents_clients import DATACENTER, Client, Lost, Refused, World
 from txconsul.simulation.invariants import InvariantViolated
@@ -18,7 +17,7 @@ from txconsul.simulation.invariants import InvariantViolated
 #: The datacenter with the copies.
 COPYING = "dc2"
 #: The configuration of its servers.
-REPLICATION: dict[str, Any] = {
+REPLICATION: dict[str, object] = {
     "kv_replication": [
         {
             "prefix": "shared/",

@@ -5,17 +5,16 @@ from __future__ import annotations
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Mapping
 from random import Random
-from typing import Any
 
-from txconsul.simulation.agents_clients import DATACENTER, Client, Lost, Workload, World
+from txconsul.simulation.agents_clients import DATACENTER, Client, Lost, Row, Workload, World
 from txconsul.simulation.invariants import no_answer_from_before
 from txconsul.state.store import Store
-from txconsul.testing.linearizability import Model
+from txconsul.testing.linearizability import History, Model
 from txconsul.testing.memory_agent import MemoryAgent
 from txconsul.testing.models import Appended, Lock, Register
 
 
-def _text(row: dict[str, Any]) -> str:
+def _text(row: Row) -> str:
     """The value of a key."""
     return b64decode(row["Value"] or "").decode()
 
@@ -27,7 +26,7 @@ class Registers(Workload):
     model: Model = Register()
     keys = ("r0", "r1", "r2")
 
-    def seen(self, rows: list[Any]) -> Any:
+    def seen(self, rows: list[Row]) -> str | None:
         """See L{Workload}."""
         return _text(rows[0]) if rows else None
 
@@ -51,14 +50,15 @@ class Appending(Workload):
     model: Model = Appended()
     keys = ("l0", "l1")
 
-    def seen(self, rows: list[Any]) -> Any:
+    def seen(self, rows: list[Row]) -> tuple[str, ...]:
         """See L{Workload}."""
         return tuple(_text(rows[0]).split(",")) if rows else ()
 
     async def change(self, key: str) -> None:
         """See L{Workload}."""
-        elements = await self.read(key, self._rng.choice(self.modes))
+        await self.read(key, self._rng.choice(self.modes))
         rows, element = self._rows[key], self._world.next_value()
+        elements = self.seen(rows)
         unchanged = {"Verb": "check-index", "Index": rows[0]["ModifyIndex"]} if rows else {"Verb": "check-not-exists"}
         value = b64encode(",".join([*elements, element]).encode()).decode()
         operations = [{"KV": {**unchanged, "Key": key}}, {"KV": {"Verb": "set", "Key": key, "Value": value}}]
@@ -78,11 +78,11 @@ class Locking(Workload):
     #: them too.
     _NODE = "locker"
 
-    def __init__(self, *arguments: Any) -> None:
-        super().__init__(*arguments)
+    def __init__(self, world: World, number: int, rng: Random, history: History) -> None:
+        super().__init__(world, number, rng, history)
         self._sessions: dict[str, str] = {}
 
-    def seen(self, rows: list[Any]) -> Any:
+    def seen(self, rows: list[Row]) -> str | None:
         """See L{Workload}."""
         return rows[0].get("Session", "") if rows else ""
 
@@ -115,7 +115,7 @@ class Serving(Workload):
     modes = (*Workload.modes, "cached")
     reads = 0.6
 
-    def seen(self, rows: list[Any]) -> Any:
+    def seen(self, rows: list[Row]) -> str | None:
         """See L{Workload}."""
         return rows[0]["Service"]["Meta"]["value"] if rows else None
 

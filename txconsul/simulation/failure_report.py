@@ -8,13 +8,15 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from math import ceil
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Protocol
 from zlib import crc32
 
-from twisted.logger import globalLogPublisher
+from twisted.logger import ILogObserver, LogEvent, globalLogPublisher
 from twisted.python.failure import Failure
+from zope.interface import provider
 
 from txconsul.simulation.invariants import InvariantViolated
+from txconsul.testing.clock import SimulatedClock
 
 #: Lines of the transcript in a report.
 _LINES = 12
@@ -56,16 +58,16 @@ class Transcript:
 def logged_failures(failed: Callable[[Failure], object]) -> Iterator[None]:
     """Report each failure that is logged inside the block."""
 
-    def observe(event: Any) -> None:
+    @provider(ILogObserver)
+    def observe(event: LogEvent) -> None:
         if event.get("log_failure") is not None:
             failed(event["log_failure"])
 
-    observer: Any = observe
-    globalLogPublisher.addObserver(observer)
+    globalLogPublisher.addObserver(observe)
     try:
         yield
     finally:
-        globalLogPublisher.removeObserver(observer)
+        globalLogPublisher.removeObserver(observe)
 
 
 def commit() -> str:
@@ -90,15 +92,17 @@ class World(Protocol):
 
     @ivar kind: its name on the command line.
     @ivar size: the number of servers.
-    @ivar faults: its text describes the present faults.
     """
 
     kind: str
     seed: int
     size: int
-    clock: Any
-    faults: Any
+    clock: SimulatedClock
     transcript: Transcript
+
+    @property
+    def faults(self) -> object:
+        """Its string describes the present faults."""
 
 
 def failure(world: World, broken: InvariantViolated, servers: int | None, lines: int = _LINES) -> str:

@@ -10,15 +10,17 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Generic, Protocol, TypeVar
 
-from txconsul.net.memory import Conditions
+from txconsul.net.memory import Conditions, Wire
+from txconsul.simulation.network import Network
+from txconsul.testing.clock import SimulatedClock
 
 
 class _World(Protocol):
     """What fault injection needs from a simulation."""
 
-    clock: Any
+    clock: SimulatedClock
 
     def trace(self, line: str) -> None:
         """Add a line to the transcript."""
@@ -46,7 +48,7 @@ class FaultInjection(Generic[S], ABC):
     cut_seconds: float
     bad_network_seconds: float
 
-    def __init__(self, world: _World, rng: Random, servers: Mapping[str, S], network: Any) -> None:
+    def __init__(self, world: _World, rng: Random, servers: Mapping[str, S], network: Wire | Network) -> None:
         """
         @param servers: the processes by name.
         @param network: has C{conditions}, and C{cuts}: pairs of names between which all messages are lost.

@@ -67,12 +67,14 @@ class GossipWorld:
         self._serf = serf
         self.loss = loss
         self.packets = 0
-        self.observe: Callable[[float, int, Any], object] = lambda now, number, output: None
+        self.observe: Callable[[float, int, MemberChanged | Problem | MemberEvent], object] = (
+            lambda now, number, output: None
+        )
         self.nodes: list[Any] = []
-        self._events: list[tuple[float, int, int, Callable[..., Any] | None, Any]] = []
+        self._events: list[tuple[float, int, int, Callable[..., object] | None, object]] = []
         self._count = 0
         self._wakes: list[float] = []
-        self._stalled: dict[int, list[tuple[int, Callable[..., Any] | None, Any]]] = {}
+        self._stalled: dict[int, list[tuple[int, Callable[..., object] | None, object]]] = {}
         self._numbers: dict[Address, int] = {}
         self._digest = blake2b(digest_size=16)
         base = Base([self._member(number) for number in range(count)]) if converged else None
@@ -89,13 +91,22 @@ class GossipWorld:
         address = address_of(number)
         self._numbers[address] = number
         random = Random(self.random.getrandbits(64))
-        more: dict[str, Any] = {"random": random, "now": self.now, "base": base}
-        node: Any
+        node: SerfNode | SwimNode
         if self._serf is not None:
-            node = SerfNode(name_of(number), address, tags={}, settings=self._serf, **more)
+            node = SerfNode(
+                name_of(number), address, tags={}, settings=self._serf, random=random, now=self.now, base=base
+            )
         else:
             node = SwimNode(
-                name_of(number), address, meta=b"", vsn=VSN, timing=self._timing, delegate=Delegate(), **more
+                name_of(number),
+                address,
+                meta=b"",
+                vsn=VSN,
+                timing=self._timing,
+                delegate=Delegate(),
+                random=random,
+                now=self.now,
+                base=base,
             )
         self.nodes.append(node)
         self._wakes.append(0.0)
@@ -153,7 +164,7 @@ class GossipWorld:
 
     # ---- events ----
 
-    def _happen(self, number: int, act: Callable[..., Any] | None, argument: Any) -> None:
+    def _happen(self, number: int, act: Callable[..., object] | None, argument: object) -> None:
         if number < 0:
             assert act is not None
             act(argument)
@@ -174,17 +185,17 @@ class GossipWorld:
         act(node, argument)
         self._drain(number, node)
 
-    def _schedule(self, seconds: float, number: int, act: Callable[..., Any] | None, argument: Any) -> None:
+    def _schedule(self, seconds: float, number: int, act: Callable[..., object] | None, argument: object) -> None:
         self._count += 1
         heapq.heappush(self._events, (self.now + seconds, self._count, number, act, argument))
 
-    def _drain(self, number: int, node: Any) -> None:
+    def _drain(self, number: int, node: SerfNode | SwimNode) -> None:
         for output in node.take_output():
             if type(output) is Send:
                 self._carry(number, output)
             elif type(output) is Request:
                 self._connect(number, output)
-            elif type(output) in _OBSERVED:
+            elif isinstance(output, _OBSERVED):
                 self._digest.update(repr((self.now, number, output)).encode())
                 self.observe(self.now, number, output)
         deadline = node.next_deadline()
@@ -204,7 +215,7 @@ class GossipWorld:
         messages = [_read(part) for part in (parts(data, []) if data[0] == Kind.COMPOUND else (data,))]
         self._send(number, target, self._arrive, (messages, number))
 
-    def _send(self, number: int, target: int, act: Callable[..., Any], argument: Any) -> None:
+    def _send(self, number: int, target: int, act: Callable[..., object], argument: object) -> None:
         """Schedule a delivery, unless the sender is stalled."""
         stalled = self._stalled.get(number)
         if stalled is not None:
@@ -212,10 +223,11 @@ class GossipWorld:
         else:
             self._schedule(self._latency(), target, act, argument)
 
-    def _arrive(self, node: Any, argument: tuple[list[Message | ErrorMessage], int]) -> None:
+    def _arrive(self, node: SerfNode | SwimNode, argument: tuple[list[Message | ErrorMessage], int]) -> None:
         messages, sender = argument
         source = address_of(sender)
         for message in messages:
+            assert not isinstance(message, ErrorMessage)  # only streams have these
             node.receive(message, source, self.now)
 
     def _connect(self, number: int, request: Request) -> None:
@@ -225,19 +237,19 @@ class GossipWorld:
         else:
             self._send(number, target, self._serve, (request, number))
 
-    def _serve(self, node: Any, argument: tuple[Request, int]) -> None:
+    def _serve(self, node: SerfNode | SwimNode, argument: tuple[Request, int]) -> None:
         request, asker = argument
         answer = node.serve(request.message, self.now)
         self._schedule(self._latency(), asker, self._answer, (request, answer))
 
-    def _answer(self, node: Any, argument: tuple[Request, StreamMessage | None]) -> None:
+    def _answer(self, node: SerfNode | SwimNode, argument: tuple[Request, StreamMessage | None]) -> None:
         request, answer = argument
         if self.now <= request.deadline and (answer is not None or not request.wants_answer):
             node.answered(request.number, answer, self.now)
         else:
             self._fail(node, request.number)
 
-    def _fail(self, node: Any, number: int) -> None:
+    def _fail(self, node: SerfNode | SwimNode, number: int) -> None:
         node.failed(number, "no answer", self.now)
 
 

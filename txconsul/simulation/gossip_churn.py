@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import Any
 
 from txconsul.serf.messages import Status
+from txconsul.serf.node import SerfNode
 from txconsul.serf.outputs import EventKind, MemberEvent
 from txconsul.serf.settings import Settings
 from txconsul.simulation.gossip import GossipWorld, address_of, name_of
@@ -30,7 +30,7 @@ def pruning(nodes: int, seed: int, share: float = 0.3, seconds: float = 3600.0) 
     names = {name_of(number) for number in died}
     back = 0
 
-    def record(now: float, number: int, output: Any) -> None:
+    def record(now: float, number: int, output: object) -> None:
         nonlocal back
         if isinstance(output, MemberEvent) and output.kind is EventKind.JOIN:
             back += output.member.name in names
@@ -40,7 +40,7 @@ def pruning(nodes: int, seed: int, share: float = 0.3, seconds: float = 3600.0) 
     noticed = world.run(_NOTICED, lambda: len(world.nodes[0].members.failed) == len(died))
     took, begin = world.now, world.now
 
-    def prune(node: Any) -> None:
+    def prune(node: SerfNode) -> None:
         for name in sorted(names):
             node.force_leave(name, world.now, prune=True)
 

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from txconsul.simulation.gossip import GossipWorld
 from txconsul.simulation.gossip_churn import pruning, replacing
 from txconsul.swim.messages import State
-from txconsul.swim.outputs import Change, MemberChanged, Output, Problem
+from txconsul.swim.outputs import Change, MemberChanged, Problem
 from txconsul.swim.timing import LAN, Timing, suspicion_minimum
 
 #: SWIM with suspicion, without the two parts of Lifeguard that only change timeouts.
@@ -29,7 +29,7 @@ def dissemination(nodes: int, seed: int, loss: float = 0.0) -> str:
     world = GossipWorld(nodes, seed, loss=loss)
     reached: dict[int, float] = {}
 
-    def record(now: float, number: int, output: Output) -> None:
+    def record(now: float, number: int, output: object) -> None:
         if isinstance(output, MemberChanged) and output.member.name == "node-0":
             reached.setdefault(number, now)
 
@@ -53,7 +53,7 @@ def _deaths(nodes: int, seed: int, deaths: int) -> list[tuple[float, float]]:
     suspected: dict[str, float] = {}
     dead: dict[str, float] = {}
 
-    def record(now: float, number: int, output: Output) -> None:
+    def record(now: float, number: int, output: object) -> None:
         if isinstance(output, Problem):
             name = output.text.split(" ", 1)[0]
             if name in died:
@@ -90,7 +90,7 @@ def _false_positives(timing: Timing, seed: int, nodes: int, stalled: int, second
     names = {f"node-{number}" for number in sick}
     false = 0
 
-    def record(now: float, number: int, output: Output) -> None:
+    def record(now: float, number: int, output: object) -> None:
         nonlocal false
         if isinstance(output, MemberChanged) and output.member.state is State.DEAD:
             false += output.member.name not in names

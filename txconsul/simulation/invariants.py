@@ -8,7 +8,6 @@ L{InvariantViolated}.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any
 
 from txconsul.errors import TxconsulError
 from txconsul.raft.messages import (
@@ -16,13 +15,14 @@ from txconsul.raft.messages import (
     AppendEntriesReply,
     InstallSnapshot,
     InstallSnapshotReply,
+    Message,
     PreVoteReply,
     RequestVote,
     VoteReply,
 )
 from txconsul.records.raft.log import Entry, EntryType
 from txconsul.simulation.state_machine import ListMachine, Place
-from txconsul.storage.memory import MemoryDisk
+from txconsul.storage.memory import MemoryDisk, MemoryLogStore
 
 #: Messages that contain the sender's own term, which must be durable before it is sent.
 _OF_OWN_TERM = (
@@ -137,7 +137,7 @@ def note_pre_vote(facts: Facts, voter: str, candidate: str, message: PreVoteRepl
         facts.pre_votes.setdefault((candidate, message.term), set()).add(voter)
 
 
-def leader_completeness(facts: Facts, server: str, term: int, log: Any, snapshot_index: int) -> None:
+def leader_completeness(facts: Facts, server: str, term: int, log: MemoryLogStore, snapshot_index: int) -> None:
     """Leader completeness: a leader's log has every entry that was committed in an earlier term."""
     index, committed_in = facts.newest
     if not index or committed_in >= term or index <= snapshot_index:
@@ -169,7 +169,7 @@ def leases_are_exclusive(server: str, term: int, others: Mapping[str, tuple[int,
 # ---- durability (Raft figure 2: "updated on stable storage before responding") ----
 
 
-def sent_terms_are_stored(server: str, message: Any, disk: MemoryDisk) -> None:
+def sent_terms_are_stored(server: str, message: Message, disk: MemoryDisk) -> None:
     """A server sends its term only after storing it."""
     if isinstance(message, _OF_OWN_TERM) and message.term > disk.stable[0]:
         raise InvariantViolated(
@@ -179,7 +179,7 @@ def sent_terms_are_stored(server: str, message: Any, disk: MemoryDisk) -> None:
         )
 
 
-def votes_are_stored(server: str, candidate: str, message: Any, disk: MemoryDisk) -> None:
+def votes_are_stored(server: str, candidate: str, message: Message, disk: MemoryDisk) -> None:
     """A vote is durable before it is sent."""
     if isinstance(message, VoteReply) and message.granted and disk.stable != (message.term, candidate):
         raise InvariantViolated(
@@ -189,7 +189,7 @@ def votes_are_stored(server: str, candidate: str, message: Any, disk: MemoryDisk
         )
 
 
-def claims_are_durable(server: str, message: Any, disk: MemoryDisk) -> None:
+def claims_are_durable(server: str, message: Message, disk: MemoryDisk) -> None:
     """A follower confirms only entries that would survive a crash."""
     if not isinstance(message, AppendEntriesReply) or not message.success:
         return

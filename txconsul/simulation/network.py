@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from io import BytesIO
 from random import Random
-from typing import Any, BinaryIO, Protocol
+from typing import BinaryIO, Protocol
 
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectionLost
@@ -19,7 +19,7 @@ from zope.interface import implementer
 
 from txconsul.interfaces import IRaftTransport, ISnapshotReceiver
 from txconsul.net.memory import Conditions
-from txconsul.raft.messages import InstallSnapshot
+from txconsul.raft.messages import InstallSnapshot, Message
 from txconsul.testing.clock import SimulatedClock
 
 #: Bytes of a snapshot per step: few, so that much can happen between two steps.
@@ -29,7 +29,7 @@ _PIECE_BYTES = 64
 class Receiver(Protocol):
     """The receiving side of a server."""
 
-    def receive(self, sender: str, message: Any) -> None:
+    def receive(self, sender: str, message: Message) -> None:
         """A message arrived."""
 
     def receive_snapshot(self, sender: str, message: InstallSnapshot) -> ISnapshotReceiver:
@@ -52,7 +52,7 @@ class Network:
         self.cuts: set[tuple[str, str]] = set()
         self.servers: dict[str, Receiver] = {}
         self.clock = clock
-        self.sent: Callable[[str, str, Any], None] = lambda sender, to, message: None
+        self.sent: Callable[[str, str, Message], None] = lambda sender, to, message: None
         self.paused_until: Callable[[str], float] = lambda server: 0.0
         self._rng = rng
         self._trace = trace
@@ -66,7 +66,7 @@ class Network:
         """Remove all cuts."""
         self.cuts.clear()
 
-    def carry(self, sender: str, to: str, message: Any) -> None:
+    def carry(self, sender: str, to: str, message: Message) -> None:
         """Send a message."""
         self._trace(f"{sender}> {to} {message_text(message)}")
         self.sent(sender, to, message)
@@ -83,7 +83,7 @@ class Network:
             seconds *= 1 + 9 * rng.random()
         return seconds
 
-    def _arrive(self, sender: str, to: str, message: Any) -> None:
+    def _arrive(self, sender: str, to: str, message: Message) -> None:
         if (sender, to) in self.cuts:
             return
         receiver = self.servers.get(to)
@@ -140,7 +140,7 @@ class Network:
         return done
 
 
-def message_text(message: Any) -> str:
+def message_text(message: Message) -> str:
     """A short text for a message: its name, and the fields that differ from their defaults."""
     words = [type(message).__name__]
     for name in message.__struct_fields__:
@@ -164,7 +164,7 @@ class Transport:
         self._carry = partial(network.carry, id)
         self._carry_snapshot = partial(network.carry_snapshot, id)
 
-    def send(self, to: str, address: str, message: Any) -> None:
+    def send(self, to: str, address: str, message: Message) -> None:
         """See L{IRaftTransport.send}."""
         self._carry(to, message)
 

@@ -9,16 +9,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import Any
 from uuid import UUID
 
 from twisted.internet.error import ConnectError
 from twisted.python.failure import Failure
 
 from txconsul.errors import TxconsulError
+from txconsul.net.http.http1 import Response
 from txconsul.simulation.failure_report import Transcript, logged_failures
 from txconsul.simulation.invariants import InvariantViolated
-from txconsul.testing.memory_agent import MemoryAgent
+from txconsul.testing.memory_agent import Body, MemoryAgent
 from txconsul.testing.memory_cluster import MemoryCluster
 
 #: How long the catalog may differ after the last change: a check by the leader, then one by anti-entropy.
@@ -53,7 +53,7 @@ class NodesWorld:
         self.size = servers or chosen
         self._has_acls = rng.random() < ACL_SHARE
         self.faults = "ACLs" if self._has_acls else ""
-        configuration: dict[str, Any] = {"performance": {"raft_multiplier": 1}, "retry_interval": "5s"}
+        configuration: dict[str, object] = {"performance": {"raft_multiplier": 1}, "retry_interval": "5s"}
         if self._has_acls:
             tokens = {"initial_management": TOKEN, "agent": TOKEN, "config_file_service_registration": TOKEN}
             configuration["acl"] = {"enabled": True, "default_policy": "deny", "tokens": tokens}
@@ -188,7 +188,7 @@ class NodesWorld:
 
     # ---- invariants ----
 
-    def _request(self, method: str, target: str, body: Any = b"") -> Any:
+    def _request(self, method: str, target: str, body: Body = b"") -> Response:
         """Send a request to the leader, until it succeeds."""
         deadline, problem = self.clock.now + HEALING_SECONDS, "no leader"
         while self.clock.now < deadline:

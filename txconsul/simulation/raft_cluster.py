@@ -8,9 +8,9 @@ seeds give equal transcripts.
 from __future__ import annotations
 
 from random import Random
-from typing import Any
 
 from txconsul.consensus import SnapshotPolicy
+from txconsul.raft.messages import Message
 from txconsul.raft.timing import Timing
 from txconsul.records.raft.log import Configuration, Server
 from txconsul.simulation import invariants
@@ -113,7 +113,7 @@ class World:
         if not server.up:
             server.start()
 
-    def _sent(self, sender: str, to: str, message: Any) -> None:
+    def _sent(self, sender: str, to: str, message: Message) -> None:
         self.servers[sender].sent(to, message)
 
     # ---- the run ----

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from io import BytesIO
 from random import Random
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
@@ -19,6 +19,8 @@ from txconsul.simulation.state_machine import epoch_stream
 
 if TYPE_CHECKING:
     from txconsul.simulation.raft_cluster import World
+
+T = TypeVar("T")
 
 
 class Faults(FaultInjection[SimulatedServer]):
@@ -145,7 +147,7 @@ class Faults(FaultInjection[SimulatedServer]):
 
     # ---- operators' requests ----
 
-    def _known(self, waiting: Deferred[Any]) -> None:
+    def _known(self, waiting: Deferred[T]) -> None:
         """An operator's request must end with one of the known errors, or succeed."""
 
         def failed(failure: Failure) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from random import Random
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
@@ -14,7 +14,7 @@ from txconsul.consensus import Consensus, Observer, SnapshotPolicy
 from txconsul.driver import TimeSlicer
 from txconsul.errors import DiskFailed, DiskFull, LeadershipLost, TxconsulError
 from txconsul.language.go.time import pack_time
-from txconsul.raft.messages import PreVoteReply, RequestVote, Role, VoteReply
+from txconsul.raft.messages import Message, PreVoteReply, RequestVote, Role, VoteReply
 from txconsul.raft.timing import Timing
 from txconsul.records.raft.log import Configuration, Entry, EntryType
 from txconsul.simulation import invariants
@@ -27,6 +27,8 @@ from txconsul.testing.clock import ProcessClock
 
 if TYPE_CHECKING:
     from txconsul.simulation.raft_cluster import World
+
+T = TypeVar("T")
 
 
 class Crash(TxconsulError):
@@ -79,7 +81,7 @@ class _DelayedWorker(Inline):
     def __init__(self, server: SimulatedServer) -> None:
         self._server = server
 
-    def run(self, work: Callable[..., Any], *arguments: Any) -> Deferred[Any]:
+    def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
         """See L{Inline.run}."""
         server = self._server
         return deferLater(server.clock, server.sync_seconds * 2 * server.rng.random(), work, *arguments)
@@ -230,18 +232,17 @@ class SimulatedServer(Observer):
         }
         invariants.leases_are_exclusive(self.id, term, leases)
 
-    def sent(self, to: str, message: Any) -> None:
+    def sent(self, to: str, message: Message) -> None:
         """It sends a message: check it."""
         world = self._world
         invariants.sent_terms_are_stored(self.id, message, self.disk)
         invariants.claims_are_durable(self.id, message, self.disk)
-        kind = type(message)
-        if kind is VoteReply:
+        if type(message) is VoteReply:
             invariants.votes_are_stored(self.id, to, message, self.disk)
             invariants.one_vote_a_term(world.facts, self.id, to, message, world.clock.now)
-        elif kind is PreVoteReply:
+        elif type(message) is PreVoteReply:
             invariants.note_pre_vote(world.facts, self.id, to, message)
-        elif kind is RequestVote and self.consensus is not None:
+        elif type(message) is RequestVote and self.consensus is not None:
             invariants.elections_are_wanted(world.facts, self.id, message, self.consensus.core.members.voters)
 
     def appended(self, entries: Sequence[Entry]) -> None:

@@ -9,29 +9,33 @@ from __future__ import annotations
 
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
+from warnings import warn
 
 if TYPE_CHECKING:
-    from txconsul.net.http.http1 import Response as Answer
+    from txconsul.net.http.http1 import Response
     from txconsul.testing.memory_agent import MemoryAgent
     from txconsul.testing.memory_cluster import MemoryCluster
     from txconsul.testing.real_server import TestServer
     from txconsul.testing.server_process import ConsulCluster, ConsulServer
 
-__all__ = ["Answer", "ConsulCluster", "ConsulServer", "MemoryAgent", "MemoryCluster", "TestServer"]
+__all__ = ["ConsulCluster", "ConsulServer", "MemoryAgent", "MemoryCluster", "Response", "TestServer"]
 
 _MODULES = {
-    "Answer": "txconsul.net.http.http1:Response",
     "ConsulCluster": "txconsul.testing.server_process:ConsulCluster",
     "ConsulServer": "txconsul.testing.server_process:ConsulServer",
     "MemoryAgent": "txconsul.testing.memory_agent:MemoryAgent",
     "MemoryCluster": "txconsul.testing.memory_cluster:MemoryCluster",
+    "Response": "txconsul.net.http.http1:Response",
     "TestServer": "txconsul.testing.real_server:TestServer",
 }
 
 
 def __getattr__(name: str) -> Any:
+    if name == "Answer":
+        warn("txconsul.testing.Answer is deprecated; use txconsul.testing.Response", DeprecationWarning, stacklevel=2)
+        name = "Response"
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     module, _, attribute = _MODULES[name].partition(":")
-    found = globals()[name] = getattr(import_module(module), attribute)
-    return found
+    value = globals()[name] = getattr(import_module(module), attribute)
+    return value

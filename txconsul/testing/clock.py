@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from heapq import heappop, heappush
-from typing import Any
 
 from twisted.internet.error import AlreadyCalled, AlreadyCancelled
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
@@ -28,8 +27,8 @@ class _Call:
         process: ProcessClock | None,
         time: float,
         function: Callable[..., object],
-        arguments: Any,
-        keywords: Any,
+        arguments: tuple[object, ...],
+        keywords: dict[str, object],
     ) -> None:
         self.clock = clock
         self.process = process
@@ -101,7 +100,12 @@ class SimulatedClock:
         return self.schedule(None, delay, callable, args, kw)
 
     def schedule(
-        self, process: ProcessClock | None, delay: float, function: Callable[..., object], args: Any, kw: Any
+        self,
+        process: ProcessClock | None,
+        delay: float,
+        function: Callable[..., object],
+        args: tuple[object, ...],
+        kw: dict[str, object],
     ) -> _Call:
         """Schedule a call of a process. It is delayed while the process is paused."""
         call = _Call(self, process, self.now + delay, function, args, kw)

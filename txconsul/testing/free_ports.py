@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import socket
-from typing import Any
 
 from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IListeningPort, IProtocolFactory
+from twisted.internet.protocol import DatagramProtocol
 
 from txconsul.net.direct import DirectNetwork
+from txconsul.net.interfaces import IReactor
 from txconsul.net.reactor import parse_datagrams, parse_description
 
 __all__ = ["LOOPBACK", "FreePorts"]
@@ -43,7 +45,7 @@ def _reserve() -> socket.socket:
 class FreePorts(DirectNetwork):
     """A request for a fixed port gets a free one instead: the same one each time, until L{close}."""
 
-    def __init__(self, reactor: Any) -> None:
+    def __init__(self, reactor: IReactor) -> None:
         super().__init__(reactor)
         self._reserved: dict[int, socket.socket] = {}
         self._waiting: dict[int, list[Deferred[int]]] = {}
@@ -69,7 +71,7 @@ class FreePorts(DirectNetwork):
         self._waiting.setdefault(number, []).append(waiting)
         return waiting
 
-    def listen(self, description: str, factory: Any) -> Deferred[Any]:
+    def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
         """See L{INetwork}."""
         kind, positional, named = parse_description(description)
         if kind == "unix":
@@ -77,14 +79,14 @@ class FreePorts(DirectNetwork):
         number = int(named.get("port") or positional[0])
         actual = self.port(number)
 
-        def opened(port: Any) -> Any:
+        def opened(port: IListeningPort) -> IListeningPort:
             for waiting in self._waiting.pop(number, []):
                 waiting.callback(actual)
             return port
 
         return super().listen(f"tcp:{actual}:interface={LOOPBACK}", factory).addCallback(opened)
 
-    def datagrams(self, description: str, receiver: Any) -> Deferred[Any]:
+    def datagrams(self, description: str, receiver: DatagramProtocol) -> Deferred[IListeningPort]:
         """See L{INetwork}."""
         number, _ = parse_datagrams(description)
         return super().datagrams(f"udp:{self.port(number)}:interface={LOOPBACK}", receiver)

@@ -16,7 +16,7 @@ rules make it fast:
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass
 from math import inf
 from typing import Any, NamedTuple, Protocol
@@ -53,8 +53,8 @@ class Operation(NamedTuple):
     """
 
     key: str
-    input: Any
-    output: Any
+    input: Hashable
+    output: object
     called: float
     returned: float
     client: str = ""
@@ -72,10 +72,10 @@ class Model(Protocol):
     """
 
     @property
-    def initial(self) -> Any:
+    def initial(self) -> Hashable:
         """The first state."""
 
-    def step(self, state: Any, input: Any, output: Any) -> Any:
+    def step(self, state: Any, input: Any, output: object) -> Hashable:
         """
         Apply an operation.
 
@@ -83,7 +83,7 @@ class Model(Protocol):
         @return: the next state, or L{IMPOSSIBLE} if the operation cannot have this result in this state.
         """
 
-    def is_idle(self, input: Any, output: Any) -> bool:
+    def is_idle(self, input: Any, output: object) -> bool:
         """Return whether an operation with this result changes no state at all: a read, a refused change."""
 
 
@@ -103,7 +103,7 @@ class Violation(NamedTuple):
     key: str
     explained: list[Operation]
     stuck: list[Operation]
-    state: Any
+    state: Hashable
 
     def __str__(self) -> str:
         lines = [f"{self.key}: not linearizable; an order that explains {len(self.explained)} operations ends with"]
@@ -123,9 +123,9 @@ class History:
     def __init__(self) -> None:
         self.operations: list[Operation] = []
         self._events = 0
-        self._open: dict[int, tuple[int, str, Any, str]] = {}
+        self._open: dict[int, tuple[int, str, Hashable, str]] = {}
 
-    def call(self, client: str, key: str, input: Any, *, is_old: bool = False) -> int:
+    def call(self, client: str, key: str, input: Hashable, *, is_old: bool = False) -> int:
         """
         An operation begins.
 
@@ -136,7 +136,7 @@ class History:
         self._open[self._events] = (0 if is_old else self._events, key, input, client)
         return self._events
 
-    def returned(self, number: int, output: Any) -> None:
+    def returned(self, number: int, output: object) -> None:
         """The operation returned."""
         self._events += 1
         called, key, input, client = self._open.pop(number)
@@ -189,11 +189,11 @@ class _Frame:
     @ivar others: alternatives for the next operation, each with its state.
     """
 
-    state: Any
+    state: Hashable
     done: int
     count: int
-    prior: Any
-    others: Iterator[tuple[int, Any]]
+    prior: Hashable
+    others: Iterator[tuple[int, Hashable]]
 
 
 class _Search:
@@ -228,12 +228,13 @@ class _Search:
                 self._left += 1
         self._previous[0] = last
         self._order: list[int] = []
-        self._longest: tuple[int, list[int], Any, list[int]] = (-1, [], None, [])
+        self._longest: tuple[int, list[int], Hashable, list[int]] = (-1, [], None, [])
 
     def run(self) -> Violation | None:
         """Search depth first."""
-        state, done, prior = self._model.initial, 0, _SURE
-        seen: set[tuple[int, Any, Any]] = set()
+        prior: Hashable = _SURE
+        state, done = self._model.initial, 0
+        seen: set[tuple[int, Hashable, Hashable]] = set()
         frames: list[_Frame] = []
         while True:
             before = done
@@ -261,7 +262,7 @@ class _Search:
             state, done = after, frames[-1].done | 1 << number
             self._take(number)
 
-    def _step(self, state: Any, number: int) -> Any:
+    def _step(self, state: Hashable, number: int) -> Hashable:
         self._steps_left -= 1
         if self._steps_left < 0:
             raise Undecided(f"{self._key}: {len(self._all) - 1} operations, too many of which overlap")
@@ -282,7 +283,7 @@ class _Search:
             number = self._next[number]
         return found, bound
 
-    def _absorb(self, state: Any, done: int) -> tuple[int, list[int], float]:
+    def _absorb(self, state: Hashable, done: int) -> tuple[int, list[int], float]:
         """
         Place all operations that change nothing where they fit.
 
@@ -302,8 +303,8 @@ class _Search:
                 done |= 1 << number
 
     def _tries(
-        self, state: Any, done: int, prior: Any, candidates: list[int], bound: float
-    ) -> Iterator[tuple[int, Any]]:
+        self, state: Hashable, done: int, prior: Hashable, candidates: list[int], bound: float
+    ) -> Iterator[tuple[int, Hashable]]:
         unsure = self._distinct(
             number for number in self._unsure if self._all[number].called <= bound and not done >> number & 1
         )
@@ -340,7 +341,7 @@ class _Search:
                 self._next[self._previous[number]] = self._previous[self._next[number]] = number
                 self._left += 1
 
-    def _note(self, state: Any, candidates: list[int]) -> None:
+    def _note(self, state: Hashable, candidates: list[int]) -> None:
         """Record the longest partial order, for the report."""
         if len(self._all) - self._left > self._longest[0]:
             self._longest = len(self._all) - self._left, self._order.copy(), state, candidates

@@ -38,6 +38,9 @@ FILES = 4096
 _DIRECTORY = "/memory"
 _NANOSECONDS = 1_000_000_000
 
+#: The body of a request: bytes, a string, or a value to send as JSON.
+Body = bytes | str | dict[str, Any] | list[Any]
+
 
 class MemoryAgent:
     """
@@ -127,7 +130,7 @@ class MemoryAgent:
         self.agent = Agent(configuration, stores, self._network, environment, self._failed, ended=self.stop)
         self.agent.startService()
 
-    def stop(self) -> Deferred[Any]:
+    def stop(self) -> Deferred[None]:
         """
         Stop the process as a termination signal does.
 
@@ -135,7 +138,7 @@ class MemoryAgent:
         """
         if self.agent is None:
             return succeed(None)
-        stopped: Deferred[Any] = self.agent.stopService()
+        stopped: Deferred[None] = self.agent.stopService()
         return stopped.addCallback(lambda _: self.kill())
 
     def kill(self, silent: bool = False, *, loses: Random | None = None) -> None:
@@ -205,7 +208,7 @@ class MemoryAgent:
         self,
         method: str,
         target: str,
-        body: bytes | str | dict[str, Any] | list[Any] = b"",
+        body: Body = b"",
         headers: Mapping[str, str] | None = None,
     ) -> Deferred[Response]:
         """
@@ -218,7 +221,7 @@ class MemoryAgent:
         self,
         method: str,
         target: str,
-        body: bytes | str | dict[str, Any] | list[Any] = b"",
+        body: Body = b"",
         headers: Mapping[str, str] | None = None,
     ) -> Response:
         """
@@ -226,4 +229,4 @@ class MemoryAgent:
 
         @raise TimeoutError: there is no response within ten minutes.
         """
-        return self._cluster.result(self.request(method, target, body, headers))  # type: ignore[no-any-return]
+        return self._cluster.result(self.request(method, target, body, headers))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from random import Random
-from typing import Any
+from typing import TypeVar
 from uuid import UUID
 
 from twisted.internet.defer import Deferred
@@ -24,6 +24,8 @@ START_SECONDS = 60.0
 _ASK_AGAIN_SECONDS = 0.1
 #: The address of the test's requests.
 CLIENT_ADDRESS = "10.255.0.1"
+
+T = TypeVar("T")
 
 
 class MemoryCluster:
@@ -47,7 +49,7 @@ class MemoryCluster:
         datacenters: Sequence[str] = ("dc1",),
         seed: int = 1,
         conditions: Conditions | None = None,
-        configuration: Mapping[str, Any] | None = None,
+        configuration: Mapping[str, object] | None = None,
     ) -> None:
         """
         @param servers: the number of servers in each datacenter: C{server1} and so on; after the first datacenter,
@@ -85,7 +87,7 @@ class MemoryCluster:
         kind = prefix + ("server" if server else "client")
         count = 1 + sum(name.startswith(kind) for name in self.agents)
         name = f"{kind}{count}"
-        keys: dict[str, Any] = {"datacenter": datacenter, "server": server}
+        keys: dict[str, object] = {"datacenter": datacenter, "server": server}
         keys["retry_join"] = [prefix + other for other in self._joined if prefix + other != name]
         if server and count <= len(self._joined):
             keys["bootstrap_expect"] = len(self._joined)  # an additional server does not bootstrap a new group
@@ -177,23 +179,23 @@ class MemoryCluster:
                 raise TimeoutError(f"not so within {seconds} virtual seconds")
             clock.step()
 
-    def result(self, deferred: Deferred[Any], seconds: float = PATIENCE_SECONDS) -> Any:
+    def result(self, deferred: Deferred[T], seconds: float = PATIENCE_SECONDS) -> T:
         """
         Advance the time until a Deferred has fired.
 
         @return: its result. If it fails, the exception is raised.
         @raise TimeoutError: it has not fired after this many virtual seconds. It is cancelled.
         """
-        results: list[Any] = []
+        results: list[T | Failure] = []
         deferred.addBoth(results.append)
         try:
             self.until(lambda: bool(results), seconds)
         except TimeoutError:
             deferred.cancel()
             raise
-        if isinstance(results[0], Failure):
-            results[0].raiseException()
-        return results[0]
+        if isinstance(result := results[0], Failure):
+            result.raiseException()
+        return result
 
     # ---- faults ----
 

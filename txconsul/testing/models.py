@@ -8,6 +8,7 @@ by value.
 
 from __future__ import annotations
 
+from collections.abc import Hashable
 from typing import Any
 
 from txconsul.testing.linearizability import IMPOSSIBLE, UNKNOWN
@@ -23,10 +24,10 @@ class Register:
     expected, value)} replaces the value if it is the expected one, and returns whether it was.
     """
 
-    def __init__(self, initial: Any = None) -> None:
+    def __init__(self, initial: Hashable = None) -> None:
         self.initial = initial
 
-    def step(self, state: Any, input: Any, output: Any) -> Any:
+    def step(self, state: Hashable, input: tuple[Hashable, ...], output: object) -> Hashable:
         """See L{Model<txconsul.testing.linearizability.Model>}."""
         what = input[0]
         if what == "read":
@@ -42,7 +43,7 @@ class Register:
             return IMPOSSIBLE
         return input[2] if fits else state
 
-    def is_idle(self, input: Any, output: Any) -> bool:
+    def is_idle(self, input: tuple[Hashable, ...], output: object) -> bool:
         """See L{Model<txconsul.testing.linearizability.Model>}."""
         return input[0] == "read" or (input[0] == "cas" and output is not UNKNOWN and not output)
 
@@ -55,9 +56,9 @@ class Appended:
     Inputs: C{("read",)} returns the tuple; C{("append", seen, element)} returns whether the list was unchanged.
     """
 
-    initial: tuple[Any, ...] = ()
+    initial: tuple[Hashable, ...] = ()
 
-    def step(self, state: Any, input: Any, output: Any) -> Any:
+    def step(self, state: tuple[Hashable, ...], input: tuple[Any, ...], output: Any) -> Hashable:
         """See L{Model<txconsul.testing.linearizability.Model>}."""
         if input[0] == "read":
             return state if output is UNKNOWN or tuple(output) == state else IMPOSSIBLE
@@ -66,7 +67,7 @@ class Appended:
             return IMPOSSIBLE
         return (*state, input[2]) if fits else state
 
-    def is_idle(self, input: Any, output: Any) -> bool:
+    def is_idle(self, input: tuple[Hashable, ...], output: object) -> bool:
         """See L{Model<txconsul.testing.linearizability.Model>}."""
         return input[0] == "read" or (output is not UNKNOWN and not output)
 
@@ -82,7 +83,7 @@ class Lock:
 
     initial: tuple[str, frozenset[str]] = ("", frozenset())
 
-    def step(self, state: Any, input: Any, output: Any) -> Any:
+    def step(self, state: tuple[str, frozenset[str]], input: tuple[str, ...], output: object) -> Hashable:
         """See L{Model<txconsul.testing.linearizability.Model>}."""
         holder, over = state
         what, session = input[0], input[-1]
@@ -104,6 +105,6 @@ class Lock:
             return IMPOSSIBLE
         return ("", over) if can else state
 
-    def is_idle(self, input: Any, output: Any) -> bool:
+    def is_idle(self, input: tuple[Hashable, ...], output: object) -> bool:
         """See L{Model<txconsul.testing.linearizability.Model>}."""
         return input[0] == "read" or (output is not UNKNOWN and not output)

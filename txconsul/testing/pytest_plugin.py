@@ -6,7 +6,7 @@ until a test uses a fixture.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -17,7 +17,7 @@ _SERVER = pytest.StashKey["ConsulServer"]()
 
 
 @pytest.fixture(scope="session")
-def consul_configuration() -> dict[str, Any]:
+def consul_configuration() -> dict[str, object]:
     """Settings for the servers of C{consul_server} and C{consul_cluster}, as in a configuration file. Override it."""
     return {}
 
@@ -33,7 +33,7 @@ def _consul_process() -> Iterator[ServerProcess]:
 
 @pytest.fixture(scope="session")
 def consul_server(
-    request: pytest.FixtureRequest, _consul_process: ServerProcess, consul_configuration: dict[str, Any]
+    request: pytest.FixtureRequest, _consul_process: ServerProcess, consul_configuration: dict[str, object]
 ) -> Iterator[ConsulServer]:
     """A real Consul server on free ports of this machine. Each test finds it empty."""
     (server,) = _consul_process.start(1, consul_configuration)
@@ -43,7 +43,7 @@ def consul_server(
 
 
 @pytest.fixture
-def consul_cluster(_consul_process: ServerProcess, consul_configuration: dict[str, Any]) -> Iterator[ConsulCluster]:
+def consul_cluster(_consul_process: ServerProcess, consul_configuration: dict[str, object]) -> Iterator[ConsulCluster]:
     """Three real servers that form a datacenter, new for each test."""
     from txconsul.testing.server_process import ConsulCluster
 

@@ -17,10 +17,12 @@ from txconsul.agent.server.stores import volatile
 from txconsul.agent.unsupported_settings import check
 from txconsul.net.http.client import request
 from txconsul.net.http.http1 import Response
+from txconsul.net.interfaces import IReactor
 from txconsul.records.raft.log import Configuration as Group
 from txconsul.state.machine import StateMachine
 from txconsul.storage.memory import MemoryDisk, MemorySnapshotStore
 from txconsul.testing.free_ports import LOOPBACK, FreePorts
+from txconsul.testing.memory_agent import Body
 
 __all__ = ["TestServer"]
 
@@ -34,7 +36,7 @@ _INDEXES = (
 )
 
 
-def _emptied(reactor: Any, group: Group, index: int, term: int) -> MemoryDisk:
+def _emptied(reactor: IReactor, group: Group, index: int, term: int) -> MemoryDisk:
     """The disk of a server whose state is empty, but was changed at this index."""
     machine = StateMachine()
     machine.store.tables.raise_index(index, *_INDEXES)
@@ -59,7 +61,7 @@ class TestServer:
 
     __test__ = False  # otherwise pytest takes this class for a test case
 
-    def __init__(self, reactor: Any, configuration: Mapping[str, Any] | None = None) -> None:
+    def __init__(self, reactor: IReactor, configuration: Mapping[str, Any] | None = None) -> None:
         self.http_port = 0
         self.dns_port = 0
         self._reactor = reactor
@@ -116,7 +118,7 @@ class TestServer:
             if not started.called:
                 started.errback(reason)
 
-        def ready(ports: list[Any]) -> None:
+        def ready(ports: list[int]) -> None:
             self.http_port, self.dns_port = ports[0], ports[1]
             if not started.called:
                 started.callback(self)
@@ -133,7 +135,7 @@ class TestServer:
         agent.startService()
         return started
 
-    def stop(self, *, keep_ports: bool = False) -> Deferred[Any]:
+    def stop(self, *, keep_ports: bool = False) -> Deferred[None]:
         """
         Stop the server.
 
@@ -142,12 +144,12 @@ class TestServer:
         """
         agent, self._agent = self._agent, None
 
-        def release(result: object) -> object:
+        def release(result: Failure | None) -> Failure | None:
             if not keep_ports:
                 self._network.close()
             return result
 
-        stopped: Deferred[Any] = succeed(None) if agent is None else agent.stopService()
+        stopped: Deferred[None] = succeed(None) if agent is None else agent.stopService()
         return stopped.addBoth(release)
 
     def reset(self) -> Deferred[TestServer]:
@@ -175,7 +177,7 @@ class TestServer:
         self,
         method: str,
         target: str,
-        body: bytes | str | dict[str, Any] | list[Any] = b"",
+        body: Body = b"",
         headers: Mapping[str, str] | None = None,
     ) -> Deferred[Response]:
         """Send an HTTP request. See L{request<txconsul.net.http.client.request>}."""

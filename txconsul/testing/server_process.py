@@ -15,7 +15,7 @@ import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, overload
 
 __all__ = ["ConsulCluster", "ConsulServer", "ServerProcess"]
 
@@ -51,7 +51,7 @@ class ServerProcess:
         self._socket = ours
         self._answers = ours.makefile("rb")
 
-    def ask(self, method: str, *arguments: Any) -> Any:
+    def ask(self, method: str, *arguments: object) -> Any:
         """Call a method of L{txconsul.testing.server_program}, and return its result."""
         try:
             self._socket.sendall(json.dumps([method, *arguments]).encode() + b"\n")
@@ -70,7 +70,7 @@ class ServerProcess:
         output = self._output.read()[-_OUTPUT_BYTES:].decode(errors="replace").strip()
         return f"{text}:\n{output}" if output else text
 
-    def start(self, count: int = 1, configuration: Mapping[str, Any] | None = None) -> list[ConsulServer]:
+    def start(self, count: int = 1, configuration: Mapping[str, object] | None = None) -> list[ConsulServer]:
         """
         Start servers that form a datacenter.
 
@@ -132,7 +132,13 @@ class ConsulCluster(Sequence[ConsulServer]):
         self._process = process
         self._servers = servers
 
-    def __getitem__(self, place: Any) -> Any:
+    @overload
+    def __getitem__(self, place: int) -> ConsulServer: ...
+
+    @overload
+    def __getitem__(self, place: slice) -> Sequence[ConsulServer]: ...
+
+    def __getitem__(self, place: int | slice) -> ConsulServer | Sequence[ConsulServer]:
         return self._servers[place]
 
     def __len__(self) -> int:

@@ -24,6 +24,7 @@ from twisted.internet.task import deferLater
 from twisted.protocols.basic import LineReceiver
 from twisted.python.failure import Failure
 
+from txconsul.net.interfaces import IReactor, global_reactor
 from txconsul.process import monotonic, stop_once
 from txconsul.testing.real_server import TestServer
 
@@ -34,7 +35,7 @@ _LOOK_AGAIN_SECONDS = 0.01
 class _Servers:
     """The servers of this process, by number."""
 
-    def __init__(self, reactor: Any) -> None:
+    def __init__(self, reactor: IReactor) -> None:
         self._reactor = reactor
         self._servers: dict[int, TestServer] = {}
         self._numbers = count()
@@ -45,7 +46,7 @@ class _Servers:
         while (await server.request("GET", "/v1/kv/?keys")).status == HTTPStatus.INTERNAL_SERVER_ERROR:
             await deferLater(self._reactor, _LOOK_AGAIN_SECONDS)
 
-    async def start(self, size: int, configuration: Mapping[str, Any]) -> list[dict[str, Any]]:
+    async def start(self, size: int, configuration: Mapping[str, object]) -> list[dict[str, object]]:
         """Start servers that form a datacenter of this size."""
         servers = [TestServer(self._reactor) for _ in range(size)]
         for place, server in enumerate(servers, 1):
@@ -106,7 +107,7 @@ class _Requests(LineReceiver):
 
     def lineReceived(self, line: bytes) -> None:
         name, *arguments = json.loads(line)
-        answer: Deferred[Any] = maybeDeferred(getattr(self._servers, name), *arguments)
+        answer: Deferred[object] = maybeDeferred(getattr(self._servers, name), *arguments)
         answer.addCallbacks(lambda result: [True, result], lambda reason: [False, _text(reason)])
         answer.addCallback(lambda answer: self.sendLine(json.dumps(answer).encode()))
 
@@ -124,9 +125,7 @@ def _text(reason: Failure) -> str:
 
 def main(descriptor: int) -> None:
     """Serve until the socket is closed."""
-    from twisted.internet import reactor as _reactor
-
-    reactor: Any = _reactor
+    reactor: Any = global_reactor()
     monotonic(reactor)
     servers = _Servers(reactor)
     os.set_inheritable(descriptor, False)

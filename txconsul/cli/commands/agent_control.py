@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from txconsul.cli.api_client import ApiError, Client, Response
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
@@ -23,7 +21,7 @@ def info(call: Call) -> None:
     """
     client = call.client()
     response = client.call("GET", "/v1/agent/self", lead="Error querying agent").json()
-    stats: Any = response.get("Stats") if isinstance(response, dict) else None
+    stats: object = response.get("Stats") if isinstance(response, dict) else None
     if not isinstance(stats, dict):
         raise Failed("Agent response did not contain 'Stats' key")
     for name, values in sorted(stats.items()):

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Mapping, Sequence
 
 from txconsul.cli.api_client import Client, Params
 from txconsul.cli.command_call import Call, Failed, command, failing
@@ -85,17 +84,17 @@ def _filter(call: Call) -> str:
         return load_text(call.flags["filter"], call.stdin)
 
 
-def _all_nodes(client: Client, params: Params) -> list[dict[str, Any]]:
+def _all_nodes(client: Client, params: Params) -> Sequence[Mapping[str, object]]:
     return client.call("GET", "/v1/catalog/nodes", params, lead="Error listing nodes").objects()
 
 
-def _nodes_of_service(client: Client, service: str, params: Params) -> list[dict[str, Any]]:
+def _nodes_of_service(client: Client, service: str, params: Params) -> Sequence[Mapping[str, object]]:
     path, lead = api_path("/v1/catalog/service", service), "Error listing nodes for service"
     instances = client.call("GET", path, params, lead=lead).objects()
     return [{**instance, "Meta": instance.get("NodeMeta")} for instance in instances]
 
 
-def _node_row(node: Mapping[str, Any], detailed: bool) -> list[str]:
+def _node_row(node: Mapping[str, object], detailed: bool) -> list[str]:
     id = str(node.get("ID") or "")
     row = [str(node.get("Node", "")), id, str(node.get("Address", "")), str(node.get("Datacenter", ""))]
     if detailed:

@@ -11,7 +11,6 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Any
 
 from txconsul.cli.api_client import ApiError, Client, Response
 from txconsul.cli.command_call import Call, Failed, command, failing
@@ -109,7 +108,7 @@ def record(call: Call, wait: Callable[[float], object]) -> None:
         raise Failed("debug: Too many arguments provided, expected 0")
     client = call.client()
     with failing("Capture validation failed", Failed):
-        recording, version = _prepare(call, client.call)
+        recording, version = _prepare(call, client)
     archived = call.flags["archive"]
     name = recording.output + (_EXTENSION if archived else "")
     call.print("==> Starting debugger and capturing static information...")
@@ -140,7 +139,7 @@ def record(call: Call, wait: Callable[[float], object]) -> None:
     call.print(f"    Saved debug archive: {name}")
 
 
-def _prepare(call: Call, ask: Callable[..., Any]) -> tuple[Recording, str]:
+def _prepare(call: Call, client: Client) -> tuple[Recording, str]:
     """
     Check the flags and the agent, and make the folder.
 
@@ -158,7 +157,7 @@ def _prepare(call: Call, ask: Callable[..., Any]) -> tuple[Recording, str]:
     if call.flags["since"]:
         raise Failed("-since needs hcdiag, which txconsul does not have")
     try:
-        agent = ask("GET", "/v1/agent/self").fields()
+        agent = client.call("GET", "/v1/agent/self").fields()
     except ApiError as error:
         raise Failed(f"error querying target agent: {error}. verify connectivity and agent address") from None
     config, debugged = (agent.get(name) for name in ("Config", "DebugConfig"))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
 
 from txconsul.cli import kv_requests
 from txconsul.cli.api_client import ApiError, Client
@@ -109,14 +108,14 @@ def _command_spec(call: Call) -> CommandSpec | None:
     )
 
 
-def _create_session(call: Call, client: Client, own: dict[str, Any]) -> str:
+def _create_session(call: Call, client: Client, own: dict[str, object]) -> str:
     """
     Create a session whose keys are deleted with it. In another datacenter it belongs to the node of a server there,
     since the agent's own node is not in that catalog.
 
     @raise Failed: it cannot be created.
     """
-    session: dict[str, Any] = {"Name": "Remote Exec", "Behavior": "delete", "TTL": _TTL}
+    session: dict[str, object] = {"Name": "Remote Exec", "Behavior": "delete", "TTL": _TTL}
     datacenter = call.flags["datacenter"]
     with failing("Failed to create session", ApiError):
         if datacenter and datacenter != own.get("Datacenter"):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
 from typing import Any
 
 from txconsul.cli.api_client import ApiError, Client, StatusError
@@ -59,7 +60,7 @@ def _names(text: str, what: str) -> list[str]:
     return names
 
 
-def _entry(client: Client, name: str) -> dict[str, Any]:
+def _entry(client: Client, name: str) -> dict[str, object]:
     """The present entry, or a new one."""
     try:
         return client.call("GET", api_path("/v1/config", _KIND, name)).fields()
@@ -85,7 +86,7 @@ def _add_consumers(entry: dict[str, Any], name: str, namespace: str, new: list[d
                 consumers.append(consumer)
 
 
-def _write(client: Client, entry: dict[str, Any]) -> None:
+def _write(client: Client, entry: Mapping[str, object]) -> None:
     params = {"cas": str(entry.get("ModifyIndex", 0))}
     written = client.call("PUT", "/v1/config", params, body=entry, lead="Error writing config entry").json()
     if written is not True:
@@ -126,7 +127,7 @@ def list_(call: Call) -> None:
         call.print(table([("Service", "Consumer Peers"), *rows]))
 
 
-def _apply_filter(exported: list[dict[str, Any]], expression: str) -> list[dict[str, Any]]:
+def _apply_filter(exported: list[dict[str, object]], expression: str) -> list[dict[str, object]]:
     from txconsul.codec.json import from_json, to_json
     from txconsul.errors import RequestRefused
     from txconsul.records.config_entry.exported_services import ResolvedExportedService

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import ipaddress
-from typing import Any
+from collections.abc import Mapping
+from typing import NamedTuple
 
 from txconsul.cli.api_client import ApiError
 from txconsul.cli.command_call import Call, Failed, command, failing
@@ -22,6 +23,15 @@ _STATUSES = ("none", "alive", "leaving", "left", "failed")
 _DEFAULT = "default"
 #: The tag C{role}, and the type that is shown for it.
 _TYPES = {"consul": "server", "node": "client"}
+
+
+class _Member(NamedTuple):
+    """A member of the gossip pool, as the table shows it."""
+
+    name: str
+    address: str
+    status: str
+    tags: dict[str, str]
 
 
 @command(
@@ -60,7 +70,7 @@ def members(call: Call) -> int | None:
     return None
 
 
-def _fetch_members(call: Call) -> list[dict[str, Any]]:
+def _fetch_members(call: Call) -> list[_Member]:
     """The members with the status that the flags ask for."""
     status = call.flags["status"]
     pattern = None
@@ -73,10 +83,11 @@ def _fetch_members(call: Call) -> list[dict[str, Any]]:
     params = {"segment": segment, **({"wan": "1"} if call.flags["wan"] else {})}
     if call.flags["filter"]:
         params["filter"] = call.flags["filter"]
-    members = client.call("GET", "/v1/agent/members", params, lead="Error retrieving members").objects()
-    for member in members:
-        member["Tags"] = _tags(member.get("Tags"), segment)
-    return [member for member in members if pattern is None or pattern.search(_status(member))]
+    members = [
+        _Member(str(member.get("Name", "")), _address(member), _status(member), _tags(member.get("Tags"), segment))
+        for member in client.call("GET", "/v1/agent/members", params, lead="Error retrieving members").objects()
+    ]
+    return [member for member in members if pattern is None or pattern.search(member.status)]
 
 
 def _tags(value: object, segment: str) -> dict[str, str]:
@@ -92,20 +103,20 @@ def _tags(value: object, segment: str) -> dict[str, str]:
     return tags
 
 
-def _status(member: dict[str, Any]) -> str:
+def _status(member: Mapping[str, object]) -> str:
     number = member.get("Status")
     return _STATUSES[number] if isinstance(number, int) and 0 <= number < len(_STATUSES) else "none"
 
 
-def _sort_key(member: dict[str, Any]) -> tuple[Any, ...]:
-    tags = member["Tags"]
+def _sort_key(member: _Member) -> tuple[bool, bool, str, str, str]:
+    tags = member.tags
     is_server, is_default = tags.get("role") == "consul", tags["ap"] == _DEFAULT
-    return not is_server, not is_default, tags["segment"], tags["ap"], str(member.get("Name", ""))
+    return not is_server, not is_default, tags["segment"], tags["ap"], member.name
 
 
-def _row(member: dict[str, Any], detailed: bool) -> list[str]:
-    tags = member["Tags"]
-    row = [str(member.get("Name", "")), _address(member), _status(member)]
+def _row(member: _Member, detailed: bool) -> list[str]:
+    tags = member.tags
+    row = [member.name, member.address, member.status]
     if detailed:
         return [*row, ",".join(f"{name}={value}" for name, value in sorted(tags.items()))]
     kind = _TYPES.get(tags.get("role", ""))
@@ -115,7 +126,7 @@ def _row(member: dict[str, Any], detailed: bool) -> list[str]:
     return [*row, kind, build, tags.get("vsn", ""), tags.get("dc", ""), tags["ap"], tags["segment"]]
 
 
-def _address(member: dict[str, Any]) -> str:
+def _address(member: Mapping[str, object]) -> str:
     try:
         host = str(ipaddress.ip_address(str(member.get("Addr", ""))))
     except ValueError:

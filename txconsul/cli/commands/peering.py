@@ -30,7 +30,7 @@ def _peer_name(call: Call) -> str:
 
     @raise Failed: it is missing.
     """
-    return str(call.required("name", "Missing the required -name flag"))
+    return call.required("name", "Missing the required -name flag")
 
 
 def _wants_json(call: Call) -> bool:
@@ -42,19 +42,19 @@ def _wants_json(call: Call) -> bool:
     return call.wants_json("Invalid format, valid formats are {json|pretty}")
 
 
-def _as_json(value: Any) -> str:
+def _as_json(value: object) -> str:
     """JSON in one line."""
     return json.dumps(value, separators=(",", ":"), ensure_ascii=False)
 
 
-def _request_body(call: Call, **fields: Any) -> dict[str, Any]:
+def _request_body(call: Call, **fields: object) -> dict[str, object]:
     """The body of a request for a new peering, from flags and other fields. Empty values are left out."""
     flags = call.flags
     body = {"PeerName": flags["name"], "Partition": flags["partition"], "Meta": flags["meta"], **fields}
     return {name: value for name, value in body.items() if value}
 
 
-def _find(call: Call, name: str) -> dict[str, Any]:
+def _find(call: Call, name: str) -> dict[str, object]:
     """
     The peering with a name.
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 from txconsul.cli.api_client import Client
@@ -96,6 +97,6 @@ def _objects(client: Client, path: str) -> list[dict[str, Any]]:
     return client.call("GET", path, lead="Error getting coordinates").objects()
 
 
-def _read(entries: Any) -> list[Coordinate]:
+def _read(entries: Iterable[object]) -> list[Coordinate]:
     with failing("Error getting coordinates", TxconsulError, TypeError):
         return [json.from_json(Coordinate, entry) for entry in entries]

@@ -8,7 +8,7 @@ one: C{10.0.0.1.7} and C{1..2} are typing errors.
 from __future__ import annotations
 
 import ipaddress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.go_error_messages import go_quoted
@@ -137,18 +137,18 @@ def register(call: Call) -> None:
     from txconsul.codec.json import encode
 
     for service in services:
-        name = service["Name"]
+        name = str(service["Name"])
         lead = f"Error registering service {go_quoted(name)}"
         client.call("PUT", "/v1/agent/service/register", body=encode(service), lead=lead)
         call.print(f"Registered service: {name}")
 
 
-def _service_of_flags(call: Call) -> dict[str, Any]:
+def _service_of_flags(call: Call) -> dict[str, object]:
     """The service that flags describe, as the API takes it."""
     flags = call.flags
     with failing("Invalid Service address when using CLI flags. Use -port flag instead", ValueError):
         check_address(flags["address"])
-    service: dict[str, Any] = {
+    service: dict[str, object] = {
         "Kind": flags["kind"],
         "ID": flags["id"],
         "Name": flags["name"],
@@ -162,7 +162,7 @@ def _service_of_flags(call: Call) -> dict[str, Any]:
     return {key: value for key, value in service.items() if value or key == "Name"}
 
 
-def _tagged_address(name: str, text: str) -> dict[str, Any]:
+def _tagged_address(name: str, text: str) -> dict[str, object]:
     with failing("Invalid Tagged address", ValueError):
         host, port = host_and_port(text)
     with failing(f"Invalid Tagged address for tagged address '{name}'", ValueError):
@@ -170,7 +170,7 @@ def _tagged_address(name: str, text: str) -> dict[str, Any]:
     return {"Address": host, "Port": port}
 
 
-def _services_of_files(call: Call) -> list[dict[str, Any]]:
+def _services_of_files(call: Call) -> list[dict[str, object]]:
     """The services that files define, as the API takes them."""
     from msgspec.structs import replace
 

@@ -7,7 +7,6 @@ import os
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
 
 from txconsul.children import CannotStart
 from txconsul.cli.api_client import ApiError, Client
@@ -123,10 +122,10 @@ def follow(
             return
 
 
-def _parameters(call: Call) -> dict[str, Any]:
+def _parameters(call: Call) -> dict[str, object]:
     """The parameters of the watch. Token and datacenter belong to the client."""
     names = ("type", "key", "prefix", "service", "filter", "tag", "state", "name")
-    parameters: dict[str, Any] = {name: call.flags[name] for name in names if call.flags[name]}
+    parameters: dict[str, object] = {name: call.flags[name] for name in names if call.flags[name]}
     if call.flags["stale"]:
         parameters["stale"] = True
     passing = call.flags["passingonly"]

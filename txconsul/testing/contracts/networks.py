@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import os
 import stat
-from typing import Any
+from collections.abc import Generator
+from typing import TYPE_CHECKING, Any
 
 from twisted.internet.defer import Deferred, inlineCallbacks
 from twisted.internet.error import CannotListenError, ConnectionDone, DNSLookupError
-from twisted.internet.interfaces import IListeningPort
+from twisted.internet.interfaces import IListeningPort, IProtocolFactory
 from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
@@ -22,6 +23,14 @@ from zope.interface.verify import verifyObject
 from txconsul.http.response import Response
 from txconsul.http.server import HTTPFactory
 from txconsul.interfaces import INetwork
+
+if TYPE_CHECKING:
+    from twisted.trial.unittest import TestCase as _TestCase
+else:
+    _TestCase = object
+
+#: A test for C{inlineCallbacks}.
+_Test = Generator[Deferred[Any], Any, None]
 
 
 class Echo(Protocol):
@@ -55,15 +64,15 @@ class Datagrams(DatagramProtocol):
     transport: Any
 
     def __init__(self) -> None:
-        self._waiting: Deferred[Any] | None = None
+        self._waiting: Deferred[tuple[bytes, tuple[str, int]]] | None = None
         self.refused: Deferred[None] = Deferred()
 
-    def next(self) -> Deferred[Any]:
+    def next(self) -> Deferred[tuple[bytes, tuple[str, int]]]:
         """Return a Deferred of the next datagram: bytes and address."""
         self._waiting = Deferred()
         return self._waiting
 
-    def datagramReceived(self, datagram: bytes, addr: Any) -> None:
+    def datagramReceived(self, datagram: bytes, addr: tuple[str, int]) -> None:
         if self._waiting is not None:
             self._waiting.callback((datagram, addr))
 
@@ -79,33 +88,35 @@ class EchoDatagrams(DatagramProtocol):
 
     noisy = False
 
-    def datagramReceived(self, datagram: bytes, addr: Any) -> None:
+    def datagramReceived(self, datagram: bytes, addr: tuple[str, int]) -> None:
         assert self.transport is not None
         self.transport.write(datagram, addr)
 
 
-class NetworkContract:
+class NetworkContract(_TestCase):
     """The tests for all networks."""
 
     timeout = 30
 
-    def make_network(self) -> Any:
+    def make_network(self) -> INetwork:
         raise NotImplementedError
 
     @inlineCallbacks
-    def listen(self: Any, network: Any, description: str, factory: Any) -> Any:
+    def listen(
+        self, network: INetwork, description: str, factory: IProtocolFactory
+    ) -> Generator[Deferred[IListeningPort], IListeningPort, IListeningPort]:
         port = yield network.listen(description, factory)
         self.addCleanup(port.stopListening)
         return port
 
-    def test_interfaces(self: Any) -> None:
+    def test_interfaces(self) -> None:
         """It is an INetwork with a clock."""
         network = self.make_network()
         verifyObject(INetwork, network)
         self.assertIsInstance(network.clock.seconds(), float)
 
     @inlineCallbacks
-    def test_echo(self: Any) -> Any:
+    def test_echo(self) -> _Test:
         """Data is transmitted in both directions, and the connection ends when either side closes it."""
         network = self.make_network()
         port = yield self.listen(network, "tcp:0:interface=127.0.0.1", Factory.forProtocol(Echo))
@@ -119,7 +130,7 @@ class NetworkContract:
         self.assertEqual(data, big + b"bye")
 
     @inlineCallbacks
-    def test_resolve(self: Any) -> Any:
+    def test_resolve(self) -> _Test:
         """A name is resolved to an address, an address to itself, and an invalid name gives an error."""
         network = self.make_network()
         for name, expected in (("10.0.0.1", ("10.0.0.1",)), ("::1", ("::1",)), ("localhost", ("127.0.0.1", "::1"))):
@@ -128,7 +139,7 @@ class NetworkContract:
         yield self.assertFailure(network.resolve("no..name"), DNSLookupError)
 
     @inlineCallbacks
-    def test_resolveAll(self: Any) -> Any:
+    def test_resolveAll(self) -> _Test:
         """All addresses of a name are found, without duplicates."""
         network = self.make_network()
         for name, possible in (("10.0.0.1", {"10.0.0.1"}), ("::1", {"::1"}), ("localhost", {"127.0.0.1", "::1"})):
@@ -140,7 +151,7 @@ class NetworkContract:
             yield self.assertFailure(network.resolve_all(name), DNSLookupError)
 
     @inlineCallbacks
-    def test_datagrams(self: Any) -> Any:
+    def test_datagrams(self) -> _Test:
         """Datagrams are sent and received, with the address of the other side; the largest is received completely."""
         network = self.make_network()
         echo, asker = EchoDatagrams(), Datagrams()
@@ -159,7 +170,7 @@ class NetworkContract:
         self.assertEqual(got[1][1], own.getHost().port)
 
     @inlineCallbacks
-    def test_datagramsRefused(self: Any) -> Any:
+    def test_datagramsRefused(self) -> _Test:
         """After C{connect} to a closed port, the receiver is notified; an open one works."""
         network = self.make_network()
         gone = yield network.datagrams("udp:0:interface=127.0.0.1", Datagrams())
@@ -176,7 +187,7 @@ class NetworkContract:
         yield asker.refused
 
     @inlineCallbacks
-    def test_datagramsTaken(self: Any) -> Any:
+    def test_datagramsTaken(self) -> _Test:
         """A port that is in use, and an invalid description, are refused."""
         network = self.make_network()
         port = yield network.datagrams("udp:0:interface=127.0.0.1", Datagrams())
@@ -187,7 +198,7 @@ class NetworkContract:
             yield self.assertFailure(network.datagrams(wrong, Datagrams()), ValueError)
 
     @inlineCallbacks
-    def test_taken(self: Any) -> Any:
+    def test_taken(self) -> _Test:
         """A port that is in use is refused with its number."""
         network = self.make_network()
         port = yield self.listen(network, "tcp:0:interface=127.0.0.1", Factory.forProtocol(Echo))
@@ -198,7 +209,7 @@ class NetworkContract:
         self.assertIn(str(number), str(error))
 
     @inlineCallbacks
-    def test_http(self: Any) -> Any:
+    def test_http(self) -> _Test:
         """HTTP connections work: responses, a large body with flow control, and an error for a large request."""
         network = self.make_network()
         large = os.urandom(1_000_000)
@@ -232,7 +243,7 @@ class SocketContract(NetworkContract):
     """Additional tests for networks with real sockets."""
 
     @inlineCallbacks
-    def test_unix(self: Any) -> Any:
+    def test_unix(self) -> _Test:
         """A Unix socket has the given mode, and is deleted when it is closed."""
         network = self.make_network()
         path = os.path.relpath(self.mktemp())

@@ -7,18 +7,21 @@ and how to open it again as a new process would.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypeVar
 
 from twisted.internet.defer import Deferred
 from zope.interface.verify import verifyObject
 
 from txconsul.interfaces import ILogStore, ISnapshotSink, ISnapshotStore, IStableStore
+from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Configuration, Entry, EntryType, Server, Suffrage
 
 if TYPE_CHECKING:
     from twisted.trial.unittest import SynchronousTestCase as _TestCase
 else:
     _TestCase = object
+
+T = TypeVar("T")
 
 #: The group in the snapshots of these tests.
 SERVERS = Configuration(
@@ -37,18 +40,18 @@ def entries(first: int, count: int, term: int = 1, size: int = 10) -> list[Entry
 class LogStoreContract(_TestCase):
     """Tests of an L{ILogStore<txconsul.interfaces.ILogStore>}."""
 
-    def make_store(self) -> Any:
+    def make_store(self) -> ILogStore:
         """A new, empty log."""
         raise NotImplementedError
 
-    def reopen(self, store: Any) -> Any:
+    def reopen(self, store: ILogStore) -> ILogStore:
         """The same log, opened by a new process."""
         raise NotImplementedError
 
     def settle(self) -> None:
         """Complete all disk operations."""
 
-    def result(self, waited: Deferred[Any]) -> Any:
+    def result(self, waited: Deferred[T]) -> T:
         """The result of a Deferred after all disk operations."""
         self.settle()
         return self.successResultOf(waited)
@@ -227,7 +230,7 @@ class LogStoreContract(_TestCase):
         self.assertEqual(self.result(synced), 2)
         self.assertIsNone(self.result(closed))
 
-    def _synced(self, log: Any) -> Any:
+    def _synced(self, log: ILogStore) -> ILogStore:
         self.result(log.sync())
         return self.reopen(log)
 
@@ -235,11 +238,11 @@ class LogStoreContract(_TestCase):
 class StableStoreContract(_TestCase):
     """Tests of an L{IStableStore<txconsul.interfaces.IStableStore>}."""
 
-    def make_store(self) -> Any:
+    def make_store(self) -> IStableStore:
         """A new store."""
         raise NotImplementedError
 
-    def reopen(self, store: Any) -> Any:
+    def reopen(self, store: IStableStore) -> IStableStore:
         """The same store, opened by a new process."""
         raise NotImplementedError
 
@@ -264,24 +267,25 @@ class StableStoreContract(_TestCase):
 class SnapshotStoreContract(_TestCase):
     """Tests of an L{ISnapshotStore<txconsul.interfaces.ISnapshotStore>}."""
 
-    def make_store(self) -> Any:
+    def make_store(self) -> ISnapshotStore:
         """A new store."""
         raise NotImplementedError
 
-    def reopen(self, store: Any) -> Any:
+    def reopen(self, store: ISnapshotStore) -> ISnapshotStore:
         """The same store, opened by a new process."""
         raise NotImplementedError
 
-    def result(self, waited: Deferred[Any]) -> Any:
+    def result(self, waited: Deferred[T]) -> T:
         """The result of a Deferred that has fired."""
         return self.successResultOf(waited)
 
-    def save(self, store: Any, index: int, state: bytes = b"state", term: int = 2) -> Any:
+    def save(self, store: ISnapshotStore, index: int, state: bytes = b"state", term: int = 2) -> SnapshotMeta:
         """Write one snapshot in two pieces."""
         sink = store.create(index, term, SERVERS, 1)
         sink.write(state[:2])
         sink.write(state[2:])
-        return self.result(sink.finish())
+        meta: SnapshotMeta = self.result(sink.finish())
+        return meta
 
     def test_interface(self) -> None:
         """Store and sink provide ISnapshotStore and ISnapshotSink."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Mapping
 
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.acl.format import FORMAT, META, auth_method_lines, show_all, show_auth_method
@@ -48,7 +48,7 @@ def _kubernetes_config(call: Call) -> dict[str, str]:
     return {name: value for name, value in given.items() if value}
 
 
-def _load_config(call: Call, lead: str) -> dict[str, Any]:
+def _load_config(call: Call, lead: str) -> Mapping[str, object]:
     """
     The configuration that C{-config} gives.
 

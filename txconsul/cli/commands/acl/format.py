@@ -7,7 +7,6 @@ from __future__ import annotations
 import json
 from base64 import b64decode
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any
 
 from txconsul.cli.command_call import Call
 from txconsul.cli.commands.acl.object_requests import Item
@@ -60,11 +59,11 @@ def _with_meta(call: Call) -> bool:
     return bool(call.flags.values.get("meta"))
 
 
-def _as_json(value: Any) -> str:
+def _as_json(value: object) -> str:
     return json.dumps(_plain(value), indent=4, ensure_ascii=False)
 
 
-def _plain(value: Any) -> Any:
+def _plain(value: object) -> object:
     """As Consul's command line shows it: templates by their names alone, variables with a capital."""
     if isinstance(value, list):
         return [_plain(item) for item in value]
@@ -72,8 +71,8 @@ def _plain(value: Any) -> Any:
         return value
     shown = {name: _plain(item) for name, item in value.items() if name != "TemplateID"}
     for name in ("TemplateVariables", "BindVars"):
-        if isinstance(shown.get(name), dict):
-            shown[name] = {key[:1].upper() + key[1:]: text for key, text in shown[name].items()}
+        if isinstance(variables := shown.get(name), dict):
+            shown[name] = {key[:1].upper() + key[1:]: text for key, text in variables.items()}
     return shown
 
 

@@ -4,7 +4,7 @@ The policies, roles, identities and templated policies that flags give to tokens
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from txconsul.cli.api_client import Client
@@ -169,7 +169,7 @@ def _templates_in_file(name: str) -> list[Item]:
     from txconsul.language.hcl.values import parse
 
     try:
-        whole: Any = parse(read_text(name))
+        whole: Mapping[str, object] = parse(read_text(name))
     except OSError as error:
         raise Failed(f"Failed to read file: {file_error(error, name)}") from None
     except HCLError as error:
@@ -183,5 +183,5 @@ def _templates_in_file(name: str) -> list[Item]:
     return templates
 
 
-def _as_list(value: Any) -> list[Any]:
+def _as_list(value: object) -> list[Any]:
     return value if isinstance(value, list) else [] if value is None else [value]

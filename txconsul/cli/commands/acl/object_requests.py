@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from txconsul.cli.api_client import Client
+from txconsul.cli.api_client import Client, Content
 from txconsul.cli.command_call import Call, Failed
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.codec.apipath import api_path
@@ -20,7 +20,7 @@ Item = dict[str, Any]
 _UUID_CHARACTERS = 36
 
 
-def ask(client: Client, method: str, path: str, lead: str, body: Any = None, **params: str) -> Any:
+def ask(client: Client, method: str, path: str, lead: str, body: Content = None, **params: str) -> Any:
     """
     Make a request, and return the agent's response as JSON.
 
@@ -66,7 +66,8 @@ class Resource(NamedTuple):
 
     def list_all(self, client: Client, **params: str) -> list[Item]:
         """All objects."""
-        return ask(client, "GET", f"/v1/acl/{self.plural}", f"Failed to retrieve the {self.name} list", **params) or []
+        lead = f"Failed to retrieve the {self.name} list"
+        return ask(client, "GET", f"/v1/acl/{self.plural}", lead, None, **params) or []
 
     def full_id(self, client: Client, id: str, lead: str = "") -> str:
         """
@@ -151,7 +152,7 @@ def id_or_name(call: Call, missing: str = "Must specify either the -id or -name 
     return id, name
 
 
-def given_fields(call: Call, values: Mapping[str, tuple[str, Any]]) -> Item:
+def given_fields(call: Call, values: Mapping[str, tuple[str, object]]) -> Item:
     """
     The fields that an update changes: those with a given flag. An empty value removes the present one.
 

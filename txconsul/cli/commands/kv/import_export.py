@@ -180,7 +180,7 @@ def _entries(call: Call, text: BinaryIO) -> Iterator[Imported]:
 _FIELD_TYPES = {"key": str, "flags": int, "value": str, "namespace": str}
 
 
-def _entry(given: Any) -> Imported:
+def _entry(given: object) -> Imported:
     """Decode an entry like Go: names in any letter case, unknown ones ignored, null as absent."""
     if not isinstance(given, dict):
         raise ValueError(f"json: cannot unmarshal {json_kind(given)} into an entry")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from typing import Any
 
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
@@ -87,7 +86,7 @@ def write(call: Call) -> None:
 
     if len(call.rest) != 1:
         raise Failed("Must provide exactly one positional argument to specify the config entry to write")
-    entry: Any = load_entry(call.rest[0], call.stdin, call.print_error)
+    entry = load_entry(call.rest[0], call.stdin, call.print_error)
     named = f"{entry.KIND}/{entry.entry_name}"
     client = call.client(_CONNECTING)
     params = {"cas": str(call.flags["modify-index"])} if call.flags["cas"] else {}

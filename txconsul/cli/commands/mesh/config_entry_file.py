@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from typing import Any, BinaryIO
+from typing import BinaryIO
 
 from txconsul.cli.command_call import Failed, failing
 from txconsul.cli.input_data import load_text, parsed_json
@@ -46,7 +46,7 @@ def _lines(text: str, message: str) -> str:
     return f"line {', '.join(map(str, numbers))}: " if numbers else ""
 
 
-def _parse(text: str, name: str, warn: Callable[[str], object] | None) -> Any:
+def _parse(text: str, name: str, warn: Callable[[str], object] | None) -> object:
     """JSON is not parsed as HCL, since the two differ in details."""
     is_json = text.lstrip().startswith("{") or (name.lower().endswith(".json") and text.strip())
     return parsed_json(text, warn) if is_json else parse(text, warn=warn)

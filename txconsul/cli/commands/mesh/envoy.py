@@ -6,7 +6,6 @@ import json
 import os
 import socket
 from collections.abc import Mapping
-from typing import Any
 
 from txconsul.cli.api_client import Client
 from txconsul.cli.command_call import Call, Failed, command, failing
@@ -107,12 +106,12 @@ def run(call: Call) -> int:
     return 0
 
 
-def _texts(value: Any) -> list[str]:
+def _texts(value: object) -> list[str]:
     """The texts of a setting that may have one or several."""
     return [str(item) for item in (value if isinstance(value, list) else [value]) if item]
 
 
-def _metric_places(call: Call, config: Mapping[str, Any], kind: str) -> dict[str, SocketAddress]:
+def _metric_places(call: Call, config: Mapping[str, object], kind: str) -> dict[str, SocketAddress]:
     """The addresses for metrics and readiness, by their settings in the registration. Flags replace one of them."""
     receivers = {}
     for name in filter(config.get, (*PAGES, *SINKS)):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from typing import Any
+from typing import TypedDict
 
 from txconsul.cli.command_call import Call, Failed, failing
 from txconsul.cli.commands.mesh.sidecar_registration import only_registration
@@ -116,11 +116,16 @@ def _register(call: Call, kind: str, id: str) -> str:
     return id
 
 
-def _place(host: str, port: int) -> dict[str, Any]:
+class _Address(TypedDict):
+    Address: str
+    Port: int
+
+
+def _place(host: str, port: int) -> _Address:
     return {"Address": host, "Port": port}
 
 
-def _bound(call: Call, places: dict[str, dict[str, Any]]) -> dict[str, Any]:
+def _bound(call: Call, places: dict[str, _Address]) -> dict[str, object]:
     """The settings that say where Envoy listens; by default at the address of the registration."""
     if call.flags["bind-address"]:
         with failing("-bind-address", ValueError):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
@@ -55,7 +55,7 @@ def _find(client: Client, words: list[str]) -> dict[str, Any]:
     raise Failed(f"Intention not found with source {go_quoted(words[0])} and destination {go_quoted(words[1])}")
 
 
-def _service(intention: dict[str, Any], side: str) -> str:
+def _service(intention: Mapping[str, object], side: str) -> str:
     """
     The name of one side's service.
 
@@ -165,10 +165,10 @@ def create(call: Call) -> None:
         call.print(f"Created: {_summary(intention)}")
 
 
-def _from_arguments(call: Call) -> dict[str, Any]:
+def _from_arguments(call: Call) -> dict[str, object]:
     if len(call.rest) != 2:
         raise Failed("Error: Must specify two arguments: source and destination")
-    intention: dict[str, Any] = {"SourceType": "consul", "Action": "deny" if call.flags["deny"] else "allow"}
+    intention: dict[str, object] = {"SourceType": "consul", "Action": "deny" if call.flags["deny"] else "allow"}
     for side, given in zip(("Source", "Destination"), call.rest, strict=True):
         *before, name = given.split("/")
         if len(before) > 2:
@@ -180,7 +180,7 @@ def _from_arguments(call: Call) -> dict[str, Any]:
     return intention
 
 
-def _read_files(names: list[str]) -> list[dict[str, Any]]:
+def _read_files(names: list[str]) -> list[dict[str, object]]:
     intentions = []
     for name in names:
         try:
@@ -200,7 +200,7 @@ def _read_files(names: list[str]) -> list[dict[str, Any]]:
     return intentions
 
 
-def _replace_existing(client: Client, intention: dict[str, Any]) -> bool:
+def _replace_existing(client: Client, intention: Mapping[str, object]) -> bool:
     """
     Replace the intention for the same services.
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.mesh.sidecar_registration import SIDECAR_FLAGS, proxy_id
@@ -99,23 +99,22 @@ def _serve(call: Call, id: str, settings: Settings | None) -> None:
     import time
     from random import Random
 
-    from twisted.internet import reactor
-
     from txconsul.agent.logs.formatting import begin
     from txconsul.net.direct import DirectNetwork
+    from txconsul.net.interfaces import global_reactor
     from txconsul.process import handle_signals, monotonic, raise_file_limit
     from txconsul.proxy.agent_client import AgentClient
     from txconsul.proxy.proxy import Proxy
     from txconsul.proxy.registration import Registration
 
-    running: Any = reactor
-    monotonic(running)
+    reactor = global_reactor()
+    monotonic(reactor)
     begin(call.flags["log-level"], call.flags["log-json"], None)
-    agent = AgentClient(DirectNetwork(running), call.settings())
+    agent = AgentClient(DirectNetwork(reactor), call.settings())
     proxy = Proxy(agent, Random(), time.time, settings=settings, id=id, files=raise_file_limit())
     if call.flags["register"] and settings is not None and settings.public is not None:
         Registration(agent, settings.service, settings.public, call.flags["register-id"]).setServiceParent(proxy)
-    running.callWhenRunning(proxy.startService)
-    running.callWhenRunning(handle_signals, running, lambda: None)
-    running.addSystemEventTrigger("before", "shutdown", proxy.stopService)
-    running.run()
+    reactor.callWhenRunning(proxy.startService)
+    reactor.callWhenRunning(handle_signals, reactor, lambda: None)
+    reactor.addSystemEventTrigger("before", "shutdown", proxy.stopService)
+    reactor.run()

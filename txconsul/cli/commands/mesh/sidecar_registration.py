@@ -4,8 +4,7 @@ The registration of the proxy that C{connect envoy} and C{connect proxy} run.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Mapping
 
 from txconsul.cli.command_call import Call, Failed
 from txconsul.language.go.flags import STRING, Flag
@@ -27,14 +26,15 @@ def proxy_id(call: Call) -> str:
     if id or not service:
         return id
 
-    def is_sidecar(registration: dict[str, Any]) -> bool:
-        owner = str((registration.get("Proxy") or {}).get("DestinationServiceID", ""))
+    def is_sidecar(registration: Mapping[str, object]) -> bool:
+        proxy = registration.get("Proxy")
+        owner = str(proxy.get("DestinationServiceID", "")) if isinstance(proxy, dict) else ""
         return registration.get("Kind") == "connect-proxy" and owner.lower() == service.lower()
 
     return only_registration(call, is_sidecar, f"sidecar proxy registered for {service}")
 
 
-def only_registration(call: Call, is_wanted: Callable[[dict[str, Any]], bool], what: str) -> str:
+def only_registration(call: Call, is_wanted: Callable[[Mapping[str, object]], bool], what: str) -> str:
     """
     The ID of the agent's only service of this description.
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from textwrap import fill
-from typing import Any
 
 from txconsul.cli.api_client import ApiError, StatusError
 from txconsul.cli.command_call import Call, Failed, command, failing
@@ -40,7 +39,7 @@ def run(call: Call) -> int:
             call.print(_paragraph("1. ", f"The token of this command lacks the permission operator:read: {error}"))
             call.print(_paragraph("   ", "Use a token with it: -token, or CONSUL_HTTP_TOKEN."))
             return TROUBLE
-    findings: list[dict[str, Any]] = diagnosis.get("Findings") or []
+    findings: list[dict[str, object]] = diagnosis.get("Findings") or []
     examined = diagnosis.get("Examination", {}).get("Reports") or []
     if not findings:
         call.print(_paragraph("", f"Nothing is wrong. Examined: {_names(examined)}"))
@@ -55,7 +54,7 @@ def run(call: Call) -> int:
     return TROUBLE if findings else 0
 
 
-def _names(reports: list[dict[str, Any]]) -> str:
+def _names(reports: list[dict[str, object]]) -> str:
     return ", ".join(str(report.get("Node")) for report in reports)
 
 

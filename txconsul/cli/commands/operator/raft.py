@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from txconsul.cli.api_client import ApiError
 from txconsul.cli.command_call import Call, Failed, command
@@ -20,24 +20,24 @@ if TYPE_CHECKING:
 _COLUMNS = ("Node", "ID", "Address", "State", "Voter", "RaftProtocol", "Commit Index", "Trails Leader By")
 
 
-def peers_table(configuration: Mapping[str, Any]) -> str:
+def peers_table(configuration: Mapping[str, object]) -> str:
     """
     The servers, and how far each is behind the leader.
 
     @param configuration: the response of C{/v1/operator/raft/configuration}.
     """
-    servers = configuration.get("Servers")
-    servers = [server for server in servers if isinstance(server, dict)] if isinstance(servers, list) else []
+    rows = configuration.get("Servers")
+    servers = [server for server in rows if isinstance(server, dict)] if isinstance(rows, list) else []
     last = next((_last_index(server) for server in servers if server.get("Leader")), 0)
     return table([_COLUMNS, *(_row(server, last) for server in servers)])
 
 
-def _last_index(server: Mapping[str, Any]) -> int:
+def _last_index(server: Mapping[str, object]) -> int:
     index = server.get("LastIndex")
     return index if isinstance(index, int) else 0
 
 
-def _row(server: Mapping[str, Any], last: int) -> list[str]:
+def _row(server: Mapping[str, object], last: int) -> list[str]:
     behind = last - _last_index(server)
     return [
         *(str(server.get(name, "")) for name in ("Node", "ID", "Address")),

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from ipaddress import ip_address
-from typing import Any
 
 from txconsul.cli.command_call import Call, command, failing
 from txconsul.cli.commands.snapshot.file import named_file, open_snapshot
@@ -75,9 +74,9 @@ def run(call: Call) -> None:
                 call.print(_line(name, readers.get(number, _plain)(value)))
 
 
-def _readers() -> dict[int, Callable[[Any], Any]]:
+def _readers() -> dict[int, Callable[[object], object]]:
     """By record type, the function from a decoded value to what is shown."""
-    readers: dict[int, Callable[[Any], Any]] = {number: from_wire(record) for number, record in _RECORDS.items()}
+    readers: dict[int, Callable[[object], object]] = {number: from_wire(record) for number, record in _RECORDS.items()}
     readers[Command.COORDINATE_BATCH_UPDATE] = _coordinates
     readers[Command.SERVICE_VIRTUAL_IP] = _with_address(ServiceVirtualIP)
     readers[Command.FREE_VIRTUAL_IP] = _with_address(FreeVirtualIP)
@@ -85,36 +84,36 @@ def _readers() -> dict[int, Callable[[Any], Any]]:
     return readers
 
 
-def _coordinates(value: Any) -> list[Coordinate]:
+def _coordinates(value: object) -> list[Coordinate]:
     if type(value) is not list:
         raise BadMessage("coordinates that are no list")
     return list(map(from_wire(Coordinate), value))
 
 
-def _with_address(record: type[Record]) -> Callable[[Any], Any]:
+def _with_address(record: type[ServiceVirtualIP | FreeVirtualIP]) -> Callable[[object], object]:
     """Virtual IP addresses are sixteen bytes in the snapshot, and text in the output."""
     read, show = from_wire(record), json.to_json(record)
 
-    def shown(value: Any) -> Any:
-        record: Any = read(value)
-        address = ip_address(record.ip) if record.ip and len(record.ip) in (4, 16) else None
-        return {**show(record), "IP": str(getattr(address, "ipv4_mapped", None) or address or "")}
+    def shown(value: object) -> object:
+        virtual = read(value)
+        address = ip_address(virtual.ip) if virtual.ip and len(virtual.ip) in (4, 16) else None
+        return {**show(virtual), "IP": str(getattr(address, "ipv4_mapped", None) or address or "")}
 
     return shown
 
 
-def _config_entry(value: Any) -> Any:
+def _config_entry(value: object) -> object:
     """Decode a request that is packed into bytes, after the name of its kind."""
     if type(value) is not bytes:
         raise BadMessage("a config entry that is no bytes")
     return _plain(unpack(unpack_first(value)[1]))
 
 
-def _line(name: str, data: Any) -> bytes:
+def _line(name: str, data: object) -> bytes:
     return json.encode({"Data": data, "Type": name})
 
 
-def _plain(value: Any) -> Any:
+def _plain(value: object) -> object:
     """Make JSON's types of a msgpack value whose record type is unknown."""
     match value:
         case bytes():

@@ -11,7 +11,6 @@ import json
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from types import SimpleNamespace
-from typing import Any
 
 import msgpack
 
@@ -151,7 +150,7 @@ class StateReader:
         byte: bytes = self._unpacker.read_bytes(1)
         return byte[0] if byte else None
 
-    def value(self, what: str) -> Any:
+    def value(self, what: str) -> object:
         """
         The next value.
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Iterator
-from typing import Any, BinaryIO
+from typing import BinaryIO
 
 from txconsul.cli.api_client import Client, Response
 from txconsul.cli.command_call import Call, Failed, command
@@ -119,12 +119,12 @@ def _file_name(client: Client, name: str, words: list[str]) -> str:
     return "-".join([stem, *(str(values[word]) for word in values if word in words)]) + extension
 
 
-def _map(value: Any, key: str) -> dict[str, Any]:
+def _map(value: object, key: str) -> dict[str, object]:
     item = value.get(key) if isinstance(value, dict) else None
     return item if isinstance(item, dict) else {}
 
 
-def _list(value: Any, key: str) -> list[dict[str, Any]]:
+def _list(value: object, key: str) -> list[dict[str, object]]:
     found = value.get(key) if isinstance(value, dict) else None
     return [item for item in found if isinstance(item, dict)] if isinstance(found, list) else []
 
