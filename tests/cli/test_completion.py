@@ -15,7 +15,7 @@ from twisted.trial.unittest import SkipTest, SynchronousTestCase
 from tests.cli.invoking import FakeAgent, answer, invoke
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.cli import completion
-from txconsul.cli.completion import offered, shell_answer
+from txconsul.cli.completion import completion_output, completions
 
 
 def agent() -> FakeAgent:
@@ -37,7 +37,7 @@ class OfferedTests(SynchronousTestCase):
 
     def check(self, line: str, *words: str) -> None:
         """The words that are offered for a line."""
-        self.assertEqual(offered(f"txconsul {line}", {}, agent().connect), sorted(words), line)
+        self.assertEqual(completions(f"txconsul {line}", {}, agent().connect), sorted(words), line)
 
     def test_commands(self) -> None:
         """Commands, subcommands and flags that begin with what was typed."""
@@ -53,7 +53,7 @@ class OfferedTests(SynchronousTestCase):
         """Names that a shell would interpret are not offered: anyone who may write a key can choose them."""
         names = json.dumps(["shop/a;b", "shop/$(id)", "shop/a b", "shop/`id`", "shop/a&b", "shop/~x", "shop/fine"])
         there = FakeAgent({"GET /v1/kv/shop/?keys=&separator=%2F": answer(names)})
-        self.assertEqual(offered("txconsul kv get shop/", {}, there.connect), ["shop/fine"])
+        self.assertEqual(completions("txconsul kv get shop/", {}, there.connect), ["shop/fine"])
 
     def test_names(self) -> None:
         """Keys by folder, nodes and services, as arguments and as values of flags."""
@@ -70,8 +70,8 @@ class OfferedTests(SynchronousTestCase):
         """An agent that refuses, answers nonsense or does not answer in time gives no names and no error."""
         for found in (answer("no", 403), answer("[1]"), answer('{"a":')):
             refusing = FakeAgent({"GET /v1/catalog/nodes": found})
-            self.assertEqual(offered("txconsul rtt ", {}, refusing.connect), [])
-        self.assertEqual(offered("txconsul rtt ", {"CONSUL_HTTP_ADDR": "ftp://x"}, FakeAgent().connect), [])
+            self.assertEqual(completions("txconsul rtt ", {}, refusing.connect), [])
+        self.assertEqual(completions("txconsul rtt ", {"CONSUL_HTTP_ADDR": "ftp://x"}, FakeAgent().connect), [])
         release = Event()
         self.addCleanup(release.set)
         self.patch(completion, "SECONDS_MAX", 0)
@@ -81,13 +81,13 @@ class OfferedTests(SynchronousTestCase):
             return answer("[]")
 
         silent = FakeAgent({"GET /v1/catalog/nodes": late})
-        self.assertEqual(offered("txconsul rtt ", {}, silent.connect), [])
+        self.assertEqual(completions("txconsul rtt ", {}, silent.connect), [])
 
     def test_shell(self) -> None:
         """Only the part that bash replaces is printed; the cursor may stand inside the line."""
 
         def printed(line: str, replaced: str, **environment: str) -> str:
-            return shell_answer(["txconsul", replaced, ""], {"COMP_LINE": line, **environment}, agent().connect)
+            return completion_output(["txconsul", replaced, ""], {"COMP_LINE": line, **environment}, agent().connect)
 
         self.assertEqual(printed("txconsul kv get shop/a:", ""), "b\n")
         self.assertEqual(printed("txconsul catalog nodes -service=w", "w"), "web\n")

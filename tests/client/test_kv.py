@@ -60,7 +60,7 @@ class KeyTests(ClientTestCase):
         self.result(self.client.kv.put("colour", "blue"))
         self.cluster["server1"].pause(60)
         error = self.assertRaises(Unreachable, self.result, self.client.kv.get("colour"), 6)
-        self.assertIn("no answer from 10.0.0.1:8500 within 5 s", str(error))
+        self.assertIn("no response from 10.0.0.1:8500 within 5 s", str(error))
         self.cluster.advance(60)
         entry = self.result(self.client.kv.get("colour"))
         assert entry is not None

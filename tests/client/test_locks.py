@@ -176,7 +176,7 @@ class LockTests(ClientTestCase):
         self.lost(
             held,
             15.1,
-            "was not renewed for 15 s: .*no answer from",
+            "was not renewed for 15 s: .*no response from",
             lambda: self.cluster.part(["program"], ["server1"]),
         )
         self.assertEqual(self.holder(), "program")

@@ -47,7 +47,7 @@ def hunt(name: str, seeds: Iterable[int]) -> Found | None:
                 world = World(seed)
                 world.run()
             except InvariantViolated as broken:
-                return Found(seed, broken.law, world.clock.now, time.process_time() - began)
+                return Found(seed, broken.invariant, world.clock.now, time.process_time() - began)
     return None
 
 

@@ -197,8 +197,8 @@ class World:
 
     async def at_work(self) -> None:
         """Return when every client was answered some more."""
-        wanted = {client: client.answered + ANSWERS for client in self._clients}
-        await self.until("clients are answered", lambda: all(one.answered >= count for one, count in wanted.items()))
+        wanted = {client: client.successes + ANSWERS for client in self._clients}
+        await self.until("clients are answered", lambda: all(one.successes >= count for one, count in wanted.items()))
 
     async def _serve(self) -> None:
         """Start the agents that do not run, and wait for all."""
@@ -222,7 +222,7 @@ class World:
         self._keys += [(client, key) for client in self._clients[::CLIENTS] for key in client.keys]
 
     def _progress(self) -> None:
-        answered = sum(client.answered for client in self._clients)
+        answered = sum(client.successes for client in self._clients)
         leader = self.cluster.leader()
         print(
             f"{self.seconds:4.0f} s: {answered} requests answered, {self._faults.counts.total()} faults, "
@@ -232,7 +232,7 @@ class World:
 
     async def _looked(self, client: Workload, key: str) -> bool:
         try:
-            await client.look(key)
+            await client.final_check(key)
         except (Refused, Lost):
             return False
         return True

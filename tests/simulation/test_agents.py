@@ -78,7 +78,7 @@ class MistakeTests(SynchronousTestCase):
     def test_oldAnswers(self) -> None:
         """Reads that return old data."""
         kept: dict[str, Any] = {}
-        honest = Registers.seen
+        honest = Registers.model_state
 
         def late(client: Any, rows: list[Any]) -> Any:
             key = rows[0]["Key"] if rows else ""
@@ -92,7 +92,7 @@ class MistakeTests(SynchronousTestCase):
     def test_answersTooSoon(self) -> None:
         """Servers that return their own state as soon as they have a leader."""
         with patch.object(RaftCore, "has_caught_up", lambda core: bool(core.leader)):
-            self.assertIn("no_answer_from_before", self.found(range(1000, 1040), servers=3))
+            self.assertIn("no_response_from_before", self.found(range(1000, 1040), servers=3))
 
     @long_search
     def test_untrueCatalog(self) -> None:

@@ -27,7 +27,7 @@ class ReplicationTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.patch(agents, "WIDE_SHARE", 1.0)
         # clients may begin before three servers of the second datacenter have the policies of the first
-        self.patch(agents, "GUARDED_SHARE", 0.0)
+        self.patch(agents, "ACL_SHARE", 0.0)
         self.patch(agents, "EXPIRING_SHARE", 0.0)
         self.patch(agents, "FOLLOWED_SHARE", 0.0)
         self.patch(agents, "WORKLOADS", (Registers,))

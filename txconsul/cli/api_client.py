@@ -2,8 +2,8 @@
 A small client of an agent's HTTP API: one request after the other, responses as a whole or as a stream.
 
 L{Client} makes requests from paths and parameters and checks the status of responses. A I{transport} carries them: that
-of L{txconsul.cli.transport} uses sockets, that of tests is a function. Errors have the texts of Go's HTTP client, since
-scripts look for them.
+of L{txconsul.cli.transport} uses sockets, that of tests is a function. Errors have the messages of Go's HTTP client,
+since scripts look for them.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _REDIRECTS = frozenset({301, 302, 307, 308})
 _REDIRECTS_MAX = 10
 
 Body = bytes | Iterable[bytes] | None
-#: The same, or an object that is sent as JSON.
+#: A request body, or an object that is sent as JSON.
 Content = Body | Mapping[str, object]
 #: Parameters of a request by name; a list stands for a parameter that is given several times.
 Params = Mapping[str, str | Sequence[str]]
@@ -41,16 +41,16 @@ Params = Mapping[str, str | Sequence[str]]
 class ApiError(Failed):
     """A request failed. This ends the command, unless it is caught."""
 
-    def __init__(self, text: str, lead: str = "") -> None:
-        """@param lead: how the message starts."""
-        super().__init__(f"{lead}: {text}" if lead else text)
+    def __init__(self, text: str, error_prefix: str = "") -> None:
+        """@param error_prefix: the start of the message."""
+        super().__init__(f"{error_prefix}: {text}" if error_prefix else text)
 
 
 class StatusError(ApiError):
     """The response has an unexpected status."""
 
-    def __init__(self, status: int, text: str, lead: str = "") -> None:
-        super().__init__(f"Unexpected response code: {status} ({text})", lead)
+    def __init__(self, status: int, text: str, error_prefix: str = "") -> None:
+        super().__init__(f"Unexpected response code: {status} ({text})", error_prefix)
         self.status = status
 
 
@@ -92,25 +92,25 @@ class Response:
 
     @ivar headers: by name in lower case.
     @ivar interrupt: ends the body for another thread that reads it.
-    @ivar lead: how error messages start.
+    @ivar error_prefix: how error messages start.
     """
 
     status: int
     headers: Mapping[str, str]
     source: Source
     interrupt: Callable[[], object] = field(default=lambda: None, repr=False)
-    lead: str = field(default="", repr=False)
+    error_prefix: str = field(default="", repr=False)
 
     def read(self, size: int = -1) -> bytes:
         """
-        Up to so many bytes, all if negative; none at the end.
+        Read up to C{size} bytes of the body, all if it is negative. The result is empty at the end.
 
         @raise ApiError: the connection broke.
         """
         try:
             return self.source.read(size)
         except TransportFailed as error:
-            raise ApiError(str(error), self.lead) from None
+            raise ApiError(str(error), self.error_prefix) from None
 
     def pieces(self) -> Iterator[bytes]:
         """
@@ -122,7 +122,7 @@ class Response:
             while piece := self.source.read1(_PIECE_BYTES_MAX):
                 yield piece
         except TransportFailed as error:
-            raise ApiError(str(error), self.lead) from None
+            raise ApiError(str(error), self.error_prefix) from None
 
     def json(self) -> Any:
         """
@@ -134,7 +134,7 @@ class Response:
         try:
             return json.loads(body)
         except (ValueError, RecursionError) as error:
-            raise ApiError(f"the agent's answer is no JSON: {error}", self.lead) from None
+            raise ApiError(f"the agent's answer is no JSON: {error}", self.error_prefix) from None
 
     def elements(self) -> Iterator[Any]:
         """
@@ -149,7 +149,7 @@ class Response:
         try:
             yield from elements(decode_pieces(iter(lambda: self.read(_PIECE_BYTES_MAX), b""), "the answer"))
         except (BadJSONText, BadText) as error:
-            raise ApiError(f"the agent's answer is no list: {error}", self.lead) from None
+            raise ApiError(f"the agent's answer is no list: {error}", self.error_prefix) from None
 
     def objects(self) -> list[dict[str, Any]]:
         """
@@ -161,7 +161,7 @@ class Response:
         if value is None:
             return []
         if not isinstance(value, list) or not all(isinstance(item, dict) for item in value):
-            raise ApiError("the agent's answer is no list of objects", self.lead)
+            raise ApiError("the agent's answer is no list of objects", self.error_prefix)
         return value
 
     def fields(self) -> dict[str, Any]:
@@ -174,7 +174,7 @@ class Response:
         if value is None:
             return {}
         if not isinstance(value, dict):
-            raise ApiError("the agent's answer is no object", self.lead)
+            raise ApiError("the agent's answer is no object", self.error_prefix)
         return value
 
     @property
@@ -203,32 +203,32 @@ class Client:
         body: Content = None,
         headers: Mapping[str, str] | None = None,
         allowed: tuple[int, ...] = (200,),
-        lead: str = "",
+        error_prefix: str = "",
     ) -> Response:
         """
         Make a request, and check the response's status. Its body is not read yet.
 
         @param path: escaped; L{txconsul.codec.apipath} makes it from names.
         @param params: they override those of the settings.
-        @param lead: how the messages of errors start, also of those in the response.
+        @param error_prefix: how the messages of errors start, also of those in the response.
         @raise ApiError: the request fails, or the status is not in C{allowed}.
         """
         data = json.dumps(body).encode() if isinstance(body, Mapping) else body
-        response = self._exchange(self._request(method, path, params or {}, data, headers or {}), lead)
-        response.lead = lead
+        response = self._exchange(self._request(method, path, params or {}, data, headers or {}), error_prefix)
+        response.error_prefix = error_prefix
         if response.status not in allowed:
             text = response.read().decode("utf-8", "replace").strip()
-            raise StatusError(response.status, text, lead)
+            raise StatusError(response.status, text, error_prefix)
         return response
 
-    def _exchange(self, request: Request, lead: str) -> Response:
+    def _exchange(self, request: Request, error_prefix: str) -> Response:
         """The response after all redirects to paths of the same agent. A body in pieces cannot be sent again."""
         for _ in range(_REDIRECTS_MAX):
             try:
                 response = self._transport(request)
             except TransportFailed as error:
                 text = f"{request.method.capitalize()} {go_quoted(request.url)}: {error}"
-                raise ApiError(text, lead) from None
+                raise ApiError(text, error_prefix) from None
             target = response.headers.get("location", "")
             repeatable = request.body is None or isinstance(request.body, bytes)
             if response.status not in _REDIRECTS or not repeatable or not _is_path(target):
@@ -237,7 +237,7 @@ class Client:
             url = f"{self._settings.scheme}://{self._settings.host}{target}"
             request = replace(request, target=target, url=url)
         text = f"{request.method.capitalize()} {go_quoted(request.url)}: stopped after {_REDIRECTS_MAX} redirects"
-        raise ApiError(text, lead)
+        raise ApiError(text, error_prefix)
 
     def _request(self, method: str, path: str, params: Params, body: Body, headers: Mapping[str, str]) -> Request:
         settings = self._settings

@@ -21,7 +21,7 @@ from txconsul.cli.interrupts import Interrupted, Interruptions
 END_SECONDS = 5.0
 KILL_SECONDS = 1.0
 #: Seconds between two checks of the process group.
-_LOOK_SECONDS = 0.05
+_POLL_SECONDS = 0.05
 #: A shell script that ends a process group when its own standard input is closed.
 _GUARD = 'read _; kill -TERM "-$0"; sleep 5; kill -KILL "-$0"'
 
@@ -51,11 +51,11 @@ class Child:
 
     @property
     def status(self) -> int:
-        """See the class."""
+        """The exit status, or the negative number of the signal that ended the child."""
         return self._process.returncode or 0
 
     def guard(self) -> None:
-        """End the child also if this command is killed."""
+        """Start a helper process that ends the child if this command is killed."""
         words = ["/bin/sh", "-c", _GUARD, str(self._process.pid)]
         nowhere = subprocess.DEVNULL
         with suppress(CannotStart):  # the child runs already
@@ -75,12 +75,12 @@ class Child:
             os.waitid(os.P_PID, pid, os.WSTOPPED)
             if child_state.si_status in (signal.SIGTTIN, signal.SIGTTOU):
                 while not self._terminal.give_to_child():
-                    time.sleep(_LOOK_SECONDS)
+                    time.sleep(_POLL_SECONDS)
             signal_group(self._process, signal.SIGCONT)
         self._process.wait()
         if self._terminal.take_back() and -self.status in (signal.SIGINT, signal.SIGQUIT):
             raise Interrupted(-self.status)
-        self._unguard()
+        self._stop_guard()
         return self.status
 
     def end(self, number: int) -> bool:
@@ -97,7 +97,7 @@ class Child:
             signal_group(self._process, signal.SIGKILL)
             gone = self._is_gone(KILL_SECONDS)
         self._terminal.take_back()
-        self._unguard()
+        self._stop_guard()
         return gone
 
     def wait_for_all(self) -> None:
@@ -106,17 +106,17 @@ class Child:
             pass
 
     def _is_gone(self, seconds: float) -> bool:
-        """Whether the whole group ends within so many seconds."""
-        last = time.monotonic() + seconds
+        """Wait at most C{seconds} for the child's process group to end, and return whether it has."""
+        deadline = time.monotonic() + seconds
         while True:
             self._process.poll()
             if not group_runs(self._process):
                 return True
-            if time.monotonic() > last:
+            if time.monotonic() > deadline:
                 return False
-            time.sleep(_LOOK_SECONDS)
+            time.sleep(_POLL_SECONDS)
 
-    def _unguard(self) -> None:
+    def _stop_guard(self) -> None:
         guard, self._guard = self._guard, None
         if guard is not None and guard.stdin is not None:
             signal_group(guard, signal.SIGKILL)
@@ -140,7 +140,7 @@ class _Terminal:
         if self._file is None:
             with suppress(OSError):
                 self._file = os.open("/dev/tty", os.O_RDWR | os.O_NOCTTY)
-        return self._move(os.getpgrp(), self._group) or self._owner() == self._group
+        return self._change_foreground(os.getpgrp(), self._group) or self._foreground_group() == self._group
 
     def take_back(self) -> bool:
         """
@@ -148,20 +148,20 @@ class _Terminal:
 
         @return: whether the child was there.
         """
-        had = self._move(self._group, os.getpgrp())
+        was_in_foreground = self._change_foreground(self._group, os.getpgrp())
         if self._file is not None:
             os.close(self._file)
             self._file = None
-        return had
+        return was_in_foreground
 
-    def _owner(self) -> int:
+    def _foreground_group(self) -> int:
         """The foreground process group; 0 without a terminal."""
         with suppress(OSError):
             return os.tcgetpgrp(self._file) if self._file is not None else 0
         return 0
 
-    def _move(self, before: int, after: int) -> bool:
-        if self._file is None or self._owner() != before:
+    def _change_foreground(self, before: int, after: int) -> bool:
+        if self._file is None or self._foreground_group() != before:
             return False
         # otherwise this signal would stop a command in the background
         blocked = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTTOU})
@@ -194,11 +194,11 @@ def run_child(words: Sequence[str], environment: Mapping[str, str], stdin: bytes
         raise
 
 
-def ended(status: int) -> str:
+def exit_message(status: int) -> str:
     """
-    Go's text for the end of a program; empty for the exit status 0.
+    Go's message for a process's exit status; empty for the exit status 0.
 
-    >>> ended(3), ended(-9)
+    >>> exit_message(3), exit_message(-9)
     ('exit status 3', 'signal: killed')
     """
     if status >= 0:

@@ -34,17 +34,17 @@ class Failed(TxconsulError):
 
 
 @contextmanager
-def failing(lead: str, *errors: type[Exception], raised: type[Failed] = Failed) -> Iterator[None]:
+def failing(error_prefix: str, *errors: type[Exception], error_class: type[Failed] = Failed) -> Iterator[None]:
     """
-    Raise L{Failed}, which ends the command, in place of other errors.
+    Turn these errors into L{Failed}, which ends the command, if the block raises one.
 
-    @param lead: how the message starts; the error follows.
-    @param raised: a subclass to raise.
+    @param error_prefix: how the message starts; the error follows.
+    @param error_class: a subclass to raise.
     """
     try:
         yield
     except errors as error:
-        raise raised(f"{lead}: {error}") from None
+        raise error_class(f"{error_prefix}: {error}") from None
 
 
 class Call:
@@ -84,7 +84,7 @@ class Call:
         write_line(self._stdout, text)
 
     def print_verbose(self, text: str | bytes) -> None:
-        """The same, only with the flag C{-verbose}."""
+        """Write a line to standard output if the flag C{-verbose} is set."""
         if self.flags["verbose"]:
             self.print(text)
 
@@ -117,7 +117,7 @@ class Call:
         """The query parameter of the flag C{-stale}."""
         return {"stale": ""} if self.flags["stale"] else {}
 
-    def required(self, flag: str, missing: str = "") -> str:
+    def required_flag(self, flag: str, missing: str = "") -> str:
         """
         The value of a string flag that must be set.
 
@@ -136,21 +136,21 @@ class Call:
         @param unknown: the error message for another format, instead of the usual one.
         @raise Failed: it is another one.
         """
-        chosen: str = self.flags["format"]
-        if chosen not in ("pretty", "json"):
-            raise Failed(unknown or f"Unknown format: {chosen}")
-        return chosen == "json"
+        format_name: str = self.flags["format"]
+        if format_name not in ("pretty", "json"):
+            raise Failed(unknown or f"Unknown format: {format_name}")
+        return format_name == "json"
 
     def limit_arguments(self, count: int) -> None:
         """@raise Failed: the command has more arguments, without flags, than it takes."""
         if len(self.rest) > count:
             raise Failed(f"Too many arguments (expected {count}, got {len(self.rest)})")
 
-    def client(self, lead: str = "Error connecting to Consul agent: ") -> Client:
+    def client(self, error_prefix: str = "Error connecting to Consul agent: ") -> Client:
         """
         A new client for the agent that flags and environment name.
 
-        @param lead: how the error message starts.
+        @param error_prefix: how the error message starts.
         @raise Failed: the settings cannot be used.
         """
         from txconsul.net.http.agent_settings import BadSettings
@@ -158,11 +158,11 @@ class Call:
         try:
             return self._connect(self.settings())
         except BadSettings as error:
-            raise Failed(f"{lead}{error}") from None
+            raise Failed(f"{error_prefix}{error}") from None
 
     def settings(self) -> Settings:
         """
-        The address and credentials of that agent.
+        The address and credentials of the agent, from flags and environment.
 
         @raise BadSettings: they cannot be used.
         """
@@ -182,7 +182,7 @@ class Call:
 
 
 def write_line(stream: BinaryIO, text: str | bytes) -> None:
-    """A string and a newline, at once, so that lines of several programs do not mix."""
+    """Write a string and a newline in one call, so that lines of several programs do not mix."""
     data = to_bytes(text) if isinstance(text, str) else text
     stream.write(data + b"\n")
     stream.flush()
@@ -196,12 +196,12 @@ class CommandFunction:
     """
 
     def __init__(
-        self, function: Callable[[Call], int | None], flags: tuple[Flag, ...], repeats_errors: bool, lead: str
+        self, function: Callable[[Call], int | None], flags: tuple[Flag, ...], repeats_errors: bool, error_prefix: str
     ) -> None:
         self.flags = flags
         self._function = function
         self._repeats_errors = repeats_errors
-        self._lead = lead
+        self._error_prefix = error_prefix
 
     @property
     def help(self) -> str:
@@ -230,20 +230,20 @@ class CommandFunction:
                 write_line(stderr, str(error))
             stderr.write(to_bytes(defaults_text(self.flags)))
             if self._repeats_errors:
-                write_line(stderr, f"{self._lead}{error}")
+                write_line(stderr, f"{self._error_prefix}{error}")
             return 1
         call = Call(self, arguments, parsed, environment, stdin, stdout, stderr, connect)
         try:
             return self._function(call) or 0
         except Failed as error:
             call.print_error(str(error))
-            if late := [word for word in call.rest if _is_flag(word, self.flags)]:
-                call.print_error(f"Flags have to stand before the arguments: {' '.join(late)}")
+            if late_flags := [word for word in call.rest if _is_flag(word, self.flags)]:
+                call.print_error(f"Flags have to stand before the arguments: {' '.join(late_flags)}")
             return 1
 
 
 def command(
-    *flags: Flag, repeats_errors: bool = False, lead: str = ""
+    *flags: Flag, repeats_errors: bool = False, error_prefix: str = ""
 ) -> Callable[[Callable[[Call], int | None]], CommandFunction]:
     """
     Make a command of a function that takes a L{Call} and returns an exit status, or None for 0. The function's
@@ -251,9 +251,9 @@ def command(
 
     @param flags: those that the command takes. Another one ends it with status 1 and the list of flags.
     @param repeats_errors: write the flags' error again behind that list, as a few of Consul's commands do.
-    @param lead: what that second message starts with.
+    @param error_prefix: what that second message starts with.
     """
-    return lambda function: CommandFunction(function, flags, repeats_errors, lead)
+    return lambda function: CommandFunction(function, flags, repeats_errors, error_prefix)
 
 
 def _is_flag(word: str, flags: tuple[Flag, ...]) -> bool:
@@ -263,7 +263,7 @@ def _is_flag(word: str, flags: tuple[Flag, ...]) -> bool:
 
 
 def standard_streams() -> tuple[BinaryIO, BinaryIO, BinaryIO]:
-    """The process's own streams; a stream that the process was started without is empty."""
+    """The process's standard input, output and error; an empty stream for each that is closed."""
     stdin = sys.stdin.buffer if sys.stdin else BytesIO()
     stdout = sys.stdout.buffer if sys.stdout else BytesIO()
     stderr = sys.stderr.buffer if sys.stderr else BytesIO()

@@ -26,7 +26,7 @@ SECONDS_MAX = 1.0
 
 _PROGRAM_FLAGS = ("autocomplete-install", "autocomplete-uninstall", "help", "version")
 
-Ask = Callable[["Client", str], Iterable[str]]
+Fetch = Callable[["Client", str], Iterable[str]]
 
 
 def _keys(client: Client, prefix: str) -> Iterable[str]:
@@ -45,7 +45,7 @@ def _nodes(client: Client, prefix: str) -> Iterable[str]:
 
 
 #: What the arguments of a command are.
-_ARGUMENTS: dict[tuple[str, ...], Ask] = {
+_ARGUMENTS: dict[tuple[str, ...], Fetch] = {
     ("force-leave",): _nodes,
     ("intention", "check"): _services,
     ("intention", "create"): _services,
@@ -60,14 +60,14 @@ _ARGUMENTS: dict[tuple[str, ...], Ask] = {
     ("rtt",): _nodes,
 }
 #: What the values of a flag are, in any command.
-_VALUES: dict[str, Ask] = {"near": _nodes, "node": _nodes, "service": _services}
+_VALUES: dict[str, Fetch] = {"near": _nodes, "node": _nodes, "service": _services}
 
 
 #: Words that shells take as they are. Others are not offered, because bash does not quote them.
 _PLAIN = re.compile(r"[\w@%+=:,./-]+")
 
 
-def offered(line: str, environment: Mapping[str, str], connect: Connect) -> list[str]:
+def completions(line: str, environment: Mapping[str, str], connect: Connect) -> list[str]:
     """
     Return the words that can replace the last word of a line.
 
@@ -112,9 +112,9 @@ def _takes_next(word: str, flags: Mapping[str, Flag | None]) -> bool:
     return flag is not None and not flag.kind.boolean
 
 
-def _fetch_names(ask: Ask | None, prefix: str, environment: Mapping[str, str], connect: Connect) -> Sequence[str]:
-    """Ask the agent. Without a response in time there are no names, and no message, which would disturb the line."""
-    if ask is None:
+def _fetch_names(fetch: Fetch | None, prefix: str, environment: Mapping[str, str], connect: Connect) -> Sequence[str]:
+    """Get names from the agent. After an error or a timeout there are none; a message would disturb the line."""
+    if fetch is None:
         return ()
     names: list[str] = []
 
@@ -123,7 +123,7 @@ def _fetch_names(ask: Ask | None, prefix: str, environment: Mapping[str, str], c
 
         try:
             client = connect(read_settings(Parsed({}), environment, lambda _: None))
-            names.extend(ask(client, prefix))
+            names.extend(fetch(client, prefix))
         except Exception:  # an agent's odd response must not show a traceback in the user's line
             names.clear()
 
@@ -133,9 +133,9 @@ def _fetch_names(ask: Ask | None, prefix: str, environment: Mapping[str, str], c
     return () if thread.is_alive() else names
 
 
-def shell_answer(arguments: Sequence[str], environment: Mapping[str, str], connect: Connect) -> str:
+def completion_output(arguments: Sequence[str], environment: Mapping[str, str], connect: Connect) -> str:
     """
-    Return the text for the shell that runs the program.
+    The completions for the line in C{COMP_LINE}, one per line, as the shell reads them.
 
     @param arguments: of bash: the program's name, the word to replace, and the one before.
     """
@@ -143,11 +143,11 @@ def shell_answer(arguments: Sequence[str], environment: Mapping[str, str], conne
     point = environment.get("COMP_POINT", "")
     if point.isascii() and point.isdigit():
         line = line[: int(point)]
-    candidates = offered(line, environment, connect)
+    candidates = completions(line, environment, connect)
     # bash replaces only what follows the last colon or equals sign
     typed = "" if line[-1:].isspace() else (line.split() or [""])[-1]
     replaced = arguments[1] if len(arguments) > 1 else typed
-    kept = len(typed) - len(replaced) if typed.endswith(replaced) else 0
+    skip = len(typed) - len(replaced) if typed.endswith(replaced) else 0
     # only bash sets COMP_TYPE; there, a space after a whole word comes from here
     end = " " if "COMP_TYPE" in environment else ""
-    return "".join(f"{word[kept:]}{'' if word.endswith('/') else end}\n" for word in candidates)
+    return "".join(f"{word[skip:]}{'' if word.endswith('/') else end}\n" for word in candidates)

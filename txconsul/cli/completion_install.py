@@ -33,32 +33,32 @@ end
 complete -f -c txconsul -a '(__complete_txconsul)'"""
 
 
-def configure(wanted: str, environment: Mapping[str, str], stdout: BinaryIO, stderr: BinaryIO) -> int:
+def configure(action: str, environment: Mapping[str, str], stdout: BinaryIO, stderr: BinaryIO) -> int:
     """
-    Change the files of all shells that the user has.
+    Install or uninstall the completion in the files of all shells that the user has.
 
-    @param wanted: L{INSTALL} or L{UNINSTALL}.
+    @param action: L{INSTALL} or L{UNINSTALL}.
     @return: the exit status.
     """
     home = environment.get("HOME", "")
-    texts = _files(home) if os.path.isabs(home) else {}
-    if not texts:
+    scripts = _scripts_by_file(home) if os.path.isabs(home) else {}
+    if not scripts:
         write_line(stderr, "No file of a shell was found in your home: .bashrc, .zshrc or .config/fish")
         return 1
     status = 0
-    for path, text in texts.items():
+    for path, text in scripts.items():
         try:
-            done = _add(path, text) if wanted == INSTALL else _remove(path)
+            outcome = _add(path, text) if action == INSTALL else _remove(path)
         except OSError as error:
             write_line(stderr, f"{path}: {system_error(error)}")
             status = 1
         else:
-            write_line(stdout, f"{path}: {done}")
+            write_line(stdout, f"{path}: {outcome}")
     return status
 
 
-def _files(home: str) -> dict[str, str]:
-    """What to add, by file."""
+def _scripts_by_file(home: str) -> dict[str, str]:
+    """The completion script for each shell that the user has, by the path of that shell's file."""
     program = [os.path.abspath(sys.argv[0])]
     if os.path.basename(program[0]) == "__main__.py":
         program = [sys.executable, "-m", "txconsul"]

@@ -1,5 +1,5 @@
 """
-Connections to an agent over TCP, Unix sockets and TLS, with Go's texts for errors.
+Connections to an agent over TCP, Unix sockets and TLS, with Go's error messages.
 
 A file or folder of authorities replaces the system's, as in Consul. A chain may end at any certificate in it, also at
 an intermediate one.
@@ -25,7 +25,7 @@ _PORTS = {"http": "80", "https": "443"}
 
 def dial(settings: Settings, context: ssl.SSLContext | None) -> socket.socket:
     """
-    Connect.
+    Connect to the agent over TCP or a Unix socket.
 
     @param context: None for a connection without TLS.
     @return: a socket without a time limit.
@@ -37,9 +37,9 @@ def dial(settings: Settings, context: ssl.SSLContext | None) -> socket.socket:
     host = settings.server_name or ("localhost" if settings.unix else _host_and_port(settings)[0])
     try:
         plain.settimeout(HANDSHAKE_SECONDS)
-        secured = context.wrap_socket(plain, server_hostname=host)
-        secured.settimeout(None)
-        return secured
+        tls_socket = context.wrap_socket(plain, server_hostname=host)
+        tls_socket.settimeout(None)
+        return tls_socket
     except TimeoutError:
         plain.close()
         raise TransportFailed("net/http: TLS handshake timeout") from None
@@ -62,7 +62,7 @@ def _dial_unix(path: str) -> socket.socket:
 
 
 def _dial_tcp(settings: Settings) -> socket.socket:
-    """Try each address of the host. If all fail, report the first error."""
+    """Connect to each address of the host in turn. If all fail, report the first error."""
     host, port = _host_and_port(settings)
     try:
         addresses = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
@@ -118,12 +118,12 @@ def _go_address(address: tuple[object, ...]) -> str:
 def endpoints(connection: socket.socket) -> str:
     """Both addresses of a connection, as in Go's errors."""
     try:
-        here, there = connection.getsockname(), connection.getpeername()
+        local, remote = connection.getsockname(), connection.getpeername()
     except OSError:
         return ""
-    if isinstance(there, tuple):
-        return f"tcp {_go_address(here)}->{_go_address(there)}"
-    return f"unix {there if isinstance(there, str) else ''}".rstrip()
+    if isinstance(remote, tuple):
+        return f"tcp {_go_address(local)}->{_go_address(remote)}"
+    return f"unix {remote if isinstance(remote, str) else ''}".rstrip()
 
 
 #: X509_V_ERR codes of OpenSSL (x509_vfy.h).
@@ -193,7 +193,7 @@ def _read(name: str, what: str) -> bytes:
 
 
 def tls_failure(error: ssl.SSLError, host: str) -> str:
-    """The message for a TLS error, with Go's text if there is one."""
+    """The message for a TLS error, in Go's words if there is one."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return "tls: failed to verify certificate: x509: " + _verification_failure(error, host)
     if error.reason in ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "PACKET_LENGTH_TOO_LONG", "RECORD_LAYER_FAILURE"):

@@ -46,20 +46,20 @@ def dispatch(
     before = words[:at]
     if any(word in _VERSION for word in before):
         return command_function(table[("version",)])([], environment, stdin, stdout, stderr, connect)
-    wanted = {word.lstrip("-") for word in before} & _COMPLETION
-    if wanted:
+    completion_flags = {word.lstrip("-") for word in before} & _COMPLETION
+    if completion_flags:
         from txconsul.cli.completion_install import configure
 
-        if len(wanted) > 1:
+        if len(completion_flags) > 1:
             write_line(stderr, "Either install or uninstall the completion, not both")
             return 1
-        return configure(wanted.pop(), environment, stdout, stderr)
+        return configure(completion_flags.pop(), environment, stdout, stderr)
     wants_help = any(word in _HELP for word in words[:end])
-    name = _longest(words[at:end], table)
+    name = _find_command(words[at:end], table)
     if name is None:
         only_help = wants_help and at == end
         if at < end:
-            write_line(stderr, f"{_no_command(words[at], (), table)}\n")
+            write_line(stderr, f"{_unknown_command_message(words[at], (), table)}\n")
         from txconsul.cli.help import program_help
 
         (stdout if only_help else stderr).write(to_bytes(program_help(_subcommands((), table))))
@@ -78,26 +78,26 @@ def dispatch(
         status = command_function(row)(arguments, environment, stdin, stdout, stderr, connect)
     if status == SHOW_HELP:
         if arguments and not arguments[0].startswith("-") and _subcommands(name, table):
-            write_line(stderr, f"{_no_command(arguments[0], name, table)}\n")
+            write_line(stderr, f"{_unknown_command_message(arguments[0], name, table)}\n")
         stderr.write(_help(name, table))
         return 1
     return status
 
 
-def _longest(words: Sequence[str], table: Table) -> tuple[str, ...] | None:
+def _find_command(words: Sequence[str], table: Table) -> tuple[str, ...] | None:
     """The longest name that the words start with. A word with a space in it is an argument, never a name."""
-    named: list[str] = []
+    leading_words: list[str] = []
     for word in words:
         if not word or word[0] == "-" or " " in word:
             break
-        named.append(word)
-    for length in range(len(named), 0, -1):
-        if tuple(named[:length]) in table:
-            return tuple(named[:length])
+        leading_words.append(word)
+    for length in range(len(leading_words), 0, -1):
+        if tuple(leading_words[:length]) in table:
+            return tuple(leading_words[:length])
     return None
 
 
-def _no_command(word: str, group: tuple[str, ...], table: Table) -> str:
+def _unknown_command_message(word: str, group: tuple[str, ...], table: Table) -> str:
     """The message for a word that is none of a group's commands."""
     from difflib import get_close_matches
 

@@ -1,8 +1,8 @@
 """
-Texts of Go's standard library, which scripts look for in Consul's output.
+Messages of Go's standard library, which scripts look for in Consul's output.
 
-Texts from arguments may contain bytes that are not UTF-8. Python keeps them as surrogates, and the output has the same
-bytes.
+Strings from arguments may contain bytes that are not UTF-8. Python keeps them as surrogates, and the output has the
+same bytes.
 """
 
 from __future__ import annotations

@@ -36,7 +36,7 @@ def open_source(argument: str, stdin: BinaryIO) -> AbstractContextManager[Binary
     try:
         return open(os.fsencode(name), "rb")
     except (OSError, ValueError) as error:
-        raise _unreadable(argument, error) from None
+        raise _read_error(argument, error) from None
 
 
 def source_pieces(argument: str, file: BinaryIO) -> Iterator[bytes]:
@@ -50,12 +50,12 @@ def source_pieces(argument: str, file: BinaryIO) -> Iterator[bytes]:
         while piece := file.read(_PIECE_BYTES):
             yield piece
     except OSError as error:
-        raise _unreadable(argument, error) from None
+        raise _read_error(argument, error) from None
 
 
 def load_source(argument: str, stdin: BinaryIO) -> bytes:
     """
-    The bytes of the source that an argument names.
+    Read the bytes that an argument stands for: itself, C{@FILE}, or C{-} for standard input.
 
     @raise Failed: the file or standard input cannot be read.
     """
@@ -68,7 +68,7 @@ def source_name(argument: str) -> str:
     return "standard input" if argument == "-" else argument[1:] if argument.startswith("@") else "the argument"
 
 
-def _unreadable(argument: str, error: OSError | ValueError) -> Failed:
+def _read_error(argument: str, error: OSError | ValueError) -> Failed:
     if argument == "-" and isinstance(error, OSError):
         return Failed(f"Failed to read stdin: {system_error(error)}")
     name = argument[1:]
@@ -79,7 +79,7 @@ def _unreadable(argument: str, error: OSError | ValueError) -> Failed:
 
 def load_text(argument: str, stdin: BinaryIO) -> str:
     """
-    The text of the source that an argument names.
+    Read the text that an argument stands for: itself, C{@FILE}, or C{-} for standard input.
 
     @raise Failed: the file or standard input cannot be read, or is not text.
     """
@@ -99,7 +99,7 @@ def read_text(name: str) -> str:
 
 def text_from(data: bytes, name: str) -> str:
     """
-    Decode a string.
+    Decode the bytes of a text file.
 
     @param name: the name of the source, for the error message.
     @raise Failed: it is not text.
@@ -110,7 +110,7 @@ def text_from(data: bytes, name: str) -> str:
         raise Failed(str(error)) from None
 
 
-def parsed_json(text: str, warn: Callable[[str], object] | None = None) -> object:
+def decode_json(text: str, warn: Callable[[str], object] | None = None) -> object:
     """
     The value of a JSON text.
 

@@ -1,6 +1,4 @@
-"""
-Signals for commands that run until they are interrupted: each signal to end becomes an exception.
-"""
+"""Signals for commands that run until they are interrupted: each signal to end becomes an exception."""
 
 from __future__ import annotations
 
@@ -80,9 +78,7 @@ def _is_destructor(frame: FrameType | None) -> bool:
 
 @contextmanager
 def interruptible() -> Iterator[Interruptions]:
-    """
-    Raise L{Interrupted} inside the block when the first signal comes. The block must catch it.
-    """
+    """Raise L{Interrupted} inside the block when the first signal comes. The block must catch it."""
     interruptions = Interruptions()
     before = [(signal.SIGALRM, signal.getsignal(signal.SIGALRM))]
     for number in _SIGNALS:

@@ -1,7 +1,7 @@
 """
 Requests for the key-value store.
 
-Keys are texts, with surrogates for bytes that are not UTF-8; values are bytes. Every function may raise L{ApiError}.
+Keys are strings, with surrogates for bytes that are not UTF-8; values are bytes. Every function may raise L{ApiError}.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ class Entry:
     partition: str = ""
 
 
-def trimmed(key: str) -> str:
-    """A key without a slash at its beginning, which many users type; no key has one."""
+def strip_slash(key: str) -> str:
+    """A key without a leading slash, which many users type; no key has one."""
     return key.removeprefix("/")
 
 
@@ -43,7 +43,7 @@ def fetch(client: Client, key: str, stale: bool) -> Entry | None:
     return entries[0] if entries else None
 
 
-def listing(client: Client, prefix: str, stale: bool) -> Iterator[Entry]:
+def list_entries(client: Client, prefix: str, stale: bool) -> Iterator[Entry]:
     """All keys with a prefix, as they arrive."""
     return _entries(_read(client, prefix, {"recurse": ""}, stale))
 
@@ -76,8 +76,8 @@ def put(client: Client, key: str, value: bytes, params: Mapping[str, str], flags
     path = key_path(key)
     if ttl:
         path, query["ttl"] = key_path(key, "/v1/txconsul/kv"), format_duration(ttl)
-    sent = {"Content-Type": "application/octet-stream"}
-    return b"true" in client.call("PUT", path, query, body=value, headers=sent).read()
+    headers = {"Content-Type": "application/octet-stream"}
+    return b"true" in client.call("PUT", path, query, body=value, headers=headers).read()
 
 
 def set_operation(key: str, value: bytes, flags: int) -> bytes:

@@ -22,7 +22,7 @@ from txconsul.codec.apipath import api_path
 TTL_SECONDS = 15.0
 RENEW_RETRY_SECONDS = 1.0
 #: Seconds until the next try after a failed read of the lock.
-LOOK_RETRY_SECONDS = 1.0
+READ_RETRY_SECONDS = 1.0
 #: The least seconds to wait for the requests that end a lock or a session.
 CLEANUP_SECONDS_MIN = 2.0
 _GONE = 404
@@ -39,7 +39,7 @@ def create_session(client: Client, name: str, settings: Mapping[str, object]) ->
     @raise LockError: it cannot be created.
     """
     session = {"Name": name, "TTL": f"{TTL_SECONDS:g}s", **settings}
-    with failing("failed to create session", ApiError, raised=LockError):
+    with failing("failed to create session", ApiError, error_class=LockError):
         id = client.call("PUT", "/v1/session/create", body=session).fields().get("ID")
     if not isinstance(id, str) or not id:
         raise LockError("failed to create session: the agent named none")
@@ -71,7 +71,7 @@ class Renewal(threading.Thread):
         return max(0.0, self._valid_until - self._now())
 
     def run(self) -> None:
-        """The thread."""
+        """Renew the session until L{finish} is called."""
         self.keep_alive(self._done.wait)
 
     def keep_alive(self, wait: Callable[[float], bool]) -> None:
@@ -82,7 +82,7 @@ class Renewal(threading.Thread):
         """
         pause_min = 0.0
         while not wait(max(pause_min, self.seconds_left - TTL_SECONDS / 2)):
-            sent = self._now()
+            sent_at = self._now()
             try:
                 path = api_path("/v1/session/renew", self._session)
                 response = self._client.call("PUT", path, allowed=(200, _GONE))
@@ -91,9 +91,9 @@ class Renewal(threading.Thread):
                 pause_min = RENEW_RETRY_SECONDS
                 continue
             if response.status == _GONE:
-                self._valid_until = sent
+                self._valid_until = sent_at
                 return
-            self._valid_until, pause_min = sent + TTL_SECONDS, 0.0
+            self._valid_until, pause_min = sent_at + TTL_SECONDS, 0.0
 
     def wait_for_expiry(self, wait: Callable[[float], bool]) -> bool:
         """
@@ -143,21 +143,21 @@ def watch_lock(client: Client, lock: Lock, session: str, retries: int, wait: Cal
     @return: whether the lock was lost.
     """
     index: int | None = 0
-    left = retries
+    retries_left = retries
     while not wait(0):
         try:
-            index = lock.held(client, session, index or 0)
+            index = lock.wait_for_change(client, session, index or 0)
         except LockError:
             return True
         except ApiError as error:
             refused = error.status < 500  # it is 500 where there was no response
-            if refused or left <= 0:
+            if refused or retries_left <= 0:
                 return True
-            left -= 1
+            retries_left -= 1
             index = 0
-            wait(LOOK_RETRY_SECONDS)
+            wait(READ_RETRY_SECONDS)
             continue
-        left = retries
+        retries_left = retries
         if index is None:
             return True
     return False

@@ -52,13 +52,13 @@ class Lock(Protocol):
 
     def acquire(self, client: Client, session: str, seconds: float | None, clock: Clock) -> bool:
         """
-        Wait until it is held.
+        Wait until the session has acquired the lock.
 
         @param seconds: at most; None for no limit.
         @return: whether it is held.
         """
 
-    def held(self, client: Client, session: str, index: int) -> int | None:
+    def wait_for_change(self, client: Client, session: str, index: int) -> int | None:
         """
         Wait for a change after an index, and check whether the lock is held.
 
@@ -82,14 +82,14 @@ class _WaitTimes:
     def __init__(self, seconds: float | None, clock: Clock) -> None:
         self._seconds = seconds
         self._clock = clock
-        self._began = clock.now()
+        self._started_at = clock.now()
         self._first = True
 
     def next(self) -> float | None:
         """The seconds for the next request; None when the time is over. There is always a first request."""
         if self._seconds is None:
             return WAIT_SECONDS
-        elapsed = 0.0 if self._first else self._clock.now() - self._began
+        elapsed = 0.0 if self._first else self._clock.now() - self._started_at
         self._first = False
         return None if elapsed > self._seconds else self._seconds - elapsed
 
@@ -98,7 +98,7 @@ def _wait_params(seconds: float, index: int) -> dict[str, str]:
     return {"wait": f"{max(int(seconds * 1000), 1)}ms", **({"index": str(index)} if index else {})}
 
 
-def _since(index: int) -> dict[str, str]:
+def _blocking_params(index: int) -> dict[str, str]:
     return {"consistent": "", **({"index": str(index)} if index else {})}
 
 
@@ -119,7 +119,7 @@ class Mutex:
             if entry is not None and entry.session:
                 index = new_index
                 continue
-            with failing("failed to acquire lock", ApiError, raised=LockError):
+            with failing("failed to acquire lock", ApiError, error_class=LockError):
                 if kv_requests.put(client, self.key, b"", {"acquire": session}, MUTEX_FLAGS):
                     return True
             entry, new_index = self._read(client, {})
@@ -130,12 +130,12 @@ class Mutex:
                 clock.wait(RETRY_SECONDS)
         return False
 
-    def held(self, client: Client, session: str, index: int) -> int | None:
-        entries, new_index = kv_requests.poll(client, self.key, _since(index))
+    def wait_for_change(self, client: Client, session: str, index: int) -> int | None:
+        entries, new_index = kv_requests.poll(client, self.key, _blocking_params(index))
         return new_index if entries and entries[0].session == session else None
 
     def release(self, client: Client, session: str) -> None:
-        with failing("failed to release lock", ApiError, raised=LockError):
+        with failing("failed to release lock", ApiError, error_class=LockError):
             kv_requests.put(client, self.key, b"", {"release": session}, MUTEX_FLAGS)
 
     def clean_up(self, client: Client) -> bool:
@@ -144,14 +144,14 @@ class Mutex:
             return True
         if entry.session:
             return False
-        with failing("failed to remove lock", ApiError, raised=LockError):
+        with failing("failed to remove lock", ApiError, error_class=LockError):
             return kv_requests.delete(client, self.key, {"cas": str(entry.modify_index)})
 
-    def _read(self, client: Client, params: dict[str, str], lead: str = "") -> tuple[Entry | None, int]:
+    def _read(self, client: Client, params: dict[str, str], error_prefix: str = "") -> tuple[Entry | None, int]:
         try:
             entries, index = kv_requests.poll(client, self.key, params)
         except ApiError as error:
-            raise LockError(f"{lead}{error}") from None
+            raise LockError(f"{error_prefix}{error}") from None
         if entries and entries[0].flags != MUTEX_FLAGS:
             raise LockError("Existing key does not match lock use")
         return entries[0] if entries else None, index
@@ -188,9 +188,9 @@ class Semaphore:
         self._key = posixpath.normpath(posixpath.join(prefix, _NAME))
 
     def acquire(self, client: Client, session: str, seconds: float | None, clock: Clock) -> bool:
-        with failing("failed to make contender entry", ApiError, raised=LockError):
-            made = kv_requests.put(client, self._contender(session), b"", {"acquire": session}, SEMAPHORE_FLAGS)
-        if not made:
+        with failing("failed to make contender entry", ApiError, error_class=LockError):
+            created = kv_requests.put(client, self._contender_key(session), b"", {"acquire": session}, SEMAPHORE_FLAGS)
+        if not created:
             raise LockError("failed to make contender entry")
         times, index = _WaitTimes(seconds, clock), 0
         while (wait := times.next()) is not None:
@@ -204,8 +204,8 @@ class Semaphore:
                 return True
         return False
 
-    def held(self, client: Client, session: str, index: int) -> int | None:
-        entries, new_index = kv_requests.poll(client, self.prefix, {"recurse": "", **_since(index)})
+    def wait_for_change(self, client: Client, session: str, index: int) -> int | None:
+        entries, new_index = kv_requests.poll(client, self.prefix, {"recurse": "", **_blocking_params(index)})
         return new_index if session in self._holders(entries).sessions else None
 
     def release(self, client: Client, session: str) -> None:
@@ -214,7 +214,7 @@ class Semaphore:
             holders = self._decode(entries[0] if entries else None)
             if session not in holders.sessions or self._write(client, holders, holders.sessions - {session}):
                 break
-        kv_requests.delete(client, self._contender(session), {})
+        kv_requests.delete(client, self._contender_key(session), {})
 
     def clean_up(self, client: Client) -> bool:
         holders, _ = self._read(client, {})
@@ -222,14 +222,14 @@ class Semaphore:
             return True
         if holders.sessions:
             return False
-        with failing("failed to remove semaphore", ApiError, raised=LockError):
+        with failing("failed to remove semaphore", ApiError, error_class=LockError):
             return kv_requests.delete(client, self._key, {"cas": str(holders.version)})
 
-    def _contender(self, session: str) -> str:
+    def _contender_key(self, session: str) -> str:
         return posixpath.normpath(posixpath.join(self.prefix, session))
 
     def _read(self, client: Client, params: dict[str, str]) -> tuple[_Holders, int]:
-        with failing("failed to read prefix", ApiError, raised=LockError):
+        with failing("failed to read prefix", ApiError, error_class=LockError):
             entries, index = kv_requests.poll(client, self.prefix, {"recurse": "", **params})
         return self._holders(entries), index
 
@@ -254,5 +254,5 @@ class Semaphore:
     def _write(self, client: Client, before: _Holders, sessions: frozenset[str]) -> bool:
         value = {"Limit": before.limit, "Holders": dict.fromkeys(sorted(sessions), True)}
         data = json.dumps(value, separators=(",", ":")).encode()
-        with failing("failed to update lock", ApiError, raised=LockError):
+        with failing("failed to update lock", ApiError, error_class=LockError):
             return kv_requests.put(client, self._key, data, {"cas": str(before.version)}, SEMAPHORE_FLAGS)

@@ -27,9 +27,9 @@ def run() -> int:
     stdin, stdout, stderr = standard_streams()
     try:
         if "COMP_LINE" in os.environ:
-            from txconsul.cli.completion import shell_answer
+            from txconsul.cli.completion import completion_output
 
-            stdout.write(os.fsencode(shell_answer(sys.argv[1:], os.environ, _connect)))
+            stdout.write(os.fsencode(completion_output(sys.argv[1:], os.environ, _connect)))
             stdout.flush()
             return 0
         status = dispatch(sys.argv[1:], os.environ, stdin, stdout, stderr, _connect)

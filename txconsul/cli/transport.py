@@ -27,8 +27,8 @@ def connect(settings: Settings) -> Client:
     @raise BadSettings: TLS files cannot be used. They are read even if the scheme is http, as in Consul.
     """
     wants_tls = settings.scheme == "https"
-    named = settings.ca_file or settings.ca_path or settings.client_cert or settings.client_key
-    context = tls_context(settings) if wants_tls or named else None
+    has_tls_files = settings.ca_file or settings.ca_path or settings.client_cert or settings.client_key
+    context = tls_context(settings) if wants_tls or has_tls_files else None
     return Client(settings, _Sockets(settings, context if wants_tls else None).exchange)
 
 
@@ -42,14 +42,14 @@ class _Sockets:
 
     def exchange(self, request: Request) -> Response:
         """Send a request, and return its response. See L{txconsul.cli.api_client.Transport}."""
-        sock = self._take()
+        sock = self._get_connection()
         try:
             return self._send_and_receive(sock, request)
         except BaseException:
             sock.close()
             raise
 
-    def _take(self) -> socket.socket:
+    def _get_connection(self) -> socket.socket:
         sock, self._idle = self._idle, None
         if sock is not None:
             # data without a request: mostly the end of the connection, from an agent that stopped
@@ -72,28 +72,28 @@ class _Sockets:
         chunks = request.body is not None and not isinstance(request.body, bytes) and "Content-Length" not in headers
         if chunks:
             headers["Transfer-Encoding"] = "chunked"
-        names = endpoints(sock)
-        broken: OSError | None = None
+        route = endpoints(sock)
+        write_error: OSError | None = None
         try:
             connection.request(request.method, request.target, request.body, headers, encode_chunked=chunks)
         except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError) as error:
-            broken = error  # the agent may have sent a response before it stopped reading
+            write_error = error  # the agent may have sent a response before it stopped reading
         except ValueError:  # without the error's text, which has the header and perhaps the token
             text = "net/http: a header's value cannot be sent, such as a token of several lines"
             raise TransportFailed(text) from None
         except OSError as error:
-            raise TransportFailed(_error_text(error, names, settings, "write")) from None
+            raise TransportFailed(_error_text(error, route, settings, "write")) from None
         try:
             response = connection.response_class(sock, method=request.method)
             response.begin()
         except (OSError, http.client.HTTPException) as error:
             is_alert = isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLEOFError)
-            cause, operation = (broken, "write") if broken and not is_alert else (error, "read")
-            raise TransportFailed(_error_text(cause, names, settings, operation)) from None
-        if broken:
+            cause, operation = (write_error, "write") if write_error and not is_alert else (error, "read")
+            raise TransportFailed(_error_text(cause, route, settings, operation)) from None
+        if write_error:
             response.will_close = True
         response_headers = {name.lower(): value for name, value in response.getheaders()}
-        body = _Body(self, sock, response, names, settings)
+        body = _Body(self, sock, response, route, settings)
         return Response(response.status, response_headers, body, body.interrupt)
 
 
@@ -101,12 +101,12 @@ class _Body:
     """A response's body. At its end, the connection is free for the next request."""
 
     def __init__(
-        self, sockets: _Sockets, sock: socket.socket, response: http.client.HTTPResponse, names: str, settings: Settings
+        self, sockets: _Sockets, sock: socket.socket, response: http.client.HTTPResponse, route: str, settings: Settings
     ) -> None:
         self._sockets = sockets
         self._socket: socket.socket | None = sock
         self._response = response
-        self._names = names
+        self._route = route
         self._settings = settings
 
     def read(self, size: int = -1, /) -> bytes:
@@ -116,7 +116,7 @@ class _Body:
                 raise http.client.IncompleteRead(b"")
         except (OSError, http.client.HTTPException) as error:
             self.close()
-            raise TransportFailed(_error_text(error, self._names, self._settings, "read")) from None
+            raise TransportFailed(_error_text(error, self._route, self._settings, "read")) from None
         if (size < 0 or not data) and self._socket is not None:
             if self._response.will_close:
                 self.close()
@@ -130,7 +130,7 @@ class _Body:
             data = self._response.read1(size)
         except (OSError, http.client.HTTPException) as error:
             self.close()
-            raise TransportFailed(_error_text(error, self._names, self._settings, "read")) from None
+            raise TransportFailed(_error_text(error, self._route, self._settings, "read")) from None
         if not data:
             self.close()
         return data
@@ -149,13 +149,13 @@ class _Body:
             self._socket = None
 
 
-def _error_text(error: Exception, names: str, settings: Settings, operation: str) -> str:
+def _error_text(error: Exception, route: str, settings: Settings, operation: str) -> str:
     if isinstance(error, http.client.RemoteDisconnected | ssl.SSLEOFError):
         return "EOF"
     if isinstance(error, ssl.SSLError):
         return tls_failure(error, settings.server_name or settings.host)
     if isinstance(error, OSError):
-        return f"{operation} {names}: {operation}: {system_error(error)}".replace(" :", ":")
+        return f"{operation} {route}: {operation}: {system_error(error)}".replace(" :", ":")
     if isinstance(error, http.client.BadStatusLine):
         line = str(error.args[0]).strip() if error.args else ""
         return f"net/http: HTTP/1.x transport connection broken: malformed HTTP response {go_quoted(line)}"

@@ -26,7 +26,7 @@ def running_loop() -> asyncio.AbstractEventLoop | None:
         return None
 
 
-def _task() -> asyncio.Task[object] | None:
+def _current_task() -> asyncio.Task[object] | None:
     return None if running_loop() is None else asyncio.current_task()
 
 
@@ -40,7 +40,7 @@ class Result(Deferred[T]):
     _steps: Generator[object, object, T] | None = None
 
     def __await__(self) -> Generator[Any, Any, T]:
-        if _task() is not None:
+        if _current_task() is not None:
             return self._await_in_task()
         return Deferred.__iter__(_chain(self))  # older releases of Twisted would run this object as a coroutine
 
@@ -50,7 +50,7 @@ class Result(Deferred[T]):
         return self._steps.send(value)
 
     def __next__(self) -> Any:
-        """Instead of C{send(None)}; older releases of Twisted have another one."""
+        """The same as C{send(None)}. Older releases of Twisted inherit another implementation."""
         return self.send(None)
 
     def throw(self, *error: Any) -> Any:
@@ -64,8 +64,8 @@ class Result(Deferred[T]):
 
     def _await_in_task(self) -> Generator[object, object, T]:
         future = self.asFuture(asyncio.get_running_loop())
-        for waiting in future.__await__():
-            if (yield waiting) is waiting:
+        for awaited in future.__await__():
+            if (yield awaited) is awaited:
                 # A task has called a Twisted coroutine. Twisted returns at once what is not a Deferred.
                 return (yield from Deferred.fromFuture(future))
         return future.result()
@@ -82,7 +82,7 @@ def _chain(inner: Deferred[T], outer: Deferred[None] | None = None) -> Deferred[
 
 
 def starts(function: Callable[P, Coroutine[Deferred[object], object, T]]) -> Callable[P, Result[T]]:
-    """Let a coroutine function run at once, by Twisted, and return a L{Result}."""
+    """A decorator: each call of the coroutine function starts it at once, and returns a L{Result}."""
 
     @wraps(function)
     def start(*args: P.args, **kwargs: P.kwargs) -> Result[T]:
@@ -157,11 +157,11 @@ class _Driver(Deferred[None]):
 
 class _CurrentBody:
     def __await__(self) -> Generator[object, object, Body]:
-        task = _task()
+        task = _current_task()
         if task is not None:
             future = asyncio.get_running_loop().create_future()
             future.get_loop().call_soon(future.set_result, None)
-            if (yield from _is_accepted(future)):
+            if (yield from _is_run_by_task(future)):
                 return _TaskBody(task)
         driver = _Driver()
         driver.callback(None)
@@ -171,10 +171,10 @@ class _CurrentBody:
         return _TwistedBody(driver.status)
 
 
-def _is_accepted(future: asyncio.Future[None]) -> Generator[object, object, bool]:
-    """Whether the coroutine is run by a task; see L{Result}."""
-    for waiting in future.__await__():
-        if (yield waiting) is waiting:
+def _is_run_by_task(future: asyncio.Future[None]) -> Generator[object, object, bool]:
+    """Await a future, and return whether an asyncio task, not Twisted, runs the calling coroutine."""
+    for awaited in future.__await__():
+        if (yield awaited) is awaited:
             return False
     return True
 

@@ -1,4 +1,4 @@
-"""Requests to one agent, over connections that are kept."""
+"""Requests to one agent, over persistent connections."""
 
 from __future__ import annotations
 
@@ -57,10 +57,10 @@ class Connection:
         self._settings = settings
         self._environment = environment
         self._idle_max = idle_max
-        self._given = network
+        self._fixed_network = network
         self._network: INetwork | None = None
         self._loop: object = None
-        self._turns = DeferredSemaphore(REQUESTS_MAX)
+        self._semaphore = DeferredSemaphore(REQUESTS_MAX)
         self._idle: list[HTTPClient] = []
         self._busy: set[HTTPClient] = set()
         self._headers = {"User-Agent": "txconsul", **settings.credentials}
@@ -79,8 +79,8 @@ class Connection:
     @property
     def network(self) -> INetwork:
         """The network of the event loop that runs."""
-        if self._given is not None:
-            return self._given
+        if self._fixed_network is not None:
+            return self._fixed_network
         loop = running_loop()
         if self._network is None or loop is not self._loop:
             self._idle.clear()  # their loop has ended
@@ -90,7 +90,7 @@ class Connection:
 
     def seconds(self) -> float:
         """The time of a clock that is never set back."""
-        return now() if self._given is None else self._given.clock.seconds()  # type: ignore[no-any-return]
+        return now() if self._fixed_network is None else self._fixed_network.clock.seconds()  # type: ignore[no-any-return]
 
     async def sleep(self, seconds: float) -> None:
         """Wait for some seconds."""
@@ -129,20 +129,20 @@ class Connection:
         if timeout is not None:
             response = await self._send(method, path, params, body, timeout)
         else:
-            await self._turns.acquire()
+            await self._semaphore.acquire()
             try:
                 response = await self._send(method, path, params, body, self.timeout)
             finally:
-                self._turns.release()
+                self._semaphore.release()
         if not 200 <= response.status <= 299 and response.status not in allowed:
-            shown = f"{response.status} {response.reason}".strip()
-            raise Refused(response.status, f"{method} {path}: {shown}: {response.text.strip()}")
+            status = f"{response.status} {response.reason}".strip()
+            raise Refused(response.status, f"{method} {path}: {status}: {response.text.strip()}")
         return response
 
     async def _send(self, method: str, path: str, params: Params, body: bytes, seconds: float) -> Response:
         query = urlencode({**dict(self._settings.params), **params}, doseq=True, errors="surrogateescape")
         network = self.network
-        client = self._idle.pop() if self._idle else self._client(network)
+        client = self._idle.pop() if self._idle else self._new_client(network)
         self._busy.add(client)
         sending = Deferred.fromCoroutine(
             client.request(f"{self._url}{path}{'?' if query else ''}{query}", method, body=body)
@@ -151,7 +151,7 @@ class Connection:
             response = await sending.addTimeout(seconds, network.clock)
         except DeferredTimeout:
             client.close()
-            raise Unreachable(f"{method} {path}: no answer from {self._where} within {seconds:g} s") from None
+            raise Unreachable(f"{method} {path}: no response from {self._agent_address} within {seconds:g} s") from None
         except (CannotDial, PeerMisbehaved) as error:
             client.close()
             raise Unreachable(f"{method} {path}: {error}") from None
@@ -168,7 +168,7 @@ class Connection:
 
     async def blocking(self, path: str, params: Params, index: int, allowed: tuple[int, ...] = ()) -> Response:
         """
-        Wait until the response's index is higher than C{index}, or for L{WAIT_SECONDS}. See L{request}.
+        Send a blocking query: wait until the index is higher than C{index}, or for L{WAIT_SECONDS}. See L{request}.
 
         @param index: 0 for a response at once.
         """
@@ -179,10 +179,10 @@ class Connection:
         return await self.request("GET", path, waiting, allowed=allowed, timeout=timeout)
 
     @property
-    def _where(self) -> str:
+    def _agent_address(self) -> str:
         return f"unix {self._settings.address}" if self._settings.unix else self._settings.address
 
-    def _client(self, network: INetwork) -> HTTPClient:
+    def _new_client(self, network: INetwork) -> HTTPClient:
         return HTTPClient(
             network,
             self._tls,

@@ -33,7 +33,7 @@ class Election:
 
     async def run(self, lead: Callable[[Lock], Awaitable[T]]) -> T:
         """
-        Take part until C{lead} has returned.
+        Compete for the leadership until C{lead} has returned.
 
         @param lead: called with the lock whenever this candidate becomes the leader. It is cancelled when another one
             may become the leader.
@@ -47,10 +47,10 @@ class Election:
                     has_led = True
                     return await lead(lock)
             except ClientError as error:
-                is_own = isinstance(error, LockLost) and error.key == self._lock.key
-                if not is_own and (has_led or not is_temporary(error)):
+                lost_own_lock = isinstance(error, LockLost) and error.key == self._lock.key
+                if not lost_own_lock and (has_led or not is_temporary(error)):
                     raise
-                if failure != str(error):  # not again and again
+                if failure != str(error):  # log a repeated error once
                     failure = str(error)
                     _log.warning("election of %s: not the leader: %s", self._lock.key, error)
             await self._pause()
@@ -74,4 +74,4 @@ class Election:
             return entry.text if entry.session else None
 
         plan = Plan("key", key_path(self._lock.key), {}, leader, absent=True, single=True)
-        return Watch(self._connection, plan, lambda found: found)
+        return Watch(self._connection, plan, lambda value: value)

@@ -21,7 +21,7 @@ TIMEOUT = 10.0
 
 
 class NoInstance(ConnectError):
-    """No instance of the service accepted a connection; the text has all that were tried, and why they failed."""
+    """No instance of the service accepted a connection; the message has all that were tried, and why they failed."""
 
     def __init__(self, text: str) -> None:
         super().__init__(string=text)
@@ -67,15 +67,15 @@ class ServiceEndpoint:
         return Deferred.fromCoroutine(self._connect(protocolFactory))
 
     async def _connect(self, factory: IProtocolFactory) -> IProtocol:
-        asked = f"service {self._service!r}" + "".join(
+        description = f"service {self._service!r}" + "".join(
             f" {key}={value}" for key, value in self._filter.items() if value
         )
         try:
             instances = await self._client.services.healthy(self._service, **self._filter)
         except ClientError as error:
-            raise NoInstance(f"{asked}: {error}") from None
+            raise NoInstance(f"{description}: {error}") from None
         if not instances:
-            raise NoInstance(f"{asked} has no healthy instance")
+            raise NoInstance(f"{description} has no healthy instance")
         if not self._filter["near"]:
             shuffle(instances)
         failures = []
@@ -89,7 +89,7 @@ class ServiceEndpoint:
                 return protocol
             except CannotDial as error:
                 failures.append(f"{instance.id} on {instance.node}: {error}")
-        raise NoInstance(f"{asked}: {several(failures)}")
+        raise NoInstance(f"{description}: {several(failures)}")
 
 
 def of_description(

@@ -31,7 +31,7 @@ class Refused(ClientError):
 
 
 class InvalidValue(ClientError):
-    """A watched configuration has not the expected type; the text has its name and the cause."""
+    """A watched configuration does not have the expected type; the message has its name and the cause."""
 
 
 class NotAcquired(ClientError):
@@ -40,7 +40,7 @@ class NotAcquired(ClientError):
 
 class LockLost(ClientError):
     """
-    The lock is not held any more; the text has the cause.
+    The lock is not held any more; the message has the cause.
 
     @ivar key: of the lock.
     """

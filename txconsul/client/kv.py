@@ -13,7 +13,7 @@ from msgspec import Struct
 from txconsul.client.async_results import starts
 from txconsul.client.connection import Connection, is_filtered
 from txconsul.client.errors import ClientError, InvalidValue
-from txconsul.client.typed_values import field_names, of_text, of_texts
+from txconsul.client.typed_values import field_names, from_string, from_strings
 from txconsul.client.watch import Watch
 from txconsul.codec.apipath import key_path
 from txconsul.net.http.http1 import Response
@@ -71,7 +71,7 @@ class KV:
         @return: whether it was written.
         """
         params = {**({"flags": str(flags)} if flags else {}), **_cas(cas)}
-        return await self._change("PUT", key, params, value.encode() if isinstance(value, str) else value)
+        return await self._write("PUT", key, params, value.encode() if isinstance(value, str) else value)
 
     @starts
     async def delete(self, key: str, *, cas: int | None = None) -> bool:
@@ -81,12 +81,12 @@ class KV:
         @param cas: delete only if this is the key's C{modify_index}.
         @return: False if the index was another one.
         """
-        return await self._change("DELETE", key, _cas(cas))
+        return await self._write("DELETE", key, _cas(cas))
 
     @starts
     async def delete_all(self, prefix: str) -> None:
         """Delete all keys that start with C{prefix}."""
-        await self._change("DELETE", prefix, {"recurse": ""})
+        await self._write("DELETE", prefix, {"recurse": ""})
 
     def watch(self, key: str) -> Watch[Entry | None]:
         """@return: the key, and each new version of it; None while it does not exist."""
@@ -111,24 +111,24 @@ class KV:
         """
         if name and not name.endswith("/"):
             plan = Plan("key", _path(name), {}, lambda entry: entry_of(entry).text, absent=True, single=True)
-            return Watch(self._connection, plan, lambda text: _convert(name, kind, of_text, text))
+            return Watch(self._connection, plan, lambda text: _convert(name, kind, from_string, text))
         start = len(name.removeprefix("/"))
 
-        def texts(entries: list[dict[str, object]]) -> dict[str, str]:
-            decoded = map(entry_of, entries)
-            return {entry.key[start:]: entry.text for entry in decoded if not entry.key.endswith("/")}
+        def strings(entries: list[dict[str, object]]) -> dict[str, str]:
+            values = map(entry_of, entries)
+            return {entry.key[start:]: entry.text for entry in values if not entry.key.endswith("/")}
 
-        plan = Plan("keyprefix", _path(name), {"recurse": ""}, texts, absent=True)
+        plan = Plan("keyprefix", _path(name), {"recurse": ""}, strings, absent=True)
         missing_keys = _MissingKeys(self._connection, name.removeprefix("/"), field_names(kind))
         return Watch(
-            self._connection, plan, lambda decoded: _convert(name, kind, of_texts, decoded or {}), missing_keys.verify
+            self._connection, plan, lambda values: _convert(name, kind, from_strings, values or {}), missing_keys.verify
         )
 
     async def _read(self, key: str, params: Mapping[str, str]) -> list[Entry]:
         response = await self._connection.request("GET", _path(key), params, allowed=(404,))
         return entries_of(response.status, response.body)
 
-    async def _change(self, method: str, key: str, params: Mapping[str, str], body: bytes = b"") -> bool:
+    async def _write(self, method: str, key: str, params: Mapping[str, str], body: bytes = b"") -> bool:
         response = await self._connection.request(method, _path(key), params, body)
         return response.text.strip() == "true"
 
@@ -151,12 +151,12 @@ class _MissingKeys:
         keys = {entry.key for entry in entries_of(response.status, response.body)}
         missing = (self._keys or set()) - keys
         if is_filtered(response) or (self._keys is None and not self._connection.has_token):
-            missing |= self._expected_but_missing(keys)
+            missing |= self._missing_fields(keys)
         for key in sorted(missing):
             await self._connection.request("GET", key_path(key), allowed=(404,))
         self._keys = keys
 
-    def _expected_but_missing(self, keys: set[str]) -> set[str]:
+    def _missing_fields(self, keys: set[str]) -> set[str]:
         if not self._fields:
             return {self._folder} if self._folder and not keys else set()
         present = {key.removeprefix(self._folder).partition("/")[0] for key in keys}
@@ -164,7 +164,7 @@ class _MissingKeys:
 
 
 def _convert(name: str, kind: object, convert: Callable[[T, object], object], data: T | None) -> object:
-    """@param data: None for a key that does not exist."""
+    """Convert a watched configuration to the type C{kind}. C{data} is None for a key that does not exist."""
     try:
         return msgspec.convert(None, kind) if data is None else convert(data, kind)
     except msgspec.ValidationError as error:
@@ -182,14 +182,14 @@ def _path(key: str) -> str:
 
 def entries_of(status: int, body: bytes) -> list[Entry]:
     """
-    The keys in a response.
+    Decode the keys in a response of C{/v1/kv}; none for status 404.
 
     @raise ClientError: it is not a response of the key-value store.
     """
     try:
         return [] if status == 404 else [entry_of(fields) for fields in json.loads(body)]
     except (ValueError, TypeError, KeyError, AttributeError) as error:
-        raise ClientError(f"the agent's answer is not a list of keys: {error!r}") from None
+        raise ClientError(f"the agent's response is not a list of keys: {error!r}") from None
 
 
 def entry_of(fields: Mapping[str, Any]) -> Entry:

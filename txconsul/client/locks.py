@@ -72,7 +72,7 @@ class Lock:
         # not end earlier, with the node's check.
         self._ends_with_node = lock_delay is not None or ttl <= LOCK_DELAY_MAX
         self._wait = wait
-        self._obstacle = "no answer from the agent"
+        self._obstacle = "no response from the agent"
         self._session: RenewedSession | None = None
         self._watching: Deferred[None] | None = None
         self._body: Body | None = None
@@ -101,7 +101,7 @@ class Lock:
             body = await current_body()
             await self._acquire()
             if not self.is_held:
-                raise self._lost()
+                raise self._lost_error()
         except BaseException as error:  # a task can also be cancelled just after the acquisition
             releasing = self._release()
             if not isinstance(error, GeneratorExit):
@@ -120,7 +120,7 @@ class Lock:
         """
         body, self._body = self._body, None
         by_others = self._is_cancelled and body is not None and body.finish()
-        lost = None if self.is_held else self._lost()
+        lost = None if self.is_held else self._lost_error()
         releasing = self._release()
         if isinstance(error, GeneratorExit):
             return  # the program has ended, and nothing can be awaited
@@ -131,7 +131,7 @@ class Lock:
         ):
             raise lost from error
 
-    def _lost(self) -> LockLost:
+    def _lost_error(self) -> LockLost:
         cause = self._session.loss if self._session is not None else ""
         return LockLost(self.key, cause or "its session has expired")
 
@@ -151,20 +151,20 @@ class Lock:
         try:
             await acquiring
         except DeferredTimeout:
-            raise self._not_acquired() from None
+            raise self._timeout_error() from None
 
-    def _not_acquired(self) -> NotAcquired:
+    def _timeout_error(self) -> NotAcquired:
         return NotAcquired(f"lock {self.key!r} was not acquired within {self._wait:g} s: {self._obstacle}")
 
-    def _is_blocked(self, obstacle: str) -> None:
+    def _record_obstacle(self, obstacle: str) -> None:
         """
-        Wait because of an obstacle.
+        Record why the lock cannot be acquired now, for the message of a timeout.
 
         @raise NotAcquired: there is no time to wait.
         """
         self._obstacle = obstacle
         if self._wait == 0:
-            raise self._not_acquired()
+            raise self._timeout_error()
 
     async def _compete(self) -> None:
         """Acquire the lock. Losing the session before that only means to start again."""
@@ -181,13 +181,13 @@ class Lock:
                 await self._pause(error)
                 continue
             is_first = False
-            self.fencing_token = await self._wait_for(session)
+            self.fencing_token = await self._acquire_when_free(session)
             if self.fencing_token:
                 break
         watching = Deferred.fromCoroutine(self._watch(session))
         self._watching = watching.addCallbacks(session.lose, _ignore_cancelled)
 
-    async def _wait_for(self, session: RenewedSession) -> int:
+    async def _acquire_when_free(self, session: RenewedSession) -> int:
         """
         Wait until the lock is free, and acquire it.
 
@@ -200,10 +200,10 @@ class Lock:
                 if entry is not None and entry.flags != MUTEX_FLAGS:
                     raise ClientError(f"key {self.key!r} exists and is not a lock: it has other flags")
                 if entry is not None and entry.session not in ("", session.id):
-                    self._is_blocked(f"session {entry.session} holds it")
+                    self._record_obstacle(f"session {entry.session} holds it")
                     continue
                 index = 0
-                token = await self._try(session)
+                token = await self._try_acquire(session)
             except ClientError as error:
                 if not is_temporary(error):
                     raise
@@ -214,20 +214,20 @@ class Lock:
                 return token
         return 0
 
-    async def _try(self, session: RenewedSession) -> int:
-        """@return: the fencing token; 0 if the lock is not free."""
+    async def _try_acquire(self, session: RenewedSession) -> int:
+        """Try once to acquire the lock. Return the fencing token; 0 if the lock is not free."""
         operation = {"Verb": "lock", "Key": self.key, "Session": session.id, "Flags": MUTEX_FLAGS}
         operation["Value"] = b64encode(self._value).decode()
         body = json.dumps([{"KV": operation}]).encode()
         response = await self._connection.request("PUT", "/v1/txn", body=body, allowed=(_CONFLICT,))
-        answer = response.json()
+        result = response.json()
         if response.status != _CONFLICT:
-            return int(answer["Results"][0]["KV"]["ModifyIndex"])
-        reason = answer["Errors"][0]["What"]
+            return int(result["Results"][0]["KV"]["ModifyIndex"])
+        reason = result["Errors"][0]["What"]
         if "invalid session" in reason:
             session.lose(reason)
         elif "lock delay" in reason:
-            self._is_blocked("its last holder was lost, and the lock delay is not over")
+            self._record_obstacle("its last holder was lost, and the lock delay is not over")
             await self._connection.sleep(RETRY_SECONDS)
         elif "already held" not in reason:
             raise Refused(_CONFLICT, f"lock {self.key!r}: {reason}")
@@ -236,7 +236,7 @@ class Lock:
     async def _pause(self, error: ClientError) -> None:
         if self._obstacle != str(error):
             _log.warning("waiting for lock %s: %s", self.key, error)
-        self._is_blocked(str(error))
+        self._record_obstacle(str(error))
         await self._connection.sleep(RETRY_SECONDS)
 
     # ---- while it is held ----
@@ -264,7 +264,7 @@ class Lock:
 
     async def _read(self, index: int) -> tuple[Entry | None, int]:
         """
-        Read the key, after a change if C{index} is not 0. A server that is no longer the leader does not answer.
+        Read the key, after a change if C{index} is not 0. A server that is no longer the leader does not respond.
 
         @return: the key, and the index for the next call.
         """
@@ -282,16 +282,16 @@ class Lock:
             watching.cancel()
         if session is None:
             return
-        left, is_held = session.seconds_left, self.fencing_token > 0
+        seconds_left, is_held = session.seconds_left, self.fencing_token > 0
         self.fencing_token = 0
         session.close()
         if not session.id:
             return
         try:
-            if left and is_held:
+            if seconds_left and is_held:
                 # Without this, ending the session would start a lock delay.
                 params = {"release": session.id, "flags": str(MUTEX_FLAGS)}
-                await self._connection.request("PUT", key_path(self.key), params, self._value, timeout=left)
+                await self._connection.request("PUT", key_path(self.key), params, self._value, timeout=seconds_left)
             await destroy(self._connection, session.id)
         except ClientError as error:
             _log.warning("lock %s: session %s was not ended: %s", self.key, session.id, error)

@@ -21,7 +21,7 @@ from txconsul.codec.apipath import api_path
 #: Seconds without contact after which the check is critical.
 TTL = 30.0
 #: The agent removes an instance whose check has been critical for so long, as after a crash.
-FORGOTTEN_AFTER = "10m"
+DEREGISTER_AFTER = "10m"
 #: Seconds after a failed request.
 RETRY_SECONDS = 2.0
 #: Seconds between the deregistration and the end of the listener.
@@ -45,10 +45,10 @@ class Registration:
         self._connection = connection
         self._check_id = f"service:{self.id}"
         check = {"CheckID": self._check_id, "Name": "The program runs", "TTL": f"{TTL:g}s", "Status": "passing"}
-        self._definition = {**definition, "Check": check | {"DeregisterCriticalServiceAfter": FORGOTTEN_AFTER}}
+        self._definition = {**definition, "Check": check | {"DeregisterCriticalServiceAfter": DEREGISTER_AFTER}}
         self._drain = drain
         self._failure = ""
-        self._keeping: Deferred[None] | None = None
+        self._renewing: Deferred[None] | None = None
         self._is_opening = False
 
     async def __aenter__(self) -> Registration:
@@ -70,7 +70,7 @@ class Registration:
         @raise Refused: the agent does not accept the instance, as without a permission.
         @raise ClientError: this object is open already.
         """
-        if self._is_opening or self._keeping is not None:
+        if self._is_opening or self._renewing is not None:
             raise ClientError(f"the registration of service {self.id!r} is in use already")
         self._is_opening, pause = True, TTL / 3
         try:
@@ -78,20 +78,20 @@ class Registration:
         except ClientError as error:
             if not is_temporary(error):
                 raise
-            self._failed("registered yet", error)
+            self._log_failure("registered yet", error)
             pause = RETRY_SECONDS
         finally:
             self._is_opening = False
-        self._keeping = Deferred.fromCoroutine(self._keep(pause))
-        self._keeping.addErrback(lambda reason: reason.trap(CancelledError))  # type: ignore[arg-type]
+        self._renewing = Deferred.fromCoroutine(self._keep_passing(pause))
+        self._renewing.addErrback(lambda reason: reason.trap(CancelledError))  # type: ignore[arg-type]
 
     @starts
     async def close(self) -> None:
         """Deregister the instance, and give clients time to notice."""
-        keeping, self._keeping = self._keeping, None
-        if keeping is None:
+        renewing, self._renewing = self._renewing, None
+        if renewing is None:
             return
-        keeping.cancel()
+        renewing.cancel()
         try:
             await self._connection.request("PUT", api_path("/v1/agent/service/deregister", self.id), allowed=(404,))
         except ClientError as error:
@@ -106,26 +106,26 @@ class Registration:
                 async with self:
                     await Deferred()
             except Refused as error:
-                self._failed("registered", error)
+                self._log_failure("registered", error)
                 await self._connection.sleep(RETRY_SECONDS)
 
-    async def _keep(self, pause: float) -> None:
+    async def _keep_passing(self, pause: float) -> None:
         while True:
             await self._connection.sleep(pause)
             try:
-                await self._pass()
+                await self._pass_check()
                 self._failure, pause = "", TTL / 3
             except ClientError as error:
-                self._failed("passing", error)
+                self._log_failure("passing", error)
                 pause = RETRY_SECONDS
 
-    def _failed(self, what: str, error: ClientError) -> None:
-        """Log an error, but not again and again."""
+    def _log_failure(self, what: str, error: ClientError) -> None:
+        """Log an error, unless it is the same as the last one."""
         if self._failure != str(error):
             self._failure = str(error)
             _log.warning("service %s is not %s: %s", self.id, what, error)
 
-    async def _pass(self) -> None:
+    async def _pass_check(self) -> None:
         try:
             await self._connection.request("PUT", api_path("/v1/agent/check/pass", self._check_id))
         except Refused:  # the agent has started anew, or others have deregistered the instance
@@ -158,7 +158,7 @@ class RegisteredServer(Service):
 
     def startService(self) -> None:
         super().startService()
-        self._serving = Deferred.fromCoroutine(self._serve()).addErrback(self._ended)
+        self._serving = Deferred.fromCoroutine(self._serve()).addErrback(self._log_failure_to_serve)
 
     def stopService(self) -> Deferred[None] | None:
         """@return: fires when the listener has stopped."""
@@ -175,6 +175,6 @@ class RegisteredServer(Service):
         finally:
             await port.stopListening()
 
-    def _ended(self, reason: Failure) -> None:
+    def _log_failure_to_serve(self, reason: Failure) -> None:
         if not reason.check(CancelledError):
             _log.error("%s is not served: %s", self._endpoint, reason.getErrorMessage())

@@ -107,7 +107,7 @@ class Services:
         try:
             return _instances(_instance_fields(json.loads(response.body)))
         except (ValueError, TypeError, KeyError, AttributeError) as error:
-            raise ClientError(f"the agent's answer is not a list of instances: {error!r}") from None
+            raise ClientError(f"the agent's response is not a list of instances: {error!r}") from None
 
     def watch(self, name: str, *, tag: str = "", datacenter: str = "") -> Watch[list[Instance]]:
         """@return: the healthy instances, and then whenever one appears, changes or fails; see L{healthy}."""
@@ -127,15 +127,15 @@ def _definition(
 
 
 def _query(name: str, tag: str, datacenter: str, near: str) -> tuple[str, dict[str, str]]:
-    given = {"tag": tag, "dc": datacenter, "near": near}
+    filters = {"tag": tag, "dc": datacenter, "near": near}
     return api_path("/v1/health/service", name), {
         "passing": "1",
-        **{key: value for key, value in given.items() if value},
+        **{key: value for key, value in filters.items() if value},
     }
 
 
 def _instance_fields(entries: Sequence[Mapping[str, Any]]) -> list[dict[str, object]]:
-    """What an L{Instance} has. Other changes, such as a check's output, are none for a watch."""
+    """The fields of an L{Instance} for each health entry. A watch ignores other changes, such as a check's output."""
     instances = []
     for entry in entries:
         node, service = entry["Node"], entry["Service"]
@@ -158,5 +158,5 @@ def _port(service: Mapping[str, Any]) -> object:
     return service.get("Port") or next(iter(defaults), 0)
 
 
-def _instances(found: list[dict[str, object]]) -> list[Instance]:
-    return msgspec.convert(found, list[Instance])
+def _instances(fields: list[dict[str, object]]) -> list[Instance]:
+    return msgspec.convert(fields, list[Instance])

@@ -73,7 +73,7 @@ async def create(
     try:
         return str(response.json()["ID"])
     except (ValueError, TypeError, KeyError) as error:
-        raise ClientError(f"the agent's answer has no session: {error!r}") from None
+        raise ClientError(f"the agent's response has no session: {error!r}") from None
 
 
 async def renew(connection: Connection, id: str, timeout: float | None = None) -> bool:
@@ -100,13 +100,13 @@ class RenewedSession:
     @ivar loss: why the session is lost; empty while it is not.
     """
 
-    def __init__(self, connection: Connection, ttl: float, lost: Callable[[str], object]) -> None:
-        """@param lost: called once with the cause, if the session is lost."""
+    def __init__(self, connection: Connection, ttl: float, on_loss: Callable[[str], object]) -> None:
+        """@param on_loss: called once with the cause, if the session is lost."""
         self.id = ""
         self.loss = ""
         self._connection = connection
         self._ttl = ttl
-        self._lost = lost
+        self._on_loss = on_loss
         self._valid_until = 0.0
         self._error = _PAUSED
         self._expiry: IDelayedCall | None = None
@@ -119,7 +119,7 @@ class RenewedSession:
 
     async def open(self, *, lock_delay: float, name: str, ends_with_node: bool = True) -> None:
         """Create the session. See L{create}."""
-        sent = self._connection.seconds()
+        sent_at = self._connection.seconds()
         self.id = await create(
             self._connection,
             ttl=self._ttl,
@@ -128,14 +128,14 @@ class RenewedSession:
             name=name,
             ends_with_node=ends_with_node,
         )
-        self._valid_until = sent + self._ttl
-        left = max(0.0, self._valid_until - self._connection.seconds())
-        self._expiry = self._connection.network.clock.callLater(left, self._expire)
+        self._valid_until = sent_at + self._ttl
+        remaining = max(0.0, self._valid_until - self._connection.seconds())
+        self._expiry = self._connection.network.clock.callLater(remaining, self._expire)
         self._renewing = Deferred.fromCoroutine(self._renew())
         self._renewing.addCallbacks(self.lose, lambda reason: reason.trap(CancelledError))
 
     def close(self) -> None:
-        """Renew it no longer."""
+        """Stop renewing the session."""
         expiry, self._expiry = self._expiry, None
         renewing, self._renewing = self._renewing, None
         if expiry is not None and expiry.active():
@@ -144,21 +144,21 @@ class RenewedSession:
             renewing.cancel()
 
     def lose(self, cause: str) -> None:
-        """It cannot be used any more."""
+        """Mark the session as lost, stop renewing it, and report the cause."""
         if self._expiry is not None:
             self.loss = cause
             self.close()
-            self._lost(cause)
+            self._on_loss(cause)
 
     def _expire(self) -> None:
-        left = self._valid_until - self._connection.seconds()
-        if left > 0:
-            self._expiry = self._connection.network.clock.callLater(left, self._expire)
+        remaining = self._valid_until - self._connection.seconds()
+        if remaining > 0:
+            self._expiry = self._connection.network.clock.callLater(remaining, self._expire)
         else:
-            self.lose(self._expired)
+            self.lose(self._expiry_message)
 
     @property
-    def _expired(self) -> str:
+    def _expiry_message(self) -> str:
         return f"session {self.id} was not renewed for {self._ttl:g} s: {self._error}"
 
     async def _renew(self) -> str:
@@ -171,7 +171,7 @@ class RenewedSession:
         pause = third
         while True:
             await self._connection.sleep(pause)
-            sent = self._connection.seconds()
+            sent_at = self._connection.seconds()
             try:
                 exists = await renew(self._connection, self.id, timeout=third)
             except ClientError as error:
@@ -183,5 +183,5 @@ class RenewedSession:
             if not exists:
                 return f"session {self.id} has ended: it was destroyed, or its node or a check failed"
             if not self.seconds_left:
-                return self._expired
-            self._valid_until, self._error, pause = sent + self._ttl, _PAUSED, third
+                return self._expiry_message
+            self._valid_until, self._error, pause = sent_at + self._ttl, _PAUSED, third

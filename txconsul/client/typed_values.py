@@ -1,4 +1,4 @@
-"""Typed values from the texts of keys, by the rules of L{msgspec}."""
+"""Typed values from the string values of keys, by the rules of L{msgspec}."""
 
 from __future__ import annotations
 
@@ -10,32 +10,32 @@ from typing import Any, Union, get_args, get_origin, get_type_hints
 import msgspec
 
 
-def of_text(text: str, kind: object) -> object:
+def from_string(text: str, kind: object) -> object:
     """
-    The value of one key: for most types as text, for others as JSON.
+    Convert one key's value to the type C{kind}. Values of types that are not simple are JSON.
 
-    @raise msgspec.ValidationError: the text is not of this type.
+    @raise msgspec.ValidationError: the string is not of this type.
 
-    >>> of_text("8", int), of_text("8", str), of_text("[8]", list[int]), of_text("true", bool)
+    >>> from_string("8", int), from_string("8", str), from_string("[8]", list[int]), from_string("true", bool)
     (8, '8', [8], True)
     """
-    return msgspec.convert(_plain(text, kind), kind, strict=False)
+    return msgspec.convert(_string_or_json(text, kind), kind, strict=False)
 
 
-def of_texts(texts: Mapping[str, str], kind: object) -> object:
+def from_strings(strings: Mapping[str, str], kind: object) -> object:
     """
-    The values of several keys, by their names. Slashes in a name lead to inner fields, but not in a C{dict}.
+    Convert keys, by their names, to the type C{kind}. Slashes in a name lead to inner fields, but not in a C{dict}.
 
     @raise msgspec.ValidationError: a string is not of its field's type, or a field without a default is missing.
 
-    >>> of_texts({"a": "1", "b/c": "2"}, dict[str, int])
+    >>> from_strings({"a": "1", "b/c": "2"}, dict[str, int])
     {'a': 1, 'b/c': 2}
     """
-    return msgspec.convert(_object(texts, kind), kind, strict=False)
+    return msgspec.convert(_nest(strings, kind), kind, strict=False)
 
 
 def field_names(kind: object) -> list[str]:
-    """The names of the keys or folders that L{of_texts} reads for this type; none for a C{dict}."""
+    """The names of the keys or folders that L{from_strings} reads for this type; none for a C{dict}."""
     kind = _without_none(kind)
     return [] if dict in (kind, get_origin(kind)) else list(_fields(kind))
 
@@ -46,8 +46,8 @@ def _without_none(kind: object) -> object:
     return kind
 
 
-def _plain(text: str, kind: object) -> object:
-    """What L{msgspec.convert} can convert: the text itself if it can, else the JSON in it."""
+def _string_or_json(text: str, kind: object) -> object:
+    """What L{msgspec.convert} can convert: the string itself if it can, else the JSON in it."""
     try:
         msgspec.convert(text, kind, strict=False)
         return text
@@ -59,20 +59,20 @@ def _plain(text: str, kind: object) -> object:
         return text
 
 
-def _object(texts: Mapping[str, str], kind: object) -> dict[str, object]:
+def _nest(strings: Mapping[str, str], kind: object) -> dict[str, object]:
     kind = _without_none(kind)
     if dict in (kind, get_origin(kind)):
         value = arguments[1] if len(arguments := get_args(kind)) > 1 else Any
-        return {name: _plain(text, value) for name, text in texts.items()}
+        return {name: _string_or_json(text, value) for name, text in strings.items()}
     kinds = _fields(kind)
     fields, inner = {}, dict[str, dict[str, str]]()
-    for name, text in texts.items():
+    for name, text in strings.items():
         first, slash, rest = name.partition("/")
         if slash:
             inner.setdefault(first, {})[rest] = text
         else:
-            fields[name] = _plain(text, kinds.get(name, Any))
-    return fields | {name: _object(below, kinds.get(name, dict)) for name, below in inner.items()}
+            fields[name] = _string_or_json(text, kinds.get(name, Any))
+    return fields | {name: _nest(below, kinds.get(name, dict)) for name, below in inner.items()}
 
 
 def _fields(kind: object) -> dict[str, object]:

@@ -62,7 +62,7 @@ class Watch(Generic[T]):
     async def _next(self) -> T:
         while True:
             try:
-                change = await self._ask()
+                change = await self._poll()
             except (ClientError, BadAnswer) as error:
                 self._progress.failed()
                 if isinstance(error, ClientError) and not is_temporary(error):
@@ -89,7 +89,7 @@ class Watch(Generic[T]):
         """Wait for the next value."""
         return self._next()
 
-    async def _ask(self) -> Change | None:
+    async def _poll(self) -> Change | None:
         params = dict(self._progress.question())
         index = int(str(params.pop("index", 0)))
         response = await self._connection.blocking(self._plan.path, params, index, allowed=(404,))

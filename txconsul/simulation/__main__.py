@@ -45,7 +45,7 @@ def _add_world_options(kind: argparse.ArgumentParser) -> None:
     kind.add_argument("--lines", type=int, default=40, metavar="L", help="of the transcript, with --seed")
 
 
-def _measure(names: Sequence[str], seed: int) -> int:
+def _run_experiments(names: Sequence[str], seed: int) -> int:
     """Print the results of experiments. @return: the exit status."""
     unknown = [name for name in names if name not in EXPERIMENTS]
     if unknown:
@@ -61,7 +61,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """@return: the exit status: 1 if an invariant was violated."""
     options = _parser().parse_args(arguments)
     if options.kind == "gossip":
-        return _measure(options.experiments, options.seed)
+        return _run_experiments(options.experiments, options.seed)
     if options.seed is not None:
         globalLogBeginner.beginLoggingTo([textFileLogObserver(sys.stderr)], redirectStandardIO=False)
         report = simulate(options.seed, options.servers, options.until, options.lines, options.kind)
@@ -70,21 +70,21 @@ def main(arguments: Sequence[str] | None = None) -> int:
     discard_log()
     count = options.seeds or 100
     first = SystemRandom().randrange(1 << 32) if options.first is None else options.first
-    began = told_at = time.monotonic()
-    failed = judged = 0
+    started_at = reported_at = time.monotonic()
+    failed = checked = 0
     for done, (report, histories) in enumerate(
         simulate_all(options.kind, range(first, first + count), options.servers, options.jobs), 1
     ):
-        judged += histories
+        checked += histories
         if report is not None:
             failed += 1
             print(report, flush=True)
         now = time.monotonic()
-        if now - told_at >= _PROGRESS_SECONDS:
-            told_at = now
-            print(f"{done} of {count} seeds, {failed} failed, {now - began:.0f} s", flush=True)
-    seconds = time.monotonic() - began
-    print(f"{count} seeds from {first}: {failed} failed, {judged} histories are linearizable, {seconds:.0f} s")
+        if now - reported_at >= _PROGRESS_SECONDS:
+            reported_at = now
+            print(f"{done} of {count} seeds, {failed} failed, {now - started_at:.0f} s", flush=True)
+    seconds = time.monotonic() - started_at
+    print(f"{count} seeds from {first}: {failed} failed, {checked} histories are linearizable, {seconds:.0f} s")
     return 1 if failed else 0
 
 

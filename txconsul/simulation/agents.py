@@ -14,7 +14,7 @@ from twisted.python.failure import Failure
 
 from txconsul.errors import DiskFailed, DiskFull
 from txconsul.net.http.http1 import Response
-from txconsul.simulation.agents_clients import PATIENCE_SECONDS, Client, Lost, Refused
+from txconsul.simulation.agents_clients import TIMEOUT_SECONDS, Client, Lost, Refused
 from txconsul.simulation.agents_faults import AgentsFaults
 from txconsul.simulation.agents_kv_events import Following, events_are_complete, events_in
 from txconsul.simulation.agents_kv_expiry import Expiring
@@ -31,7 +31,7 @@ HEALING_SECONDS = 180.0
 #: How many requests of each client must succeed after the faults.
 SUCCESSES = 3
 #: The interval between two checks of the agents.
-LOOK_SECONDS = 0.1
+CHECK_SECONDS = 0.1
 #: The initial numbers of servers, and of client agents.
 SIZES = (1, 3, 3)
 CLIENT_AGENTS = (0, 1, 2)
@@ -42,13 +42,13 @@ CONFIGURATION: dict[str, object] = {"performance": {"raft_multiplier": 1}}
 #: The share of simulations with keys that expire.
 EXPIRING_SHARE = 0.4
 #: The share of simulations with ACLs. Requests without a token use the agent's default token there.
-GUARDED_SHARE = 0.3
+ACL_SHARE = 0.3
 #: The share of simulations whose servers keep the events of keys, which clients then follow.
 FOLLOWED_SHARE = 0.3
 #: The number of these clients.
 FOLLOWERS = 2
 TOKEN = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
-GUARD: dict[str, object] = {
+ACL_CONFIGURATION: dict[str, object] = {
     "enabled": True,
     "default_policy": "deny",
     "tokens": dict.fromkeys(("initial_management", "agent", "default", "replication"), TOKEN),
@@ -60,13 +60,13 @@ def _configuration(seed: int) -> dict[str, object]:
     The configuration of all agents. It has its own random generators, so that ACLs and events do not change the rest of
     a simulation.
     """
-    rng, found = Random(f"guarded {seed}"), dict(CONFIGURATION)
-    if rng.random() < GUARDED_SHARE:
-        acl = {**GUARD, "enable_token_replication": rng.random() < 0.5}
-        found |= {"primary_datacenter": "dc1", "acl": acl}
+    rng, configuration = Random(f"guarded {seed}"), dict(CONFIGURATION)
+    if rng.random() < ACL_SHARE:
+        acl = {**ACL_CONFIGURATION, "enable_token_replication": rng.random() < 0.5}
+        configuration |= {"primary_datacenter": "dc1", "acl": acl}
     if Random(f"followed {seed}").random() < FOLLOWED_SHARE:
-        found["kv_events"] = {"enabled": True}
-    return found
+        configuration["kv_events"] = {"enabled": True}
+    return configuration
 
 
 class AgentsWorld:
@@ -75,7 +75,7 @@ class AgentsWorld:
     @ivar transcript: what happened.
     @ivar until: when the faults end.
     @ivar histories: the operations of all clients, for each kind of object.
-    @ivar judged: how many objects had a linearizable history.
+    @ivar histories_checked: how many objects had a linearizable history.
     """
 
     kind = "agents"
@@ -84,8 +84,8 @@ class AgentsWorld:
         """@param servers: the initial number of servers, or None to let the seed choose."""
         rng = self._rng = Random(f"agents {seed}")
         self.seed = seed
-        chosen, client_agents, is_wide = rng.choice(SIZES), rng.choice(CLIENT_AGENTS), rng.random() < WIDE_SHARE
-        self.size = servers or (1 if is_wide else chosen)
+        random_size, client_agents, is_wide = rng.choice(SIZES), rng.choice(CLIENT_AGENTS), rng.random() < WIDE_SHARE
+        self.size = servers or (1 if is_wide else random_size)
         datacenters = ("dc1", "dc2") if is_wide else ("dc1",)
         configuration = _configuration(seed)
         self.cluster = MemoryCluster(
@@ -96,10 +96,10 @@ class AgentsWorld:
                 server.configuration |= REPLICATION
         self.clock = self.cluster.clock
         self.transcript = Transcript()
-        self.judged = 0
+        self.histories_checked = 0
         self._values = 0
         self._moves = 0
-        self._broken: InvariantViolated | None = None
+        self._violation: InvariantViolated | None = None
         #: Stopped agents, which will be restarted.
         self._down: set[str] = set()
         self.cluster.start()
@@ -143,11 +143,11 @@ class AgentsWorld:
         self.transcript.add(self.clock.now, line)
 
     def failed(self, reason: Failure) -> None:
-        """A client found a violation; the first one ends the run."""
+        """Record a client's failure as a violation; the first one ends the run."""
         if isinstance(reason.value, InvariantViolated):
-            self._broken = self._broken or reason.value
+            self._violation = self._violation or reason.value
         else:
-            self._broken = self._broken or InvariantViolated("nothing_fails_unforeseen", reason.getTraceback())
+            self._violation = self._violation or InvariantViolated("nothing_fails_unforeseen", reason.getTraceback())
 
     def next_value(self) -> str:
         """A value that was never written."""
@@ -179,14 +179,14 @@ class AgentsWorld:
 
     def _run(self, end: float) -> None:
         while self.clock.now < end:
-            self.clock.run_until(min(self.clock.now + LOOK_SECONDS, end))
-            if self._broken is not None:
-                raise self._broken
+            self.clock.run_until(min(self.clock.now + CHECK_SECONDS, end))
+            if self._violation is not None:
+                raise self._violation
             for agent in self.cluster.agents.values():
                 if not agent.is_up and agent.name not in self._down:
-                    self._went_down(agent)
+                    self._schedule_restart(agent)
 
-    def _went_down(self, agent: MemoryAgent) -> None:
+    def _schedule_restart(self, agent: MemoryAgent) -> None:
         """Restart the agent after a while, unless it stopped without a reason."""
         failure = agent.failure
         if failure is not None:
@@ -207,29 +207,29 @@ class AgentsWorld:
     # ---- recovery ----
 
     def _heal(self, end: float) -> None:
-        """Check that every client succeeds again and that every agent answers."""
+        """End the faults, and check that every client succeeds again and that every agent responds."""
         self.trace("*> peace")
         self.faults.stop()
-        wanted = {client: client.answered + SUCCESSES for client in self.clients}
+        goals = {client: client.successes + SUCCESSES for client in self.clients}
         deadline = min(self.clock.now + HEALING_SECONDS, end)
-        by_hand = self.clock.now + HEALING_SECONDS / 2
-        silent = list(self.cluster.agents.values())
-        while (busy := [client.client for client in self.clients if not client.ended]) or silent:
+        restart_at = self.clock.now + HEALING_SECONDS / 2
+        unresponsive = list(self.cluster.agents.values())
+        while (busy := [client.client for client in self.clients if not client.ended]) or unresponsive:
             if self.clock.now >= deadline:
                 if deadline == end:
                     return
-                names = [*busy, *(agent.name for agent in silent)]
+                names = [*busy, *(agent.name for agent in unresponsive)]
                 raise InvariantViolated(
                     "alive_after_healing", f"{', '.join(names)} not well in {HEALING_SECONDS} s", names
                 )
-            if self.clock.now >= by_hand:
-                by_hand = deadline
+            if self.clock.now >= restart_at:
+                restart_at = deadline
                 self._restart_lost()
             self._run(min(self.clock.now + 1.0, deadline))
-            for client, count in wanted.items():
-                if client.answered >= count:
+            for client, count in goals.items():
+                if client.successes >= count:
                     client.stop()
-            silent = [agent for agent in silent if not self._answers(agent)]
+            unresponsive = [agent for agent in unresponsive if not self._responds(agent)]
 
     def _restart_lost(self) -> None:
         """
@@ -239,7 +239,7 @@ class AgentsWorld:
         """
         if not self.faults.moves and self.size > 1:
             return
-        for agent in [agent for agent in self.cluster.agents.values() if not self._answers(agent)]:
+        for agent in [agent for agent in self.cluster.agents.values() if not self._responds(agent)]:
             self.trace(f"*> {agent.name} is lost, and started again")
             leader = self.cluster.leader(agent.configuration["datacenter"])
             if leader is not None and leader is not agent:
@@ -247,15 +247,15 @@ class AgentsWorld:
             agent.kill()
             agent.start()
 
-    def _answers(self, agent: MemoryAgent) -> bool:
-        """Whether the agent knows the leader and gets its answer."""
-        asking = agent.request("GET", "/v1/kv/peace?consistent")
-        asking.addTimeout(PATIENCE_SECONDS, self.clock)
+    def _responds(self, agent: MemoryAgent) -> bool:
+        """Whether the agent knows the leader and gets its response."""
+        request = agent.request("GET", "/v1/kv/peace?consistent")
+        request.addTimeout(TIMEOUT_SECONDS, self.clock)
         try:
-            answer: Response = self.cluster.result(asking)
+            response: Response = self.cluster.result(request)
         except Exception:  # after any error the agent counts as unhealthy
             return False
-        return answer.status == 404
+        return response.status == 404
 
     def _final_reads(self, end: float) -> None:
         """
@@ -263,23 +263,23 @@ class AgentsWorld:
         gossip did not have it for long, and will be added again; or it may still be leaving.
         """
         deadline = min(self.clock.now + HEALING_SECONDS, end)
-        by_hand = self.clock.now + HEALING_SECONDS / 2
-        one_a_kind = {type(client): client for client in self.clients}.values()
-        for client, key in [(each, key) for each in one_a_kind for key in each.keys]:
-            while not self._has_looked(client, key):
+        restart_at = self.clock.now + HEALING_SECONDS / 2
+        one_of_each_kind = {type(client): client for client in self.clients}.values()
+        for client, key in [(sample, key) for sample in one_of_each_kind for key in sample.keys]:
+            while not self._passes_final_check(client, key):
                 if self.clock.now >= deadline:
                     if deadline == end:
                         return
                     text = f"{client.client} does not see {key or 'everything'} right in {HEALING_SECONDS} s"
                     raise InvariantViolated("alive_after_healing", text, (client.client,))
-                if self.clock.now >= by_hand:
-                    by_hand = deadline
+                if self.clock.now >= restart_at:
+                    restart_at = deadline
                     self._restart_lost()
                 self._run(self.clock.now + 1.0)
 
-    def _has_looked(self, client: Client, key: str) -> bool:
+    def _passes_final_check(self, client: Client, key: str) -> bool:
         try:
-            self.cluster.result(Deferred.fromCoroutine(client.look(key)))
+            self.cluster.result(Deferred.fromCoroutine(client.final_check(key)))
         except (Refused, Lost):
             return False
         return True
@@ -294,12 +294,12 @@ class AgentsWorld:
                 raise InvariantViolated("histories_are_decided", str(error)) from None
             if violation is not None:
                 raise InvariantViolated("histories_are_linearizable", f"{kind.name}: {violation}")
-            self.judged += len({operation.key for operation in operations})
+            self.histories_checked += len({operation.key for operation in operations})
         if self._following:
             self._check_events()
 
     def _check_events(self) -> None:
-        """Check that the clients got all events."""
+        """Check that the clients that follow KV events got every event of the Raft log."""
         leader = self.cluster.leader()
         if leader is None or leader.agent is None or leader.disk.log.base:
             return  # the log has no beginning any more
@@ -308,4 +308,4 @@ class AgentsWorld:
         for follower in self._following:
             for followed in follower.followed:
                 events_are_complete(follower.client, followed, expected)
-                self.judged += 1
+                self.histories_checked += 1

@@ -25,12 +25,12 @@ from txconsul.testing.memory_agent import Body
 #: The datacenter of the shared objects, for requests to any agent.
 DATACENTER = "dc1"
 
-#: How long a client waits for an answer: longer than a request waits for a leader.
-PATIENCE_SECONDS = 10.0
-#: Texts in the answers to requests that had no effect.
+#: How long a client waits for a response: longer than a request waits for a leader.
+TIMEOUT_SECONDS = 10.0
+#: Messages in the responses to requests that had no effect.
 REFUSALS = (b"No cluster leader", b"No known Consul servers")
-#: The text in an answer when no server could resolve the token.
-UNJUDGED = b"'primary-dc-down'"
+#: The message in a response when no server could resolve the token.
+TOKEN_UNRESOLVED = b"'primary-dc-down'"
 #: Expected statuses besides 200: not found, a transaction that was rolled back, and events that are not kept any more.
 STATUSES = (200, 404, 409, 410)
 
@@ -52,42 +52,34 @@ class Lost(Exception):
     """The outcome of the request is unknown."""
 
 
-class SentRequest(Protocol):
-    """
-    An agent to which clients send requests.
-
-    @ivar name: its node name.
-    """
+class Agent(Protocol):
+    """An agent to which clients send requests."""
 
     @property
     def name(self) -> str:
-        """See above."""
+        """Its node name."""
 
     def request(self, method: str, target: str, body: Body = b"") -> Deferred[Response]:
         """Send an HTTP request. See L{request<txconsul.net.http.client.request>}."""
 
 
 class World(Protocol):
-    """
-    What clients need from the simulation.
-
-    @ivar clock: for pauses and timeouts.
-    """
+    """What clients need from the simulation."""
 
     @property
     def clock(self) -> IReactorTime:
-        """See above."""
+        """The clock for pauses and timeouts."""
 
     def trace(self, line: str) -> None:
         """Add a line to the transcript."""
 
     def failed(self, reason: Failure) -> None:
-        """A client found a violation."""
+        """Record the failure of a client."""
 
     def next_value(self) -> str:
         """A value that was never written."""
 
-    def any_agent(self, rng: Random) -> SentRequest:
+    def any_agent(self, rng: Random) -> Agent:
         """Any agent, running or not."""
 
 
@@ -98,7 +90,7 @@ class Client:
     @ivar name: of the kind of client.
     @ivar client: its own name.
     @ivar keys: the objects it uses.
-    @ivar answered: how many steps succeeded.
+    @ivar successes: how many steps succeeded.
     @ivar ended: whether it has stopped and waits for nothing.
     """
 
@@ -107,7 +99,7 @@ class Client:
 
     def __init__(self, world: World, number: int, rng: Random) -> None:
         self.client = f"{self.name}{number}"
-        self.answered = 0
+        self.successes = 0
         self.ended = False
         self._world = world
         self._rng = rng
@@ -128,29 +120,29 @@ class Client:
             except (Refused, Lost):
                 pass
             else:
-                self.answered += 1
+                self.successes += 1
             await deferLater(self._world.clock, self._rng.expovariate(1 / pause))
         self.ended = True
 
     async def step(self) -> None:
-        """One request, or a few that belong together."""
-        raise AssertionError("a client with nothing to do")
+        """Send one request, or a few that belong together."""
+        raise AssertionError("subclasses implement step")
 
-    async def look(self, key: str) -> None:
+    async def final_check(self, key: str) -> None:
         """
         Check an object after the recovery.
 
         @raise Refused: the result is not known yet; likewise L{Lost}.
         """
-        raise AssertionError("a client who sees nothing")
+        raise AssertionError("subclasses implement final_check")
 
-    async def ask(
+    async def request(
         self,
         method: str,
         target: str,
         body: Body = b"",
         *,
-        agent: SentRequest | None = None,
+        agent: Agent | None = None,
         datacenter: str = DATACENTER,
     ) -> Response:
         """
@@ -162,44 +154,44 @@ class Client:
         world = self._world
         agent = agent or world.any_agent(self._rng)
         target += f"{'&' if '?' in target else '?'}dc={datacenter}"
-        asking = agent.request(method, target, body)
-        asking.addTimeout(PATIENCE_SECONDS, world.clock)
+        request = agent.request(method, target, body)
+        request.addTimeout(TIMEOUT_SECONDS, world.clock)
         try:
-            answer = await asking
+            response = await request
         except (ConnectError, ConnectingCancelledError) as error:
             world.trace(f"{self.client}> {agent.name} {method} {target}: no connection, {type(error).__name__}")
             raise Refused from None
         except Exception as error:
             world.trace(f"{self.client}> {agent.name} {method} {target}: {type(error).__name__}")
             raise Lost from None
-        world.trace(f"{self.client}> {agent.name} {method} {target} {body!r}: {answer.status} {answer.body[:60]!r}")
-        if answer.status == 429 or (answer.status >= 500 and any(text in answer.body for text in REFUSALS)):
+        world.trace(f"{self.client}> {agent.name} {method} {target} {body!r}: {response.status} {response.body[:60]!r}")
+        if response.status == 429 or (response.status >= 500 and any(text in response.body for text in REFUSALS)):
             raise Refused
-        if answer.status == 403 and UNJUDGED in answer.body:
+        if response.status == 403 and TOKEN_UNRESOLVED in response.body:
             raise Refused
-        if answer.status >= 500:
+        if response.status >= 500:
             raise Lost
-        if answer.status not in STATUSES:
-            text = f"{method} {target} gave {answer.status} {answer.body!r}"
-            raise InvariantViolated("answers_are_known", text, (self.client,))
-        return answer
+        if response.status not in STATUSES:
+            text = f"{method} {target} gave {response.status} {response.body!r}"
+            raise InvariantViolated("responses_are_known", text, (self.client,))
+        return response
 
 
 class Workload(Client):
     """
     A client that changes and reads objects of one kind, and whose history is checked.
 
-    Subclasses define the model of the objects (C{model}), where to read them and how to change them; L{seen} converts
-    the rows of a read. There are only a few C{keys}, so that clients conflict. No value is written twice, so each value
-    identifies its request.
+    Subclasses define the model of the objects (C{model}), where to read them and how to change them;
+    L{model_state} converts the rows of a read. There are only a few C{keys}, so that clients conflict. No value is
+    written twice, so each value identifies its request.
 
-    @ivar place: the path for reading an object; it returns a list of rows, which is empty if the object does not exist.
+    @ivar path: the path for reading an object; it returns a list of rows, which is empty if the object does not exist.
     @ivar modes: the consistency modes of the reads.
     @ivar reads: the share of reads among the steps.
     """
 
     model: Model
-    place = "/v1/kv/{key}"
+    path = "/v1/kv/{key}"
     modes: tuple[str, ...] = ("consistent", "consistent", "default", "default", "stale")
     reads = 0.5
 
@@ -219,17 +211,17 @@ class Workload(Client):
         else:
             await self.change(key)
 
-    async def look(self, key: str) -> None:
+    async def final_check(self, key: str) -> None:
         """See L{Client}."""
         await self.read(key, "consistent")
 
     async def change(self, key: str) -> None:
-        """Change an object with L{noted} requests."""
-        raise AssertionError("a workload that changes nothing")
+        """Change an object with L{perform} requests."""
+        raise AssertionError("subclasses implement change")
 
-    def seen(self, rows: list[Row]) -> Hashable:
+    def model_state(self, rows: list[Row]) -> Hashable:
         """Convert the rows of a read into a state of the model."""
-        raise AssertionError("a workload that sees nothing")
+        raise AssertionError("subclasses implement model_state")
 
     async def read(self, key: str, mode: str, waits: bool = False) -> object:
         """
@@ -237,19 +229,19 @@ class Workload(Client):
 
         @param waits: whether this is a short blocking query.
         """
-        target = f"{self.place.format(key=key)}?{mode}"
+        target = f"{self.path.format(key=key)}?{mode}"
         if waits and key in self._indexes:
             target += f"&index={self._indexes[key]}&wait=2s"
 
-        def understand(answer: Response) -> object:
-            rows = self._rows[key] = [] if answer.status == 404 else answer.json()
-            self._indexes[key] = answer.index
-            return self.seen(rows)
+        def parse_output(response: Response) -> object:
+            rows = self._rows[key] = [] if response.status == 404 else response.json()
+            self._indexes[key] = response.index
+            return self.model_state(rows)
 
         is_old = mode in ("stale", "cached")
-        return await self.noted(key, ("read",), "GET", target, understand=understand, is_old=is_old)
+        return await self.perform(key, ("read",), "GET", target, parse_output=parse_output, is_old=is_old)
 
-    async def noted(
+    async def perform(
         self,
         key: str,
         input: Hashable,
@@ -257,26 +249,26 @@ class Workload(Client):
         target: str,
         body: Body = b"",
         *,
-        understand: Callable[[Response], object] = Response.json,
+        parse_output: Callable[[Response], object] = Response.json,
         is_old: bool = False,
     ) -> object:
         """
-        Do an operation and record it.
+        Send the request of an operation, and record it in the history.
 
         @param input: the operation in the terms of the model.
-        @param understand: extracts its output from the answer.
+        @param parse_output: extracts its output from the response.
         @param is_old: see L{History.call}.
         @return: the output.
         """
         number = self._history.call(self.client, key, input, is_old=is_old)
         try:
-            answer = await self.ask(method, target, body)
+            response = await self.request(method, target, body)
         except Refused:
             self._history.refused(number)
             raise
         except Lost:
             self._history.unknown(number)
             raise
-        output = understand(answer)
+        output = parse_output(response)
         self._history.returned(number, output)
         return output

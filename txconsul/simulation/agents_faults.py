@@ -36,7 +36,7 @@ class AgentsFaults(FaultInjection[MemoryAgent]):
         super().__init__(world, rng, world.cluster.agents, world.cluster.wire)
         self._world = world
         self._cluster = world.cluster
-        every: list[Callable[[], None]] = [
+        faults: list[Callable[[], None]] = [
             self._kill,
             self._power_cut,
             self._kill_at_syncs,
@@ -46,51 +46,51 @@ class AgentsFaults(FaultInjection[MemoryAgent]):
             self._slow_disk,
             self._full_disk,
             self._failing_disk,
-            self._jump,
+            self._shift_clock,
             self._move,
             self._leave,
         ]
         if len(self._cluster.agents) > 1:
-            every += [self._isolate, self._isolate_leader, self._cut_one_way, self._split, self._bridge]
-            every += [self._force_out, self._remove, self._hand_over, self._grow]
-        if self._distant():
-            every += [self._cut_datacenters]
+            faults += [self._isolate, self._isolate_leader, self._cut_one_way, self._split, self._bridge]
+            faults += [self._force_leave, self._remove_peer, self._transfer_leadership, self._add_agent]
+        if self._remote_agents():
+            faults += [self._cut_datacenters]
         for agent in self._cluster.agents.values():
             self._heal_disk(agent)
-        self.moves = self._move in self.begin(every, (0.5, 3.0), (0.0005, 0.002, 0.01))
+        self.moves = self._move in self.start(faults, (0.5, 3.0), (0.0005, 0.002, 0.01))
 
     def _leader(self) -> MemoryAgent | None:
         return self._cluster.leader()
 
-    def _server(self) -> MemoryAgent:
+    def _random_server(self) -> MemoryAgent:
         return self._rng.choice(self._cluster.servers)
 
     # ---- processes ----
 
-    def _die(self, agent: MemoryAgent, silent: bool) -> None:
+    def _crash(self, agent: MemoryAgent, silent: bool) -> None:
         if agent.is_up:
             self._trace(f"*> {agent.name} {'loses its power' if silent else 'is killed'}")
             agent.kill(silent, loses=self._rng)
 
     def _kill(self) -> None:
         leader = self._cluster.leader()
-        self._die(leader if leader is not None and self._rng.random() < 0.4 else self._any(), False)
+        self._crash(leader if leader is not None and self._rng.random() < 0.4 else self._random_process(), False)
 
     def _power_cut(self) -> None:
-        for agent in self._cluster.agents.values() if self._rng.random() < 0.5 else [self._any()]:
-            self._die(agent, True)
+        for agent in self._cluster.agents.values() if self._rng.random() < 0.5 else [self._random_process()]:
+            self._crash(agent, True)
 
     def _kill_at_syncs(self) -> None:
         """The agent may be killed during a sync."""
-        agent = self._server()
+        agent = self._random_server()
 
         def seconds() -> float:
             if self._rng.random() < 0.05:
-                self._clock.callLater(SYNC_SECONDS * self._rng.random(), self._die, agent, self._rng.random() < 0.5)
+                self._clock.callLater(SYNC_SECONDS * self._rng.random(), self._crash, agent, self._rng.random() < 0.5)
             return SYNC_SECONDS
 
         agent.disk.sync_seconds = seconds
-        self._for(3.0, f"{agent.name} may be killed at each sync", lambda: self._heal_disk(agent))
+        self._start_fault(3.0, f"{agent.name} may be killed at each sync", lambda: self._heal_disk(agent))
 
     def _pause_server(self, agent: MemoryAgent) -> None:
         seconds = self._rng.choice((0.3, 2.0, 8.0)) * (0.5 + self._rng.random())
@@ -99,42 +99,42 @@ class AgentsFaults(FaultInjection[MemoryAgent]):
 
     def _move(self) -> None:
         """Kill an agent and restart it at another address."""
-        agent = self._any()
+        agent = self._random_process()
         if agent.is_up:
-            self._die(agent, self._rng.random() < 0.5)
+            self._crash(agent, self._rng.random() < 0.5)
             agent.address = self._world.new_address()
             self._trace(f"*> {agent.name} moves to {agent.address}")
 
-    def _jump(self) -> None:
+    def _shift_clock(self) -> None:
         """Change an agent's wall clock."""
-        agent = self._any()
+        agent = self._random_process()
         agent.wall_offset += self._rng.choice((-86400.0, -30.0, 30.0, 86400.0))
         self._trace(f"*> the clock of {agent.name} is wrong by {agent.wall_offset} s")
 
     # ---- membership ----
 
-    def _operate(self, agent: MemoryAgent, method: str, target: str) -> None:
+    def _request(self, agent: MemoryAgent, method: str, target: str) -> None:
         """Send an operator's request, and ignore the result."""
         self._trace(f"*> {agent.name} gets the request {method} {target}")
-        asking = agent.request(method, target)
-        asking.addTimeout(OPERATOR_SECONDS, self._clock).addErrback(lambda failure: None)
+        request = agent.request(method, target)
+        request.addTimeout(OPERATOR_SECONDS, self._clock).addErrback(lambda failure: None)
 
     def _leave(self) -> None:
         """An agent leaves; it will be restarted."""
-        self._operate(self._any(), "PUT", "/v1/agent/leave")
+        self._request(self._random_process(), "PUT", "/v1/agent/leave")
 
-    def _force_out(self) -> None:
+    def _force_leave(self) -> None:
         """Force an agent to leave, whether it has failed or not."""
-        self._operate(self._any(), "PUT", f"/v1/agent/force-leave/{self._any().name}")
+        self._request(self._random_process(), "PUT", f"/v1/agent/force-leave/{self._random_process().name}")
 
-    def _remove(self) -> None:
+    def _remove_peer(self) -> None:
         """Remove a server from the Raft group; the leader adds it again when it sees it in gossip."""
-        self._operate(self._any(), "DELETE", f"/v1/operator/raft/peer?id={self._server().node_id}")
+        self._request(self._random_process(), "DELETE", f"/v1/operator/raft/peer?id={self._random_server().node_id}")
 
-    def _hand_over(self) -> None:
-        self._operate(self._any(), "POST", "/v1/operator/raft/transfer-leader")
+    def _transfer_leadership(self) -> None:
+        self._request(self._random_process(), "POST", "/v1/operator/raft/transfer-leader")
 
-    def _grow(self) -> None:
+    def _add_agent(self) -> None:
         """Add another agent permanently."""
         if len(self._cluster.agents) < AGENTS_MAX:
             agent = self._cluster.add(server=self._rng.random() < 0.7)
@@ -145,26 +145,26 @@ class AgentsFaults(FaultInjection[MemoryAgent]):
     # ---- the network ----
 
     def _split(self) -> None:
-        left, right = self._halves()
+        left, right = self._random_halves()
         text = f"split {'+'.join(left)} | {'+'.join(right)}"
-        self._cut(text, self._both(left, right), self._rng.choice((2.0, 8.0)))
+        self._cut(text, self._links(left, right), self._rng.choice((2.0, 8.0)))
 
-    def _distant(self) -> list[str]:
+    def _remote_agents(self) -> list[str]:
         """The agents of other datacenters than the first."""
         agents = self._cluster.agents
         return [name for name, agent in agents.items() if agent.configuration["datacenter"] != DATACENTER]
 
     def _cut_datacenters(self) -> None:
-        distant = self._distant()
+        distant = self._remote_agents()
         near = [name for name in self._cluster.agents if name not in distant]
-        self._cut("no connection between the datacenters", self._both(near, distant), self._rng.choice((3.0, 15.0)))
+        self._cut("no connection between the datacenters", self._links(near, distant), self._rng.choice((3.0, 15.0)))
 
     def _bridge(self) -> None:
-        left, right = self._halves()
+        left, right = self._random_halves()
         bridge = left.pop()
         if left:
             text = f"only {bridge} between {'+'.join(left)} | {'+'.join(right)}"
-            self._cut(text, self._both(left, right), self.cut_seconds)
+            self._cut(text, self._links(left, right), self.cut_seconds)
 
     # ---- disks ----
 
@@ -172,13 +172,13 @@ class AgentsFaults(FaultInjection[MemoryAgent]):
         agent.disk.sync_seconds = lambda: SYNC_SECONDS
 
     def _slow_disk(self) -> None:
-        agent = self._server()
+        agent = self._random_server()
         seconds = self._rng.choice((0.02, 0.2, 2.0))
         agent.disk.sync_seconds = lambda: seconds * (0.5 + self._rng.random())
-        self._for(4.0, f"slow disk at {agent.name}", lambda: self._heal_disk(agent))
+        self._start_fault(4.0, f"slow disk at {agent.name}", lambda: self._heal_disk(agent))
 
     def _full_disk(self) -> None:
-        server = self._server()
+        server = self._random_server()
         disk, events_disk = server.disk, server.events_disk
         disk.full = events_disk.full = True
         disk.full_for_votes = self._rng.random() < 0.3
@@ -186,10 +186,10 @@ class AgentsFaults(FaultInjection[MemoryAgent]):
         def end() -> None:
             disk.full = disk.full_for_votes = events_disk.full = False
 
-        self._for(4.0, "a full disk", end)
+        self._start_fault(4.0, "a full disk", end)
 
     def _failing_disk(self) -> None:
-        agent = self._server()
+        agent = self._random_server()
         if agent.is_up:
             agent.disk.failing = agent.events_disk.failing = True
             self._trace(f"*> failing disk at {agent.name}")

@@ -10,6 +10,7 @@ import json
 import re
 from base64 import b64decode
 from collections.abc import Callable, Iterable
+from itertools import zip_longest
 from random import Random
 from typing import Any, NamedTuple
 
@@ -41,7 +42,7 @@ class Followed(NamedTuple):
     """
     What a client got without a gap.
 
-    @ivar start: the index after which it began.
+    @ivar start: the index after which it started.
     """
 
     prefix: str
@@ -62,7 +63,7 @@ class Following(Client):
     """
     Follows events by long poll and by stream, at any agent, each time from its last index.
 
-    @ivar followed: what it got. A new part begins when the events after its index are not known any more.
+    @ivar followed: what it got. A new part starts when the events after its index are not known any more.
     """
 
     name = "following"
@@ -87,15 +88,15 @@ class Following(Client):
         if self._index and self._rng.random() < 0.4:
             await self._stream(f"{target}&dc={DATACENTER}", self._rng.choice((0.5, 5.0, 15.0)))
             return
-        answer = await self.ask("GET", f"{target}&wait={self._rng.choice((1, 4))}s")
-        if answer.status == 410:
+        response = await self.request("GET", f"{target}&wait={self._rng.choice((1, 4))}s")
+        if response.status == 410:
             self._index = 0
         else:
-            self._take(answer.body.splitlines())
+            self._record_messages(response.body.splitlines())
 
-    async def look(self, key: str) -> None:
+    async def final_check(self, key: str) -> None:
         """See L{Client}. Afterwards, it has every event up to the end of the recovery."""
-        last = json.loads((await self.ask("GET", _PATH)).body)["Index"]
+        last = json.loads((await self.request("GET", _PATH)).body)["Index"]
         while self._index < last:
             await self.step()
 
@@ -111,23 +112,23 @@ class Following(Client):
             connecting.addTimeout(seconds, clock)
             await connecting
             head = f"GET {target} HTTP/1.1\r\nHost: agent\r\nAccept: text/event-stream\r\n\r\n"
-            response = stream.request(head.encode())
-            response.addTimeout(seconds, clock)
-            answer = await response
+            request = stream.request(head.encode())
+            request.addTimeout(seconds, clock)
+            response = await request
         except Exception as error:  # whatever ended it: what came before counts
             self._world.trace(f"{self.client}> {agent.name} stream {target}: {type(error).__name__}")
         else:
-            self._world.trace(f"{self.client}> {agent.name} stream {target}: {answer.status} {answer.body[:60]!r}")
-            if answer.status == 410:
+            self._world.trace(f"{self.client}> {agent.name} stream {target}: {response.status} {response.body[:60]!r}")
+            if response.status == 410:
                 self._index = 0
                 return
-            if answer.status != 200:
+            if response.status != 200:
                 raise Lost
         if not stream.usable and not stream.has_received:
             raise Lost
-        self._take(re.findall(rb"data: (.*)\n\n", stream.received))
+        self._record_messages(re.findall(rb"data: (.*)\n\n", stream.received))
 
-    def _take(self, lines: Iterable[bytes]) -> None:
+    def _record_messages(self, lines: Iterable[bytes]) -> None:
         for line in lines:
             message = json.loads(line)
             index = message["Index"]
@@ -146,8 +147,8 @@ def _event(row: dict[str, Any]) -> Event:
 
 
 def events_in(log: Iterable[Entry]) -> list[Message]:
-    """The events of a log that begins with the first entry, by its effect on the keys."""
-    machine, found = StateMachine(), []
+    """The events of a log that starts with the first entry, by its effect on the keys."""
+    machine, messages = StateMachine(), []
     before: dict[bytes, DirEntry] = {}
     for entry in log:
         if entry.type != EntryType.COMMAND:
@@ -158,14 +159,14 @@ def events_in(log: Iterable[Entry]) -> list[Message]:
         after = {row.key: replace(row, expires_at=0) for row in machine.store.kv.list(b"")[1]}
         expires = _is_expiry(entry)
         events = [
-            _difference(before.get(key), after.get(key), expires)
+            _event_between(before.get(key), after.get(key), expires)
             for key in sorted(before.keys() | after.keys())
             if before.get(key) != after.get(key)
         ]
         if events:
-            found.append((entry.index, events))
+            messages.append((entry.index, events))
         before = after
-    return found
+    return messages
 
 
 def _is_expiry(entry: Entry) -> bool:
@@ -174,7 +175,7 @@ def _is_expiry(entry: Entry) -> bool:
     return isinstance(record, KVSRequest) and record.op == "delete-cas" and record.dir_ent.expires_at > 0
 
 
-def _difference(old: DirEntry | None, new: DirEntry | None, expires: bool) -> Event:
+def _event_between(old: DirEntry | None, new: DirEntry | None, expires: bool) -> Event:
     held, holds = old.session if old else "", new.session if new else ""
     if new is None:
         type_ = "expire" if expires else "delete"
@@ -195,14 +196,14 @@ def events_are_complete(client: str, followed: Followed, expected: list[Message]
     """
     if not followed.messages:
         return
-    got = [(index, sorted(events)) for index, events in followed.messages if events]
-    due = []
+    received = [(index, sorted(events)) for index, events in followed.messages if events]
+    required = []
     for index, events in expected:
-        wanted = sorted(event for event in events if event[1].startswith(followed.prefix))
-        if wanted and followed.start < index <= followed.messages[-1][0]:
-            due.append((index, wanted))
-    if got != due:
-        first = next((pair for pair in zip([*got, None], [*due, None], strict=False) if pair[0] != pair[1]), None)
+        matching = sorted(event for event in events if event[1].startswith(followed.prefix))
+        if matching and followed.start < index <= followed.messages[-1][0]:
+            required.append((index, matching))
+    if received != required:
+        first = next(pair for pair in zip_longest(received, required) if pair[0] != pair[1])
         raise InvariantViolated(
             "events_are_complete", f"{client} after {followed.start}: got, expected: {first}", (client,)
         )

@@ -18,8 +18,8 @@ if TYPE_CHECKING:
 
 #: Only a few, so that clients conflict.
 KEYS = ("x", "y", "z")
-#: How long a client waits for an answer; the command may still take effect later.
-_PATIENCE = 1.0
+#: How long a client waits for a response; the command may still take effect later.
+_TIMEOUT_SECONDS = 1.0
 
 
 class Client:
@@ -27,7 +27,7 @@ class Client:
     Sends one request after the other, to the presumed leader or to any server.
 
     @ivar written: how many writes were acknowledged.
-    @ivar read: how many reads were answered.
+    @ivar read: how many reads got a response.
     """
 
     def __init__(self, world: World, rng: Random, pause: float) -> None:
@@ -41,16 +41,16 @@ class Client:
         self._number = 0
         self._busy = 0
         self._stopped = False
-        self._again()
+        self._schedule_next()
 
     def stop(self) -> None:
         """Send no more requests."""
         self._stopped = True
 
-    def _again(self) -> None:
-        self._world.clock.callLater(self._rng.expovariate(1 / self._pause), self._go)
+    def _schedule_next(self) -> None:
+        self._world.clock.callLater(self._rng.expovariate(1 / self._pause), self._send_next)
 
-    def _choose(self) -> SimulatedServer | None:
+    def _choose_server(self) -> SimulatedServer | None:
         servers = self._world.servers
         if not self._server or self._rng.random() < 0.1:
             self._server = self._rng.choice(sorted(servers))
@@ -64,47 +64,43 @@ class Client:
             return None
         return server
 
-    def _go(self) -> None:
+    def _send_next(self) -> None:
         if self._stopped:
             return
-        server = self._choose()
+        server = self._choose_server()
         if server is None:
-            self._again()
+            self._schedule_next()
             return
         self._number += 1
         self._busy = self._number
         key = self._rng.choice(KEYS)
-        try:
+        with self._world.checking():
             how = self._rng.random()
             if how < 0.55:
                 self._write(server, key)
             elif how < 0.85:
-                self._read_verified(server, key, self._busy)
+                self._verified_read(server, key, self._busy)
             else:
                 self._read_by_lease(server, key)
-                self._over(self._busy)
-        except InvariantViolated as broken:
-            self._world.broken(broken)
+                self._end_request(self._busy)
         if self._busy == self._number:
-            self._world.clock.callLater(_PATIENCE, self._over, self._number)
+            self._world.clock.callLater(_TIMEOUT_SECONDS, self._end_request, self._number)
 
-    def _over(self, number: int) -> None:
-        """The request was answered or has timed out."""
+    def _end_request(self, number: int) -> None:
+        """End the request with this number, after its response or its timeout, and schedule the next one."""
         if number and self._busy == number:
             self._busy = 0
-            self._again()
+            self._schedule_next()
 
     def probe(self, server: SimulatedServer) -> None:
         """
         Send a read of each kind, in addition to the regular requests, when a server may wrongly believe that it leads.
         """
         if server.leads and server.awake:
-            try:
+            with self._world.checking():
                 for key in KEYS:
-                    self._read_verified(server, key, 0)
+                    self._verified_read(server, key, 0)
                     self._read_by_lease(server, key)
-            except InvariantViolated as broken:
-                self._world.broken(broken)
 
     def _write(self, server: SimulatedServer, key: str) -> None:
         """Append the next value to a list."""
@@ -114,29 +110,27 @@ class Client:
         assert server.consensus is not None
 
         def done(place: Place) -> None:
-            self._over(number)
+            self._end_request(number)
             self.written += 1
             world.trace(f"{server.id}> client wrote {key}={value} at {place[0]}:{place[1]}")
-            try:
+            with world.checking():
                 invariants.writes_are_ordered(server.id, key, floor, place)
-            except InvariantViolated as broken:
-                world.broken(broken)
-            world.facts.answered(key, place)
+            world.facts.record_response(key, place)
 
         def failed(failure: Failure) -> None:
-            self._over(number)
-            try:
+            self._end_request(number)
+            with world.checking():
                 if failure.check(NoLeader, DiskFull) is not None:
                     world.facts.refused.add(value)
                     invariants.refused_means_refused(world.facts, value)
                 elif failure.check(LeadershipLost, NoSpaceAtOthers) is None:
-                    raise InvariantViolated("answers_are_known", f"a write failed with {failure.value!r}", (server.id,))
-            except InvariantViolated as broken:
-                world.broken(broken)
+                    raise InvariantViolated(
+                        "responses_are_known", f"a write failed with {failure.value!r}", (server.id,)
+                    )
 
         server.consensus.propose(command(key, value), None).addCallbacks(done, failed)
 
-    def _read_verified(self, server: SimulatedServer, key: str, number: int) -> None:
+    def _verified_read(self, server: SimulatedServer, key: str, number: int) -> None:
         world = self._world
         floor = world.facts.floor(key)
         assert server.consensus is not None
@@ -144,17 +138,15 @@ class Client:
         waiting = server.consensus.verify()
 
         def done(_: object) -> None:
-            self._over(number)
-            try:
-                self._saw(server, "verified", key, floor, machine.place(key))
-            except InvariantViolated as broken:
-                world.broken(broken)
+            self._end_request(number)
+            with world.checking():
+                self._check_read(server, "verified", key, floor, machine.place(key))
 
         def failed(failure: Failure) -> None:
-            self._over(number)
+            self._end_request(number)
             if failure.check(NoLeader, Unavailable) is None:
-                world.broken(
-                    InvariantViolated("answers_are_known", f"a read failed with {failure.value!r}", (server.id,))
+                world.report_violation(
+                    InvariantViolated("responses_are_known", f"a read failed with {failure.value!r}", (server.id,))
                 )
 
         if waiting is None:
@@ -166,11 +158,11 @@ class Client:
         assert server.consensus is not None
         floor = self._world.facts.floor(key)
         if server.consensus.lease_valid():
-            self._saw(server, "lease", key, floor, server.machine.place(key))
+            self._check_read(server, "lease", key, floor, server.machine.place(key))
 
-    def _saw(self, server: SimulatedServer, how: str, key: str, floor: tuple[int, int], place: Place) -> None:
+    def _check_read(self, server: SimulatedServer, how: str, key: str, floor: tuple[int, int], place: Place) -> None:
         self.read += 1
         world = self._world
         world.trace(f"{server.id}> client read {key} by {how}: {place[0]}:{place[1]}")
         invariants.reads_are_linearizable(world.facts, server.id, how, key, floor, place)
-        world.facts.answered(key, place)
+        world.facts.record_response(key, place)

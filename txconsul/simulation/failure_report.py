@@ -23,7 +23,7 @@ _LINES = 12
 
 
 #: How many lines are kept.
-_KEPT = 400
+_LINES_MAX = 400
 
 
 class Transcript:
@@ -33,7 +33,7 @@ class Transcript:
     """
 
     def __init__(self) -> None:
-        self.lines: deque[tuple[float, str]] = deque(maxlen=_KEPT)
+        self.lines: deque[tuple[float, str]] = deque(maxlen=_LINES_MAX)
         self.count = 0
         self._hash = 0
 
@@ -48,10 +48,10 @@ class Transcript:
         """The hash of all lines, eight hexadecimal digits."""
         return f"{self._hash:08x}"
 
-    def last(self, count: int, about: tuple[str, ...] = ()) -> list[str]:
-        """The last lines as text; if C{about} is given, only those that start with one of these texts."""
-        chosen = [(now, line) for now, line in self.lines if not about or line.startswith(about)]
-        return [f"{now:.3f} {line}" for now, line in chosen[-count:]]
+    def last(self, count: int, prefixes: tuple[str, ...] = ()) -> list[str]:
+        """The last lines as text; if C{prefixes} is given, only those that start with one of these strings."""
+        matching = [(now, line) for now, line in self.lines if not prefixes or line.startswith(prefixes)]
+        return [f"{now:.3f} {line}" for now, line in matching[-count:]]
 
 
 @contextmanager
@@ -70,10 +70,10 @@ def logged_failures(failed: Callable[[Failure], object]) -> Iterator[None]:
         globalLogPublisher.removeObserver(observe)
 
 
-def commit() -> str:
+def git_commit() -> str:
     """The short id of the present commit, or C{unknown} outside a checkout."""
     try:
-        found = subprocess.run(
+        process = subprocess.run(
             ["git", "rev-parse", "--short", "HEAD"],
             cwd=Path(__file__).parent,
             capture_output=True,
@@ -83,7 +83,7 @@ def commit() -> str:
         )
     except (OSError, subprocess.SubprocessError):
         return "unknown"
-    return found.stdout.strip()
+    return process.stdout.strip()
 
 
 class World(Protocol):
@@ -105,19 +105,19 @@ class World(Protocol):
         """Its string describes the present faults."""
 
 
-def failure(world: World, broken: InvariantViolated, servers: int | None, lines: int = _LINES) -> str:
+def format_report(world: World, violation: InvariantViolated, servers: int | None, lines: int = _LINES) -> str:
     """
     Describe the violation, the command that repeats it, the conditions, and the last messages of the servers concerned.
 
     @param servers: the value from the command line.
     """
     until = ceil(world.clock.now * 10 + 1) / 10
-    again = f"python -m txconsul.simulation {world.kind} --seed {world.seed} --until {until:.1f}"
+    command = f"python -m txconsul.simulation {world.kind} --seed {world.seed} --until {until:.1f}"
     if servers is not None:
-        again += f" --servers {servers}"
+        command += f" --servers {servers}"
     conditions = str(world.faults)
-    place = f"{world.size} servers, {conditions + ', ' if conditions else ''}commit {commit()}"
-    last = world.transcript.last(lines, tuple(f"{id}>" for id in broken.who))
-    report = [f"FAILED: {broken} ({broken.law})", f"  again:   {again}", f"  world:   {place}"]
+    setup = f"{world.size} servers, {conditions + ', ' if conditions else ''}commit {git_commit()}"
+    last = world.transcript.last(lines, tuple(f"{id}>" for id in violation.servers))
+    report = [f"FAILED: {violation} ({violation.invariant})", f"  again:   {command}", f"  world:   {setup}"]
     report += [f"  {'last:   ' if not number else '        '} {line}" for number, line in enumerate(last)]
     return "\n".join(report)

@@ -27,7 +27,7 @@ class _World(Protocol):
 
 
 class _Server(Protocol):
-    """What it needs from a process."""
+    """What fault injection needs from a process."""
 
     name: str
 
@@ -59,23 +59,23 @@ class FaultInjection(Generic[S], ABC):
         self._trace = world.trace
         self._servers = servers
         self._network = network
-        self._calm: Conditions = network.conditions
+        self._normal_conditions: Conditions = network.conditions
         self._count = 0
         self._ends: dict[int, Callable[[], None]] = {}
         self._stopped = False
 
-    def begin(
-        self, every: Sequence[Callable[[], None]], pauses: tuple[float, float], delays: tuple[float, ...]
+    def start(
+        self, faults: Sequence[Callable[[], None]], pauses: tuple[float, float], delays: tuple[float, ...]
     ) -> Sequence[Callable[[], None]]:
         """
-        Begin with some of the faults.
+        Choose a random subset of the faults, and start injecting them.
 
         @param pauses: the seconds between two faults are between these, on average.
         @param delays: of the network without a fault, in seconds.
         @return: the chosen faults.
         """
         rng = self._rng
-        self._kinds = [kind for kind in every if rng.random() < 0.5] or every[:1]
+        self._kinds = [kind for kind in faults if rng.random() < 0.5] or faults[:1]
         self._pause = rng.uniform(*pauses)
         self._base = self._network.conditions = Conditions(
             delay=rng.choice(delays),
@@ -83,7 +83,7 @@ class FaultInjection(Generic[S], ABC):
             loss=rng.choice((0.0, 0.01, 0.05)),
             double=rng.choice((0.0, 0.02, 0.1)),
         )
-        self._again()
+        self._schedule_next()
         return self._kinds
 
     def stop(self) -> None:
@@ -94,39 +94,39 @@ class FaultInjection(Generic[S], ABC):
         self._ends.clear()
         self.active.clear()
         self._network.cuts.clear()
-        self._network.conditions = self._calm
+        self._network.conditions = self._normal_conditions
 
     def __str__(self) -> str:
         words = [f"{self._base.loss:.0%} loss"] if self._base.loss else []
         return ", ".join(words + list(self.active.values()))
 
-    def _again(self) -> None:
-        self._clock.callLater(self._rng.expovariate(1 / self._pause), self._go)
+    def _schedule_next(self) -> None:
+        self._clock.callLater(self._rng.expovariate(1 / self._pause), self._inject_next)
 
-    def _go(self) -> None:
+    def _inject_next(self) -> None:
         if not self._stopped:
             self._rng.choice(self._kinds)()
-            self._again()
+            self._schedule_next()
 
-    def _for(self, seconds: float, text: str, end: Callable[[], None]) -> None:
-        """Keep the fault C{text} for about this long, then call C{end}."""
+    def _start_fault(self, seconds: float, text: str, end: Callable[[], None]) -> None:
+        """Record a fault with the description C{text}, and call C{end} after about C{seconds}."""
         self._count += 1
         number = self._count
         self.active[number] = f"{text} from {self._clock.now:.1f} s"
         self._trace(f"*> {text}")
         self._ends[number] = end
 
-        def over() -> None:
+        def finish() -> None:
             if self._ends.pop(number, None) is not None:
                 del self.active[number]
                 self._trace(f"*> end of {text}")
                 end()
 
-        self._clock.callLater(self._rng.expovariate(1 / seconds), over)
+        self._clock.callLater(self._rng.expovariate(1 / seconds), finish)
 
     # ---- processes ----
 
-    def _any(self) -> S:
+    def _random_process(self) -> S:
         return self._rng.choice(list(self._servers.values()))
 
     @abstractmethod
@@ -138,7 +138,7 @@ class FaultInjection(Generic[S], ABC):
         """Pause a server for a random time."""
 
     def _pause_any(self) -> None:
-        self._pause_server(self._any())
+        self._pause_server(self._random_process())
 
     def _pause_leader(self) -> None:
         leader = self._leader()
@@ -155,16 +155,16 @@ class FaultInjection(Generic[S], ABC):
         def end() -> None:
             network.cuts -= cuts
 
-        self._for(seconds, text, end)
+        self._start_fault(seconds, text, end)
 
     @staticmethod
-    def _both(left: list[str], right: list[str]) -> set[tuple[str, str]]:
+    def _links(left: list[str], right: list[str]) -> set[tuple[str, str]]:
         return {(name, other) for name in left for other in right} | {(other, name) for name in left for other in right}
 
     def _isolate(self, server: S | None = None) -> None:
-        name = (server or self._any()).name
+        name = (server or self._random_process()).name
         others = [other for other in self._servers if other != name]
-        self._cut(f"{name} isolated", self._both([name], others), self._rng.choice(self.isolation_seconds))
+        self._cut(f"{name} isolated", self._links([name], others), self._rng.choice(self.isolation_seconds))
 
     def _isolate_leader(self) -> None:
         leader = self._leader()
@@ -175,7 +175,7 @@ class FaultInjection(Generic[S], ABC):
         name, other = self._rng.sample(list(self._servers), 2)
         self._cut(f"one-way cut {name} -/-> {other}", {(name, other)}, self.cut_seconds)
 
-    def _halves(self) -> tuple[list[str], list[str]]:
+    def _random_halves(self) -> tuple[list[str], list[str]]:
         names = list(self._servers)
         self._rng.shuffle(names)
         middle = self._rng.randrange(1, len(names))
@@ -193,4 +193,4 @@ class FaultInjection(Generic[S], ABC):
         def end() -> None:
             network.conditions = self._base
 
-        self._for(self.bad_network_seconds, f"bad network ({network.conditions.loss:.0%} loss)", end)
+        self._start_fault(self.bad_network_seconds, f"bad network ({network.conditions.loss:.0%} loss)", end)

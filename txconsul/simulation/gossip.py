@@ -29,6 +29,10 @@ from txconsul.swim.timing import LAN, Timing
 VSN = bytes.fromhex("010502020504")
 #: The same messages reach many nodes; each is decoded once and cached.
 _read = lru_cache(maxsize=1 << 16)(read_message)
+Node = SerfNode | SwimNode
+#: What an event calls, with the node if it is for one, and with its argument.
+_Action = Callable[..., object]
+
 #: When the members of a converged pool joined.
 _LONG_AGO = -1e6
 #: The outputs about members, from nodes of either layer.
@@ -67,14 +71,12 @@ class GossipWorld:
         self._serf = serf
         self.loss = loss
         self.packets = 0
-        self.observe: Callable[[float, int, MemberChanged | Problem | MemberEvent], object] = (
-            lambda now, number, output: None
-        )
+        self.observe: Callable[[float, int, object], object] = lambda now, number, output: None
         self.nodes: list[Any] = []
-        self._events: list[tuple[float, int, int, Callable[..., object] | None, object]] = []
+        self._events: list[tuple[float, int, int, _Action | None, object]] = []
         self._count = 0
         self._wakes: list[float] = []
-        self._stalled: dict[int, list[tuple[int, Callable[..., object] | None, object]]] = {}
+        self._stalled: dict[int, list[tuple[int, _Action | None, object]]] = {}
         self._numbers: dict[Address, int] = {}
         self._digest = blake2b(digest_size=16)
         base = Base([self._member(number) for number in range(count)]) if converged else None
@@ -88,29 +90,20 @@ class GossipWorld:
     def add(self, base: Base | None = None) -> int:
         """Add a node. @return: its number."""
         number = len(self.nodes)
-        address = address_of(number)
+        name, address = name_of(number), address_of(number)
         self._numbers[address] = number
         random = Random(self.random.getrandbits(64))
-        node: SerfNode | SwimNode
+        node: Node
         if self._serf is not None:
-            node = SerfNode(
-                name_of(number), address, tags={}, settings=self._serf, random=random, now=self.now, base=base
-            )
+            node = SerfNode(name, address, tags={}, settings=self._serf, random=random, now=self.now, base=base)
         else:
+            timing, now = self._timing, self.now
             node = SwimNode(
-                name_of(number),
-                address,
-                meta=b"",
-                vsn=VSN,
-                timing=self._timing,
-                delegate=Delegate(),
-                random=random,
-                now=self.now,
-                base=base,
+                name, address, meta=b"", vsn=VSN, timing=timing, delegate=Delegate(), random=random, now=now, base=base
             )
         self.nodes.append(node)
         self._wakes.append(0.0)
-        self._drain(number, node)
+        self._process_output(number, node)
         return number
 
     @property
@@ -121,11 +114,11 @@ class GossipWorld:
     # ---- actions ----
 
     def do(self, number: int, act: Callable[[Any], object]) -> None:
-        """Call a function with a node."""
+        """Call a function with the node of this number, if it is alive, and process its output."""
         node = self.nodes[number]
         if node is not None:
             act(node)
-            self._drain(number, node)
+            self._process_output(number, node)
 
     def kill(self, number: int) -> None:
         """Remove a node without notice."""
@@ -144,7 +137,7 @@ class GossipWorld:
             self._schedule(self._latency(), receiver, act, argument)
 
     def after(self, seconds: float, act: Callable[[], object]) -> None:
-        """Schedule an action."""
+        """Call a function after so many virtual seconds."""
         self._schedule(seconds, -1, lambda _: act(), None)
 
     def run(self, seconds: float, done: Callable[[], bool] = lambda: False) -> bool:
@@ -159,12 +152,12 @@ class GossipWorld:
                 self.now = end
                 return done()
             self.now, _, number, act, argument = heapq.heappop(events)
-            self._happen(number, act, argument)
+            self._run_event(number, act, argument)
         return True
 
     # ---- events ----
 
-    def _happen(self, number: int, act: Callable[..., object] | None, argument: object) -> None:
+    def _run_event(self, number: int, act: _Action | None, argument: object) -> None:
         if number < 0:
             assert act is not None
             act(argument)
@@ -180,19 +173,19 @@ class GossipWorld:
             if argument == self._wakes[number]:
                 self._wakes[number] = 0.0
                 node.wake(self.now)
-                self._drain(number, node)
+                self._process_output(number, node)
             return
         act(node, argument)
-        self._drain(number, node)
+        self._process_output(number, node)
 
-    def _schedule(self, seconds: float, number: int, act: Callable[..., object] | None, argument: object) -> None:
+    def _schedule(self, seconds: float, number: int, act: _Action | None, argument: object) -> None:
         self._count += 1
         heapq.heappush(self._events, (self.now + seconds, self._count, number, act, argument))
 
-    def _drain(self, number: int, node: SerfNode | SwimNode) -> None:
+    def _process_output(self, number: int, node: Node) -> None:
         for output in node.take_output():
             if type(output) is Send:
-                self._carry(number, output)
+                self._send_packet(number, output)
             elif type(output) is Request:
                 self._connect(number, output)
             elif isinstance(output, _OBSERVED):
@@ -206,16 +199,16 @@ class GossipWorld:
     def _latency(self) -> float:
         return 0.0002 + self.random.random() * 0.001
 
-    def _carry(self, number: int, packet: Send) -> None:
+    def _send_packet(self, number: int, packet: Send) -> None:
         self.packets += 1
         target = self._numbers.get(packet.to)
         if target is None or self.nodes[target] is None or (self.loss and self.random.random() < self.loss):
             return
         data = packet.data
         messages = [_read(part) for part in (parts(data, []) if data[0] == Kind.COMPOUND else (data,))]
-        self._send(number, target, self._arrive, (messages, number))
+        self._send(number, target, self._deliver_packet, (messages, number))
 
-    def _send(self, number: int, target: int, act: Callable[..., object], argument: object) -> None:
+    def _send(self, number: int, target: int, act: _Action, argument: object) -> None:
         """Schedule a delivery, unless the sender is stalled."""
         stalled = self._stalled.get(number)
         if stalled is not None:
@@ -223,7 +216,7 @@ class GossipWorld:
         else:
             self._schedule(self._latency(), target, act, argument)
 
-    def _arrive(self, node: SerfNode | SwimNode, argument: tuple[list[Message | ErrorMessage], int]) -> None:
+    def _deliver_packet(self, node: Node, argument: tuple[list[Message | ErrorMessage], int]) -> None:
         messages, sender = argument
         source = address_of(sender)
         for message in messages:
@@ -237,20 +230,20 @@ class GossipWorld:
         else:
             self._send(number, target, self._serve, (request, number))
 
-    def _serve(self, node: SerfNode | SwimNode, argument: tuple[Request, int]) -> None:
-        request, asker = argument
-        answer = node.serve(request.message, self.now)
-        self._schedule(self._latency(), asker, self._answer, (request, answer))
+    def _serve(self, node: Node, argument: tuple[Request, int]) -> None:
+        request, sender = argument
+        response = node.serve(request.message, self.now)
+        self._schedule(self._latency(), sender, self._deliver_response, (request, response))
 
-    def _answer(self, node: SerfNode | SwimNode, argument: tuple[Request, StreamMessage | None]) -> None:
-        request, answer = argument
-        if self.now <= request.deadline and (answer is not None or not request.wants_answer):
-            node.answered(request.number, answer, self.now)
+    def _deliver_response(self, node: Node, argument: tuple[Request, StreamMessage | None]) -> None:
+        request, response = argument
+        if self.now <= request.deadline and (response is not None or not request.wants_answer):
+            node.answered(request.number, response, self.now)
         else:
             self._fail(node, request.number)
 
-    def _fail(self, node: SerfNode | SwimNode, number: int) -> None:
-        node.failed(number, "no answer", self.now)
+    def _fail(self, node: Node, number: int) -> None:
+        node.failed(number, "no response", self.now)
 
 
 def name_of(number: int) -> str:

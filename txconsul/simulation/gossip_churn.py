@@ -18,9 +18,9 @@ from txconsul.swim.timing import LAN
 #: Network coordinates are not needed here, and would take half of the time.
 _SETTINGS = Settings(timing=LAN, coordinates=False)
 #: After this time all nodes know about all failures.
-_NOTICED = 120.0
+_DETECTION_SECONDS = 120.0
 #: After this time without changes all nodes must agree.
-_SETTLING = 60.0
+_SETTLE_SECONDS = 60.0
 
 
 def pruning(nodes: int, seed: int, share: float = 0.3, seconds: float = 3600.0) -> str:
@@ -28,17 +28,17 @@ def pruning(nodes: int, seed: int, share: float = 0.3, seconds: float = 3600.0) 
     world = GossipWorld(nodes, seed, serf=_SETTINGS)
     died = Random(seed).sample(range(1, nodes), round(nodes * share))
     names = {name_of(number) for number in died}
-    back = 0
+    returned = 0
 
     def record(now: float, number: int, output: object) -> None:
-        nonlocal back
+        nonlocal returned
         if isinstance(output, MemberEvent) and output.kind is EventKind.JOIN:
-            back += output.member.name in names
+            returned += output.member.name in names
 
     for number in died:
         world.kill(number)
-    noticed = world.run(_NOTICED, lambda: len(world.nodes[0].members.failed) == len(died))
-    took, begin = world.now, world.now
+    noticed = world.run(_DETECTION_SECONDS, lambda: len(world.nodes[0].members.failed) == len(died))
+    took, started_at = world.now, world.now
 
     def prune(node: SerfNode) -> None:
         for name in sorted(names):
@@ -46,16 +46,17 @@ def pruning(nodes: int, seed: int, share: float = 0.3, seconds: float = 3600.0) 
 
     world.observe = record
     world.do(0, prune)
-    spread = _every_second(world, 60.0, lambda: not _holding(world, names))
-    gone = f"forgotten by all after {world.now - begin:.0f} s" if spread else "not forgotten by all within 60 s"
-    world.run(seconds - (world.now - begin))
+    spread = _run_until(world, 60.0, lambda: not _count_holders(world, names))
+    gone = f"forgotten by all after {world.now - started_at:.0f} s" if spread else "not forgotten by all within 60 s"
+    world.run(seconds - (world.now - started_at))
+    holders = _count_holders(world, names)
     return (
         f"{nodes} nodes, {len(died)} dead, known to one after {took:.0f} s{'' if noticed else ' (not all)'}, pruned by "
-        f"it at once: {gone}; in {seconds:.0f} s {back} came back, at the end {_holding(world, names)} nodes hold any"
+        f"it at once: {gone}; in {seconds:.0f} s {returned} came back, at the end {holders} nodes hold any"
     )
 
 
-def _holding(world: GossipWorld, names: set[str]) -> int:
+def _count_holders(world: GossipWorld, names: set[str]) -> int:
     """How many nodes still know any of these members, dead or alive."""
     return sum(1 for node in world.nodes if node is not None and any(map(node.members.get, names)))
 
@@ -82,19 +83,19 @@ def replacing(
         joined = address_of(random.choice(alive))
         world.do(world.add(), lambda node: node.join(joined, world.now))
 
-    def measured() -> bool:
+    def measure_queues() -> bool:
         nonlocal longest
         for node in world.nodes:
             if node is not None:
                 longest = max(longest, node.swim.queued, *map(len, node.queues))
         if round(world.now) % 10 == 0:
-            progress(f"{world.now:.0f} of {seconds + _SETTLING:.0f} s, the longest queue had {longest} messages")
+            progress(f"{world.now:.0f} of {seconds + _SETTLE_SECONDS:.0f} s, the longest queue had {longest} messages")
         return False
 
     for turn, number in enumerate(died):
         world.after((turn + 1) * seconds / len(died), lambda number=number: replace(number))  # type: ignore[misc]
-    _every_second(world, seconds, measured)
-    _every_second(world, _SETTLING, measured)
+    _run_until(world, seconds, measure_queues)
+    _run_until(world, _SETTLE_SECONDS, measure_queues)
     alive = {name_of(number) for number, node in enumerate(world.nodes) if node is not None}
     views = [
         {member.name for member in node.members if member.status is Status.ALIVE}
@@ -104,11 +105,11 @@ def replacing(
     differ = sum(view != alive for view in views)
     return (
         f"{nodes} nodes, {len(died)} replaced in {seconds:.0f} s: the longest queue had {longest} messages; "
-        f"{_SETTLING:.0f} s later {len(views)} nodes hold {len(alive)} alive, {differ} of them differ"
+        f"{_SETTLE_SECONDS:.0f} s later {len(views)} nodes hold {len(alive)} alive, {differ} of them differ"
     )
 
 
-def _every_second(world: GossipWorld, seconds: float, done: Callable[[], bool]) -> bool:
+def _run_until(world: GossipWorld, seconds: float, done: Callable[[], bool]) -> bool:
     """Advance the time, and check the condition once a second. @return: whether it became true."""
     end = world.now + seconds
     while world.now < end:

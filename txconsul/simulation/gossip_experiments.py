@@ -35,13 +35,13 @@ def dissemination(nodes: int, seed: int, loss: float = 0.0) -> str:
 
     world.run(3.0)
     world.observe = record
-    begin = world.now
+    started_at = world.now
     world.do(0, lambda node: node.change_meta(b"changed", world.now))
     world.run(10.0, lambda: len(reached) >= nodes * 0.9999)
-    most = world.now - begin
+    most = world.now - started_at
     world.run(120.0, lambda: len(reached) == nodes)
     missing = nodes - len(reached)
-    whole = f"all in {world.now - begin:.2f} s" if not missing else f"{missing} never received it"
+    whole = f"all in {world.now - started_at:.2f} s" if not missing else f"{missing} never received it"
     lossy = f", {loss:.0%} of packets lost" if loss else ""
     return f"{nodes} nodes{lossy}: 99.99 % in {most:.2f} s, {whole}"
 
@@ -73,21 +73,21 @@ def _deaths(nodes: int, seed: int, deaths: int) -> list[tuple[float, float]]:
 
 def detection(nodes: int, seed: int, deaths: int, worlds: int) -> str:
     """The time from a failure to the first suspicion, and from there to the first declaration of death."""
-    found = [times for world in range(worlds) for times in _deaths(nodes, seed + world, deaths)]
-    first = median([suspected for suspected, _ in found])
-    after = median([dead - suspected for suspected, dead in found])
+    timings = [times for world in range(worlds) for times in _deaths(nodes, seed + world, deaths)]
+    first = median([suspected for suspected, _ in timings])
+    after = median([dead - suspected for suspected, dead in timings])
     least = suspicion_minimum(LAN.suspicion_mult, nodes, LAN.probe_interval)
     return (
         f"{worlds * deaths} deaths in pools of {nodes}: first suspicion after {first:.2f} probe periods (median), dead "
-        f"{after:.2f} s later (the least suspicion lasts {least:.2f} s), {worlds * deaths - len(found)} not found"
+        f"{after:.2f} s later (the least suspicion lasts {least:.2f} s), {worlds * deaths - len(timings)} not found"
     )
 
 
 def _false_positives(timing: Timing, seed: int, nodes: int, stalled: int, seconds: float) -> int:
     """How often a healthy member is declared dead while others stall again and again."""
     world, random = GossipWorld(nodes, seed, timing=timing), Random(seed)
-    sick = random.sample(range(nodes), stalled)
-    names = {f"node-{number}" for number in sick}
+    stalling = random.sample(range(nodes), stalled)
+    names = {f"node-{number}" for number in stalling}
     false = 0
 
     def record(now: float, number: int, output: object) -> None:
@@ -102,7 +102,7 @@ def _false_positives(timing: Timing, seed: int, nodes: int, stalled: int, second
             world.after(held + 0.05, lambda: hold_up(number))
 
     world.observe = record
-    for number in sick:
+    for number in stalling:
         world.after(random.random() * 5.0, lambda number=number: hold_up(number))  # type: ignore[misc]
     world.run(seconds + 30.0)
     return false
@@ -125,9 +125,9 @@ def pace(nodes: int, seed: int, seconds: float = 20.0) -> str:
     """How fast virtual time passes in a converged pool."""
     world = GossipWorld(nodes, seed)
     world.run(2.0)
-    packets, begin = world.packets, time.process_time()
+    packets, started_at = world.packets, time.process_time()
     world.run(seconds)
-    spent = time.process_time() - begin
+    spent = time.process_time() - started_at
     sent = world.packets - packets
     return (
         f"{nodes} nodes: {seconds / spent:.1f} virtual seconds a CPU second, {sent} packets in {seconds:.0f} s, "

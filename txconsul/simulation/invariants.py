@@ -39,14 +39,14 @@ class InvariantViolated(TxconsulError):
     """
     An invariant was violated.
 
-    @ivar law: the name of its function.
-    @ivar who: the servers concerned, whose messages the report shows.
+    @ivar invariant: the name of its function.
+    @ivar servers: the servers concerned, whose messages the report shows.
     """
 
-    def __init__(self, law: str, text: str, who: Iterable[str] = ()) -> None:
+    def __init__(self, invariant: str, text: str, servers: Iterable[str] = ()) -> None:
         super().__init__(text)
-        self.law = law
-        self.who = tuple(who)
+        self.invariant = invariant
+        self.servers = tuple(servers)
 
 
 class Facts:
@@ -62,7 +62,7 @@ class Facts:
     @ivar places: for each key, epoch and length, the checksum and the value that was appended there.
     @ivar values: where each value was appended.
     @ivar refused: values whose writes were refused.
-    @ivar floors: for each key, the longest list that any answer has confirmed.
+    @ivar floors: for each key, the longest list that any response has confirmed.
     """
 
     def __init__(self) -> None:
@@ -78,7 +78,7 @@ class Facts:
         self.floors: dict[str, tuple[int, int]] = {}
 
     def forget(self, after: int, term: int) -> None:
-        """Entries of this term after this index were only in the memory of one server."""
+        """Forget the entries of this term after this index: they were only in one server's memory."""
         for place in [place for place in self.entries if place[0] > after and place[1] == term]:
             del self.entries[place]
 
@@ -86,8 +86,8 @@ class Facts:
         """The minimum length of a list for a request that starts now."""
         return self.floors.get(key, (0, 0))
 
-    def answered(self, key: str, place: Place) -> None:
-        """A client received this answer: later answers must not be older."""
+    def record_response(self, key: str, place: Place) -> None:
+        """Record the position that a client received: later responses must not be older."""
         self.floors[key] = max(self.floor(key), place[:2])
 
 
@@ -122,11 +122,11 @@ def elections_are_wanted(facts: Facts, candidate: str, message: RequestVote, vot
     """A server starts an election only after a majority has granted its pre-vote (dissertation 9.6)."""
     if message.leadership_transfer or len(voters) < 2:
         return
-    willing = facts.pre_votes.get((candidate, message.term), set()) | {candidate}
-    if len(willing & voters) <= len(voters) // 2:
+    supporters = facts.pre_votes.get((candidate, message.term), set()) | {candidate}
+    if len(supporters & voters) <= len(voters) // 2:
         raise InvariantViolated(
             "elections_are_wanted",
-            f"{candidate} stands in term {message.term} though only {', '.join(sorted(willing))} would vote for it",
+            f"{candidate} stands in term {message.term} though only {', '.join(sorted(supporters))} would vote for it",
             (candidate,),
         )
 
@@ -143,11 +143,11 @@ def leader_completeness(facts: Facts, server: str, term: int, log: MemoryLogStor
     if not index or committed_in >= term or index <= snapshot_index:
         return
     try:
-        has = log.term(index)
+        entry_term = log.term(index)
     except KeyError:
-        has = 0
-    if has != committed_in:
-        what = f"entry {has}/{index}" if has else "no such entry"
+        entry_term = 0
+    if entry_term != committed_in:
+        what = f"entry {entry_term}/{index}" if entry_term else "no such entry"
         raise InvariantViolated(
             "leader_completeness",
             f"{server} leads term {term} without the committed entry {committed_in}/{index}: it has {what}",
@@ -320,22 +320,22 @@ def refused_means_refused(facts: Facts, value: int) -> None:
 
 
 def writes_are_ordered(server: str, key: str, floor: tuple[int, int], place: Place) -> None:
-    """Linearizability of writes: a write comes after everything that was answered before it started."""
+    """Linearizability of writes: a write comes after everything that got its response before it started."""
     if place[:2] <= floor:
         raise InvariantViolated(
             "writes_are_ordered",
-            f"a write of {key} at {server} got place {place[:2]}, but {floor} was known before it began",
+            f"a write of {key} at {server} got place {place[:2]}, but {floor} was known before it started",
             (server,),
         )
 
 
 def reads_are_linearizable(facts: Facts, server: str, how: str, key: str, floor: tuple[int, int], place: Place) -> None:
-    """A read returns everything that was answered before it started, and only values that were written."""
+    """A read returns everything that got its response before it started, and only values that were written."""
     epoch, length, checksum = place
     if (epoch, length) < floor:
         raise InvariantViolated(
             "reads_are_linearizable",
-            f"a {how} read of {key} at {server} saw {(epoch, length)}, but {floor} was known before it began",
+            f"a {how} read of {key} at {server} saw {(epoch, length)}, but {floor} was known before it started",
             (server,),
         )
     if length and facts.places.get((key, epoch, length), (checksum, 0))[0] != checksum:
@@ -344,12 +344,12 @@ def reads_are_linearizable(facts: Facts, server: str, how: str, key: str, floor:
         )
 
 
-def no_answer_from_before(server: str, target: str, had: int, index: int) -> None:
-    """A restarted server does not answer from an older state than it had before, or from an empty one."""
-    if index < had:
+def no_response_from_before(server: str, target: str, previous_index: int, index: int) -> None:
+    """A restarted server does not respond from an older state than it had before, or from an empty one."""
+    if index < previous_index:
         raise InvariantViolated(
-            "no_answer_from_before",
-            f"{server} answers {target} with index {index}, but had index {had} before it was started",
+            "no_response_from_before",
+            f"{server} responds to {target} with index {index}, but had index {previous_index} before it was started",
             (server,),
         )
 

@@ -72,24 +72,24 @@ class Network:
         self.sent(sender, to, message)
         rng, conditions = self._rng, self.conditions
         if rng.random() >= conditions.loss:
-            self.clock.callLater(self._way(), self._arrive, sender, to, message)
+            self.clock.callLater(self._random_delay(), self._deliver, sender, to, message)
         if conditions.double and rng.random() < conditions.double:
-            self.clock.callLater(self._way(), self._arrive, sender, to, message)
+            self.clock.callLater(self._random_delay(), self._deliver, sender, to, message)
 
-    def _way(self) -> float:
+    def _random_delay(self) -> float:
         rng, conditions = self._rng, self.conditions
         seconds = conditions.delay * (0.5 + 1.5 * rng.random())
         if conditions.late and rng.random() < conditions.late:
             seconds *= 1 + 9 * rng.random()
         return seconds
 
-    def _arrive(self, sender: str, to: str, message: Message) -> None:
+    def _deliver(self, sender: str, to: str, message: Message) -> None:
         if (sender, to) in self.cuts:
             return
         receiver = self.servers.get(to)
         paused = self.paused_until(to)
         if paused > self.clock.now:
-            self.clock.callLater(paused - self.clock.now, self._arrive, sender, to, message)
+            self.clock.callLater(paused - self.clock.now, self._deliver, sender, to, message)
         elif receiver is not None:
             receiver.receive(sender, message)
         elif sender in self.servers and self._rng.random() < 0.5:
@@ -101,47 +101,47 @@ class Network:
         self.sent(sender, to, message)
         data = BytesIO(stream.read())
         stream.close()
-        given_up: list[bool] = []
-        done: Deferred[None] = Deferred(lambda _: given_up.append(True))
+        cancelled: list[bool] = []
+        done: Deferred[None] = Deferred(lambda _: cancelled.append(True))
         sending, receiving = self.servers.get(sender), self.servers.get(to)
-        taker: list[ISnapshotReceiver] = []
+        receiver: list[ISnapshotReceiver] = []
 
-        def lost() -> None:
-            if taker and self.servers.get(to) is receiving:
-                taker[0].lost()
+        def fail() -> None:
+            if receiver and self.servers.get(to) is receiving:
+                receiver[0].lost()
             if not done.called:
                 done.errback(ConnectionLost())
 
         def step() -> None:
-            broken = (sender, to) in self.cuts or self._rng.random() < self.conditions.loss
-            if self.servers.get(sender) is not sending or given_up:
-                if taker and self.servers.get(to) is receiving:
-                    taker[0].lost()
+            is_broken = (sender, to) in self.cuts or self._rng.random() < self.conditions.loss
+            if self.servers.get(sender) is not sending or cancelled:
+                if receiver and self.servers.get(to) is receiving:
+                    receiver[0].lost()
                 return
             paused = max(self.paused_until(sender), self.paused_until(to))
             if paused > self.clock.now:
                 self.clock.callLater(paused - self.clock.now, step)
                 return
-            if broken or receiving is None or self.servers.get(to) is not receiving:
-                lost()
+            if is_broken or receiving is None or self.servers.get(to) is not receiving:
+                fail()
                 return
-            if not taker:
-                taker.append(receiving.receive_snapshot(sender, message))
+            if not receiver:
+                receiver.append(receiving.receive_snapshot(sender, message))
             piece = data.read(_PIECE_BYTES)
             if piece:
-                taker[0].write(piece)
-                self.clock.callLater(self._way(), step)
+                receiver[0].write(piece)
+                self.clock.callLater(self._random_delay(), step)
             else:
-                taker[0].finished()
+                receiver[0].finished()
                 if not done.called:
                     done.callback(None)
 
-        self.clock.callLater(self._way(), step)
+        self.clock.callLater(self._random_delay(), step)
         return done
 
 
 def message_text(message: Message) -> str:
-    """A short text for a message: its name, and the fields that differ from their defaults."""
+    """A short description of a message: its name, and the fields that differ from their defaults."""
     words = [type(message).__name__]
     for name in message.__struct_fields__:
         value = getattr(message, name)

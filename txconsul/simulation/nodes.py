@@ -40,7 +40,7 @@ class NodesWorld:
     @ivar cluster: the agents.
     @ivar transcript: what happened.
     @ivar faults: describes the configuration.
-    @ivar judged: always 0, since there are no histories.
+    @ivar histories_checked: always 0, since there are no histories.
     """
 
     kind = "nodes"
@@ -49,8 +49,8 @@ class NodesWorld:
         """@param servers: the number of servers, or None to let the seed choose."""
         rng = self._rng = Random(f"nodes {seed}")
         self.seed = seed
-        chosen = rng.choice((1, 3))
-        self.size = servers or chosen
+        random_size = rng.choice((1, 3))
+        self.size = servers or random_size
         self._has_acls = rng.random() < ACL_SHARE
         self.faults = "ACLs" if self._has_acls else ""
         configuration: dict[str, object] = {"performance": {"raft_multiplier": 1}, "retry_interval": "5s"}
@@ -60,7 +60,7 @@ class NodesWorld:
         self.cluster = MemoryCluster(self.size, 2, seed=seed, configuration=configuration)
         self.clock = self.cluster.clock
         self.transcript = Transcript()
-        self.judged = 0
+        self.histories_checked = 0
         self._failures: list[Failure] = []
         #: Agent tokens by node name. They are created first, so that every snapshot has them.
         self._tokens: dict[str, str] = {}
@@ -207,7 +207,8 @@ class NodesWorld:
         nodes: Nodes = {}
         for node in self._request("GET", "/v1/internal/ui/nodes").json():
             health = "".join(check["Status"] for check in node["Checks"] if check["CheckID"] == "serfHealth")
-            nodes[node["Node"]] = node["ID"], node["Address"], health, sorted(each["ID"] for each in node["Services"])
+            services = sorted(service["ID"] for service in node["Services"])
+            nodes[node["Node"]] = node["ID"], node["Address"], health, services
         return nodes
 
     def _catalog_difference(self) -> str:
@@ -230,11 +231,11 @@ class NodesWorld:
         expected = sorted((server.node_id, True) for server in self.cluster.servers)
         return "" if actual == expected else f"the group is {actual}, not {expected}"
 
-    def _wait_until(self, law: str, difference: Callable[[], str]) -> None:
+    def _wait_until(self, invariant: str, difference: Callable[[], str]) -> None:
         deadline = self.clock.now + HEALING_SECONDS
         while problem := difference():
             if self.clock.now >= deadline:
-                raise InvariantViolated(law, problem)
+                raise InvariantViolated(invariant, problem)
             self.cluster.advance(2)
 
     def _wait_until_equal(self) -> None:

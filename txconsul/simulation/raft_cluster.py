@@ -7,6 +7,8 @@ seeds give equal transcripts.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from random import Random
 
 from txconsul.consensus import SnapshotPolicy
@@ -25,7 +27,7 @@ from txconsul.testing.clock import SimulatedClock
 #: How long the recovery may take: about thirty election timeouts.
 _HEALING_SECONDS = 10.0
 #: The interval between two checks of the servers.
-_LOOK_SECONDS = 0.05
+_CHECK_SECONDS = 0.05
 
 
 class World:
@@ -34,11 +36,11 @@ class World:
     @ivar transcript: what happened.
     @ivar servers: all servers by id; the last one is not in the initial group.
     @ivar until: when the faults end.
-    @ivar judged: the number of lists, whose histories are checked as they grow.
+    @ivar histories_checked: the number of lists, whose histories are checked as they grow.
     """
 
     kind = "raft"
-    judged = len(KEYS)
+    histories_checked = len(KEYS)
 
     def __init__(self, seed: int, servers: int | None = None) -> None:
         """@param servers: the initial number, 3 or 5, or None to let the seed choose."""
@@ -47,14 +49,14 @@ class World:
         self.clock = SimulatedClock()
         self.transcript = Transcript()
         self.facts = Facts()
-        self._broken: InvariantViolated | None = None
+        self._violation: InvariantViolated | None = None
         self._value = 0
         self._rng = rng
-        chosen = rng.choice((3, 3, 5))
-        self.size = servers or chosen
+        random_size = rng.choice((3, 3, 5))
+        self.size = servers or random_size
         self.until = rng.uniform(6.0, 16.0)
         self.network = Network(self.clock, Random(f"network {seed}"), self.trace)
-        self.network.sent = self._sent
+        self.network.sent = self._on_send
         self.network.paused_until = lambda id: self.servers[id].clock.paused_until
         policy = SnapshotPolicy(
             threshold=rng.choice((10, 40, 1000)), interval=rng.choice((0.3, 1.0)), trailing=rng.choice((0, 5, 30))
@@ -90,10 +92,18 @@ class World:
         """Add a line to the transcript."""
         self.transcript.add(self.clock.now, line)
 
-    def broken(self, broken: BaseException | None) -> None:
-        """A violation was found where it cannot be raised; the first one ends the run."""
-        if self._broken is None and isinstance(broken, InvariantViolated):
-            self._broken = broken
+    def report_violation(self, violation: BaseException | None) -> None:
+        """Record a violation that was found where it cannot be raised; the first one ends the run."""
+        if self._violation is None and isinstance(violation, InvariantViolated):
+            self._violation = violation
+
+    @contextmanager
+    def checking(self) -> Iterator[None]:
+        """Report a violation that the block raises, with L{report_violation}."""
+        try:
+            yield
+        except InvariantViolated as violation:
+            self.report_violation(violation)
 
     def next_value(self) -> int:
         """A value that was never written."""
@@ -113,8 +123,8 @@ class World:
         if not server.up:
             server.start()
 
-    def _sent(self, sender: str, to: str, message: Message) -> None:
-        self.servers[sender].sent(to, message)
+    def _on_send(self, sender: str, to: str, message: Message) -> None:
+        self.servers[sender].check_message(to, message)
 
     # ---- the run ----
 
@@ -132,21 +142,21 @@ class World:
 
     def _run(self, end: float) -> None:
         clock = self.clock
-        look_at = clock.now
+        check_at = clock.now
         while clock.now < end:
-            look_at = min(look_at + _LOOK_SECONDS, end)
-            while (due := clock.next_time()) is not None and due <= look_at:
+            check_at = min(check_at + _CHECK_SECONDS, end)
+            while (due := clock.next_time()) is not None and due <= check_at:
                 clock.step()
-                if self._broken is not None:
-                    raise self._broken
-            clock.run_until(look_at)
+                if self._violation is not None:
+                    raise self._violation
+            clock.run_until(check_at)
             for server in self.servers.values():
-                server.look()
+                server.check_configuration()
 
     def _heal(self, end: float) -> None:
         """
-        After the faults: the group must answer, every member must catch up, and a returning server must not disturb the
-        others.
+        After the faults: the group must respond, every member must catch up, and a returning server must not disturb
+        the others.
         """
         self.trace("*> peace")
         self.faults.stop()
@@ -154,22 +164,22 @@ class World:
             server.crash_chance = 0.0
         healed = self.clock.now
         deadline = min(healed + _HEALING_SECONDS, end)
-        written = self._written()
-        while self.clock.now < deadline and (self._written() < written + 5 or self._laggards()):
+        written = self._write_count()
+        while self.clock.now < deadline and (self._write_count() < written + 5 or self._laggards()):
             self._run(min(self.clock.now + 0.3, deadline))
             for server in self.servers.values():
                 self._restart(server)
-            if self._written() >= written + 5:
+            if self._write_count() >= written + 5:
                 for client in self.clients:
                     client.stop()
         if self.clock.now >= end:
             return
-        invariants.alive_after_healing(self._written() > written, self._laggards(), self.clock.now - healed)
+        invariants.alive_after_healing(self._write_count() > written, self._laggards(), self.clock.now - healed)
         for id in self._members():
             invariants.no_lost_write(self.facts, id, self.servers[id].machine)
-        self._calm(end)
+        self._check_returning_follower(end)
 
-    def _written(self) -> int:
+    def _write_count(self) -> int:
         return sum(client.written for client in self.clients)
 
     def _leader(self) -> SimulatedServer | None:
@@ -192,7 +202,7 @@ class World:
                 behind.append(id)
         return behind if members else ["all members"]
 
-    def _calm(self, end: float) -> None:
+    def _check_returning_follower(self, end: float) -> None:
         """Disconnect one follower for some election timeouts, then connect it again."""
         leader = self._leader()
         if leader is None or leader.consensus is None:

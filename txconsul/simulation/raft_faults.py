@@ -33,7 +33,7 @@ class Faults(FaultInjection[SimulatedServer]):
     def __init__(self, world: World, rng: Random) -> None:
         super().__init__(world, rng, world.servers, world.network)
         self._world = world
-        every: list[Callable[[], None]] = [
+        faults: list[Callable[[], None]] = [
             self._crash,
             self._power_cut,
             self._crash_at_writes,
@@ -44,7 +44,7 @@ class Faults(FaultInjection[SimulatedServer]):
             self._cut_one_way,
             self._split,
             self._bridge,
-            self._shifting,
+            self._split_repeatedly,
             self._bad_network,
             self._slow_disk,
             self._full_disk,
@@ -55,7 +55,7 @@ class Faults(FaultInjection[SimulatedServer]):
             self._snapshot,
             self._restore,
         ]
-        self.begin(every, (0.2, 1.5), (0.001, 0.003, 0.01))
+        self.start(faults, (0.2, 1.5), (0.001, 0.003, 0.01))
 
     def _leader(self) -> SimulatedServer | None:
         leaders = [server for server in self._world.servers.values() if server.leads and server.awake]
@@ -64,7 +64,7 @@ class Faults(FaultInjection[SimulatedServer]):
     # ---- processes ----
 
     def _crash(self) -> None:
-        server = self._leader() if self._rng.random() < 0.4 else self._any()
+        server = self._leader() if self._rng.random() < 0.4 else self._random_process()
         if server is not None and server.up:
             server.crash()
             self._world.restart_later(server)
@@ -76,13 +76,13 @@ class Faults(FaultInjection[SimulatedServer]):
                 self._world.restart_later(server)
 
     def _crash_at_writes(self) -> None:
-        server = self._any()
+        server = self._random_process()
         server.crash_chance = 0.02
 
         def end() -> None:
             server.crash_chance = 0.0
 
-        self._for(2.0, f"{server.id} may crash at each write", end)
+        self._start_fault(2.0, f"{server.id} may crash at each write", end)
 
     def _pause_server(self, server: SimulatedServer) -> None:
         """Pause a server. Clients send requests as soon as it continues."""
@@ -98,74 +98,74 @@ class Faults(FaultInjection[SimulatedServer]):
     # ---- the network ----
 
     def _split(self) -> None:
-        left, right = self._halves()
+        left, right = self._random_halves()
         cuts = {(name, other) for name in left for other in right}
         if self._rng.random() < 0.7:
             cuts |= {(other, name) for name, other in cuts}
         self._cut(f"split {'+'.join(left)} | {'+'.join(right)}", cuts, self._rng.choice((0.5, 2.0)))
 
     def _bridge(self) -> None:
-        left, right = self._halves()
+        left, right = self._random_halves()
         bridge = left.pop()
         text = f"only {bridge} between {'+'.join(left)} | {'+'.join(right)}"
-        self._cut(text, self._both(left, right), self.cut_seconds)
+        self._cut(text, self._links(left, right), self.cut_seconds)
 
-    def _shifting(self) -> None:
+    def _split_repeatedly(self) -> None:
         for turn in range(self._rng.randrange(2, 8)):
-            self._world.clock.callLater(turn * 0.4, self._shift)
+            self._world.clock.callLater(turn * 0.4, self._split_unless_stopped)
 
-    def _shift(self) -> None:
+    def _split_unless_stopped(self) -> None:
         if not self._stopped:
             self._split()
 
     # ---- disks ----
 
     def _slow_disk(self) -> None:
-        server = self._any()
+        server = self._random_process()
         server.sync_seconds = self._rng.choice((0.02, 0.1, 0.4))
 
         def end() -> None:
             server.sync_seconds = 0.001
 
-        self._for(2.0, f"slow disk at {server.id}", end)
+        self._start_fault(2.0, f"slow disk at {server.id}", end)
 
     def _full_disk(self) -> None:
-        server = self._any()
+        server = self._random_process()
         server.disk.full = True
         server.disk.full_for_votes = self._rng.random() < 0.3
 
         def end() -> None:
             server.disk.full = server.disk.full_for_votes = False
 
-        self._for(2.0, f"full disk at {server.id}", end)
+        self._start_fault(2.0, f"full disk at {server.id}", end)
 
     def _failing_disk(self) -> None:
-        server = self._any()
+        server = self._random_process()
         if server.up:
             server.disk.failing = True
             self._world.trace(f"*> failing disk at {server.id}")
 
     # ---- operators' requests ----
 
-    def _known(self, waiting: Deferred[T]) -> None:
+    def _check_outcome(self, request: Deferred[T]) -> None:
         """An operator's request must end with one of the known errors, or succeed."""
 
         def failed(failure: Failure) -> None:
             if failure.check(Unavailable, RequestRefused, DiskFailed) is None:
-                self._world.broken(
+                self._world.report_violation(
                     InvariantViolated(
-                        "answers_are_known", f"an operator's request failed with {failure.getTraceback()}"
+                        "responses_are_known", f"an operator's request failed with {failure.getTraceback()}"
                     )
                 )
 
-        waiting.addCallbacks(lambda _: None, failed)
+        request.addCallbacks(lambda _: None, failed)
 
     def _transfer(self) -> None:
         leader = self._leader()
         if leader is not None and leader.consensus is not None:
             to = self._rng.choice([None, *sorted(self._world.servers)])
             self._world.trace(f"*> {leader.id} hands over to {to}")
-            self._known(leader.consensus.transfer_leadership(to))
+            self._check_outcome(leader.consensus.transfer_leadership(to))
 
     def _remove(self) -> None:
         leader = self._leader()
@@ -173,9 +173,11 @@ class Faults(FaultInjection[SimulatedServer]):
             return
         servers = leader.consensus.configuration.servers
         if len(servers) > 2:
-            gone = self._rng.choice(servers).id
-            self._world.trace(f"*> {leader.id} removes {gone}")
-            self._known(leader.consensus.remove(gone) if self._rng.random() < 0.8 else leader.consensus.demote(gone))
+            id = self._rng.choice(servers).id
+            self._world.trace(f"*> {leader.id} removes {id}")
+            self._check_outcome(
+                leader.consensus.remove(id) if self._rng.random() < 0.8 else leader.consensus.demote(id)
+            )
 
     def _add(self) -> None:
         leader = self._leader()
@@ -184,13 +186,13 @@ class Faults(FaultInjection[SimulatedServer]):
         id = self._rng.choice(sorted(self._world.servers))
         self._world.trace(f"*> {leader.id} adds {id}")
         add = leader.consensus.add_voter if self._rng.random() < 0.7 else leader.consensus.add_nonvoter
-        self._known(add(id, self._world.address(id)))
+        self._check_outcome(add(id, self._world.address(id)))
 
     def _snapshot(self) -> None:
-        server = self._any()
+        server = self._random_process()
         if server.consensus is not None and server.awake:
             self._world.trace(f"*> {server.id} writes a snapshot")
-            self._known(server.consensus.snapshot())
+            self._check_outcome(server.consensus.snapshot())
 
     def _restore(self) -> None:
         """
@@ -204,4 +206,4 @@ class Faults(FaultInjection[SimulatedServer]):
         data = epoch_stream(epoch)
         self._world.trace(f"*> {leader.id} restores an archive")
         meta = SnapshotMeta(index=self._rng.randrange(1000), size=len(data))
-        self._known(leader.consensus.restore(meta, BytesIO(data)))
+        self._check_outcome(leader.consensus.restore(meta, BytesIO(data)))

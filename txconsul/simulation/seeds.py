@@ -9,7 +9,7 @@ from functools import partial
 from twisted.logger import globalLogBeginner
 
 from txconsul.simulation.agents import AgentsWorld
-from txconsul.simulation.failure_report import failure
+from txconsul.simulation.failure_report import format_report
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.simulation.nodes import NodesWorld
 from txconsul.simulation.raft_cluster import World
@@ -53,6 +53,6 @@ def _simulate(
     world = WORLDS[kind](seed, servers)
     try:
         world.run(until)
-    except InvariantViolated as broken:
-        return failure(world, broken, servers, lines), 0
-    return None, world.judged
+    except InvariantViolated as violation:
+        return format_report(world, violation, servers, lines), 0
+    return None, world.histories_checked

@@ -47,17 +47,17 @@ class _Log(MemoryLogStore):
     def append(self, entries: Sequence[Entry]) -> None:
         """See L{ILogStore.append}."""
         super().append(entries)
-        self._server.appended(entries)
+        self._server.on_append(entries)
 
     def truncate_after(self, index: int) -> None:
         """See L{ILogStore.truncate_after}."""
         super().truncate_after(index)
-        self._server.truncated(index)
+        self._server.on_truncate(index)
 
     def reset(self, index: int) -> None:
         """See L{ILogStore.reset}."""
         super().reset(index)
-        self._server.was_reset(index)
+        self._server.on_reset(index)
 
 
 class _Stable(MemoryStableStore):
@@ -76,7 +76,7 @@ class _Stable(MemoryStableStore):
 
 
 class _DelayedWorker(Inline):
-    """Writes term and vote in the time of a sync, while the server goes on receiving messages."""
+    """Writes term and vote in the time of a sync, while the server continues to receive messages."""
 
     def __init__(self, server: SimulatedServer) -> None:
         self._server = server
@@ -106,7 +106,7 @@ class SimulatedServer(Observer):
         self.timing = timing
         self.rng = rng
         self.clock = ProcessClock(world.clock)
-        self.disk = MemoryDisk(self.clock, self._sync_takes)
+        self.disk = MemoryDisk(self.clock, self._sync_duration)
         self.machine: ListMachine
         self.configurations: list[int] = []
         self.bootstrap: Configuration | None = None
@@ -114,7 +114,7 @@ class SimulatedServer(Observer):
         self._log: _Log
         self._elected = (0, 0)
 
-    def _sync_takes(self) -> float:
+    def _sync_duration(self) -> float:
         return self.sync_seconds * (0.5 + self.rng.random())
 
     @property
@@ -143,7 +143,7 @@ class SimulatedServer(Observer):
         world = self._world
         self.trace("starts")
         self.disk.failing = False
-        self.machine = ListMachine(self._applied)
+        self.machine = ListMachine(self._on_apply)
         self._log = _Log(self)
         self.configurations = [entry.index for entry in self.disk.log.entries if entry.type == EntryType.CONFIGURATION]
         clock = self.clock
@@ -171,7 +171,7 @@ class SimulatedServer(Observer):
 
         def failed(failure: Failure) -> None:
             if self.consensus is consensus:
-                self._ended(failure)
+                self._on_failure(failure)
 
         consensus.start(self.bootstrap).addCallbacks(started, failed)
 
@@ -190,14 +190,14 @@ class SimulatedServer(Observer):
         if self.crash_chance and self.rng.random() < self.crash_chance:
             raise Crash
 
-    def _ended(self, failure: Failure) -> None:
+    def _on_failure(self, failure: Failure) -> None:
         if failure.check(InvariantViolated):
-            self._world.broken(failure.value)
+            self._world.report_violation(failure.value)
         elif failure.check(Crash, DiskFailed, DiskFull, LeadershipLost):
             self.crash()
             self._world.restart_later(self)
         else:
-            self._world.broken(
+            self._world.report_violation(
                 InvariantViolated(
                     "servers_stop_for_a_reason", f"{self.id} stopped: {failure.getTraceback()}", (self.id,)
                 )
@@ -207,19 +207,17 @@ class SimulatedServer(Observer):
 
     def consensus_failed(self, reason: Failure) -> None:
         """See L{Observer}."""
-        self._ended(reason)
+        self._on_failure(reason)
 
     def role_changed(self, role: Role, term: int) -> None:
         """See L{Observer}."""
         consensus = self.consensus
         self.trace(f"is {role.name.lower()} in term {term}")
         if role is Role.LEADER and consensus is not None:
-            try:
-                self._elected_to(term, consensus)
-            except InvariantViolated as broken:
-                self._world.broken(broken)
+            with self._world.checking():
+                self._check_election(term, consensus)
 
-    def _elected_to(self, term: int, consensus: Consensus) -> None:
+    def _check_election(self, term: int, consensus: Consensus) -> None:
         world = self._world
         self._elected = (term, consensus.commit_index)
         invariants.one_leader_a_term(world.facts, self.id, term, world.clock.now)
@@ -232,8 +230,8 @@ class SimulatedServer(Observer):
         }
         invariants.leases_are_exclusive(self.id, term, leases)
 
-    def sent(self, to: str, message: Message) -> None:
-        """It sends a message: check it."""
+    def check_message(self, to: str, message: Message) -> None:
+        """Check the invariants for a Raft message that this server sends."""
         world = self._world
         invariants.sent_terms_are_stored(self.id, message, self.disk)
         invariants.claims_are_durable(self.id, message, self.disk)
@@ -245,15 +243,11 @@ class SimulatedServer(Observer):
         elif type(message) is RequestVote and self.consensus is not None:
             invariants.elections_are_wanted(world.facts, self.id, message, self.consensus.core.members.voters)
 
-    def appended(self, entries: Sequence[Entry]) -> None:
-        """Entries were appended to its log."""
+    def on_append(self, entries: Sequence[Entry]) -> None:
+        """Check the invariants for entries that were appended to this server's log."""
         first = entries[0].index
         self.trace(f"persist {entries[0].term}/{first}" + (f"..{entries[-1].index}" if len(entries) > 1 else ""))
-        previous: int | None
-        try:
-            previous = self._log.term(first - 1) if first > 1 else 0
-        except KeyError:
-            previous = None
+        previous = self._term_at(first - 1) if first > 1 else 0
         invariants.log_matching(self._world.facts, self.id, entries, previous)
         if self.leads and self.consensus is not None:
             changing = self.configurations[-1] if self.configurations else 0
@@ -261,8 +255,8 @@ class SimulatedServer(Observer):
         self.configurations += [entry.index for entry in entries if entry.type == EntryType.CONFIGURATION]
         self.may_crash()
 
-    def truncated(self, after: int) -> None:
-        """Its log was truncated."""
+    def on_truncate(self, after: int) -> None:
+        """Record that this server's log was truncated after an index."""
         self.trace(f"discard after {after}")
         while self.configurations and self.configurations[-1] > after:
             self.configurations.pop()
@@ -270,12 +264,12 @@ class SimulatedServer(Observer):
             # A single leader with a full disk uses the indexes of entries again that no other server has seen.
             self._world.facts.forget(after, self.consensus.term)
 
-    def was_reset(self, index: int) -> None:
-        """Its log was reset."""
+    def on_reset(self, index: int) -> None:
+        """Record that this server's log was reset."""
         self.trace(f"reset after {index}")
         self.configurations.clear()
 
-    def look(self) -> None:
+    def check_configuration(self) -> None:
         """Between two turns: check that its configuration is the newest in its log."""
         consensus = self.consensus
         if consensus is None or self.id not in self._world.network.servers:
@@ -285,20 +279,19 @@ class SimulatedServer(Observer):
         in_log = self.configurations[-1] if self.configurations else 0
         invariants.configuration_is_the_newest(self.id, consensus.core.members.latest_index, in_log)
 
-    def _check_commit(self, committed: int) -> None:
+    def _term_at(self, index: int) -> int | None:
         try:
-            term = self._log.term(committed)
+            return self._log.term(index)
         except KeyError:
-            return
-        invariants.commits_by_own_term(self.id, self._elected[0], committed, term, self._elected[1])
+            return None
 
-    def _applied(self, index: int, data: bytes, key: str, value: int, place: Place) -> None:
+    def _check_commit(self, committed: int) -> None:
+        if (term := self._term_at(committed)) is not None:
+            invariants.commits_by_own_term(self.id, self._elected[0], committed, term, self._elected[1])
+
+    def _on_apply(self, index: int, data: bytes, key: str, value: int, place: Place) -> None:
         world = self._world
-        term: int | None
-        try:
-            term = self._log.term(index)
-        except KeyError:
-            term = None
+        term = self._term_at(index)
         if index not in world.facts.applied and self.leads and self.consensus is not None:
             voters = self.consensus.core.members.voters
             disks = {id: server.disk for id, server in world.servers.items()}

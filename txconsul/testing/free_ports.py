@@ -24,7 +24,7 @@ def _reserve() -> socket.socket:
     @return: a bound socket. While it is open, the kernel gives its TCP port to no other program, but a socket with
         C{SO_REUSEADDR} can listen on it.
     """
-    refused: list[socket.socket] = []  # kept open meanwhile, so that the kernel chooses others
+    rejected: list[socket.socket] = []  # kept open meanwhile, so that the kernel chooses others
     try:
         while True:
             reserved = socket.socket()
@@ -34,12 +34,12 @@ def _reserve() -> socket.socket:
                 try:
                     datagrams.bind(reserved.getsockname())
                 except OSError:
-                    refused.append(reserved)
+                    rejected.append(reserved)
                 else:
                     return reserved
     finally:
-        for one in refused:
-            one.close()
+        for reservation in rejected:
+            reservation.close()
 
 
 class FreePorts(DirectNetwork):
@@ -52,7 +52,7 @@ class FreePorts(DirectNetwork):
 
     def port(self, number: int) -> int:
         """The actual port for a requested one. An actual port stands for itself."""
-        if any(one.getsockname()[1] == number for one in self._reserved.values()):
+        if any(reservation.getsockname()[1] == number for reservation in self._reserved.values()):
             return number
         if number not in self._reserved:
             self._reserved[number] = _reserve()
@@ -61,8 +61,8 @@ class FreePorts(DirectNetwork):
 
     def close(self) -> None:
         """Release all ports."""
-        for one in self._reserved.values():
-            one.close()
+        for reservation in self._reserved.values():
+            reservation.close()
         self._reserved.clear()
 
     def listening(self, number: int) -> Deferred[int]:
@@ -79,12 +79,12 @@ class FreePorts(DirectNetwork):
         number = int(named.get("port") or positional[0])
         actual = self.port(number)
 
-        def opened(port: IListeningPort) -> IListeningPort:
+        def on_listening(port: IListeningPort) -> IListeningPort:
             for waiting in self._waiting.pop(number, []):
                 waiting.callback(actual)
             return port
 
-        return super().listen(f"tcp:{actual}:interface={LOOPBACK}", factory).addCallback(opened)
+        return super().listen(f"tcp:{actual}:interface={LOOPBACK}", factory).addCallback(on_listening)
 
     def datagrams(self, description: str, receiver: DatagramProtocol) -> Deferred[IListeningPort]:
         """See L{INetwork}."""

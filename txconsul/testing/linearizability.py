@@ -27,7 +27,7 @@ __all__ = ["IMPOSSIBLE", "UNKNOWN", "History", "Model", "Operation", "Undecided"
 STEPS_MAX = 2_000_000
 
 
-class _Sign:
+class _Sentinel:
     def __init__(self, name: str) -> None:
         self._name = name
 
@@ -36,11 +36,11 @@ class _Sign:
 
 
 #: The output of an operation with an unknown outcome: it took effect at some time after its call, or never.
-UNKNOWN = _Sign("UNKNOWN")
+UNKNOWN = _Sentinel("UNKNOWN")
 #: A model's result for an impossible output.
-IMPOSSIBLE = _Sign("IMPOSSIBLE")
+IMPOSSIBLE = _Sentinel("IMPOSSIBLE")
 #: No prior state: the last operation of an order certainly took effect.
-_SURE = _Sign("SURE")
+_SURE = _Sentinel("SURE")
 
 
 class Operation(NamedTuple):
@@ -127,7 +127,7 @@ class History:
 
     def call(self, client: str, key: str, input: Hashable, *, is_old: bool = False) -> int:
         """
-        An operation begins.
+        Record the start of an operation.
 
         @param is_old: a read that may return any state from before it returned, such as one with C{stale}.
         @return: its number.
@@ -137,17 +137,17 @@ class History:
         return self._events
 
     def returned(self, number: int, output: object) -> None:
-        """The operation returned."""
+        """Record the output of the operation with this number."""
         self._events += 1
         called, key, input, client = self._open.pop(number)
         self.operations.append(Operation(key, input, output, called, self._events, client))
 
     def refused(self, number: int) -> None:
-        """The operation certainly had no effect, and never will."""
+        """Forget an operation that certainly had no effect, and never will."""
         del self._open[number]
 
     def unknown(self, number: int) -> None:
-        """The outcome of the operation will never be known."""
+        """Record that the outcome of an operation will never be known."""
         called, key, input, client = self._open.pop(number)
         self.operations.append(Operation(key, input, UNKNOWN, called, inf, client))
 
@@ -164,7 +164,7 @@ class History:
 
 def check(operations: Iterable[Operation], model: Model, *, steps_max: int = STEPS_MAX) -> Violation | None:
     """
-    Search for a valid order.
+    Check that a history is linearizable: search for an order of its operations that the model allows.
 
     @return: None if there is one for each key, otherwise the violation of one key.
     @raise Undecided: the search for a key took more than C{steps_max} steps.
@@ -172,8 +172,8 @@ def check(operations: Iterable[Operation], model: Model, *, steps_max: int = STE
     of_key: defaultdict[str, list[Operation]] = defaultdict(list)
     for operation in operations:
         of_key[operation.key].append(operation)
-    for key, some in of_key.items():
-        violation = _Search(key, some, model, steps_max).run()
+    for key, key_operations in of_key.items():
+        violation = _Search(key, key_operations, model, steps_max).run()
         if violation is not None:
             return violation
     return None
@@ -217,7 +217,7 @@ class _Search:
             for number, operation in enumerate(self._all)
             if number and operation.returned == inf and not self._idle[number]
         ]
-        self._left = 0
+        self._remaining = 0
         self._next = [0] * len(self._all)
         self._previous = [0] * len(self._all)
         last = 0
@@ -225,7 +225,7 @@ class _Search:
             if operation.returned != inf:
                 self._next[last], self._previous[number] = number, last
                 last = number
-                self._left += 1
+                self._remaining += 1
         self._previous[0] = last
         self._order: list[int] = []
         self._longest: tuple[int, list[int], Hashable, list[int]] = (-1, [], None, [])
@@ -238,29 +238,29 @@ class _Search:
         frames: list[_Frame] = []
         while True:
             before = done
-            done, candidates, bound = self._absorb(state, done)
-            if not self._left:
+            done, candidates, bound = self._place_idle(state, done)
+            if not self._remaining:
                 return None
             if done != before:
                 prior = _SURE  # an operation that changes nothing and fits only now needed the last one
             if (done, state, prior) not in seen:
                 seen.add((done, state, prior))
-                self._note(state, candidates)
-                others = self._tries(state, done, prior, candidates, bound)
+                self._record_longest(state, candidates)
+                others = self._next_steps(state, done, prior, candidates, bound)
                 frames.append(_Frame(state, done, len(self._order), prior, others))
-            chosen = None
+            step = None
             while frames:
                 self._unwind(frames[-1].count)
-                chosen = next(frames[-1].others, None)
-                if chosen is not None:
+                step = next(frames[-1].others, None)
+                if step is not None:
                     break
                 frames.pop()
-            if chosen is None:
+            if step is None:
                 return self._violation()
-            number, after = chosen
+            number, after = step
             prior = _SURE if self._all[number].returned != inf else frames[-1].state
             state, done = after, frames[-1].done | 1 << number
-            self._take(number)
+            self._append(number)
 
     def _step(self, state: Hashable, number: int) -> Hashable:
         self._steps_left -= 1
@@ -275,15 +275,15 @@ class _Search:
 
         @return: them, and the earliest time of return.
         """
-        found, bound = [], inf
+        candidates, bound = [], inf
         number = self._next[0]
         while number and self._all[number].called <= bound:
-            found.append(number)
+            candidates.append(number)
             bound = min(bound, self._all[number].returned)
             number = self._next[number]
-        return found, bound
+        return candidates, bound
 
-    def _absorb(self, state: Hashable, done: int) -> tuple[int, list[int], float]:
+    def _place_idle(self, state: Hashable, done: int) -> tuple[int, list[int], float]:
         """
         Place all operations that change nothing where they fit.
 
@@ -299,17 +299,17 @@ class _Search:
             if not idle:
                 return done, candidates, bound
             for number in idle:
-                self._take(number)
+                self._append(number)
                 done |= 1 << number
 
-    def _tries(
+    def _next_steps(
         self, state: Hashable, done: int, prior: Hashable, candidates: list[int], bound: float
     ) -> Iterator[tuple[int, Hashable]]:
         unsure = self._distinct(
             number for number in self._unsure if self._all[number].called <= bound and not done >> number & 1
         )
-        for some, is_sure in ((candidates, True), (unsure, False)):
-            for number in some:
+        for numbers, is_sure in ((candidates, True), (unsure, False)):
+            for number in numbers:
                 after = self._step(state, number)
                 if after is IMPOSSIBLE or not (is_sure or after != state):
                     continue
@@ -325,13 +325,13 @@ class _Search:
                 known.add(input)
                 yield number
 
-    def _take(self, number: int) -> None:
+    def _append(self, number: int) -> None:
         """Append an operation to the order."""
         self._order.append(number)
         if self._all[number].returned != inf:
             before, after = self._previous[number], self._next[number]
             self._next[before], self._previous[after] = after, before
-            self._left -= 1
+            self._remaining -= 1
 
     def _unwind(self, count: int) -> None:
         """Shorten the order to this number of operations."""
@@ -339,12 +339,12 @@ class _Search:
             number = self._order.pop()
             if self._all[number].returned != inf:
                 self._next[self._previous[number]] = self._previous[self._next[number]] = number
-                self._left += 1
+                self._remaining += 1
 
-    def _note(self, state: Hashable, candidates: list[int]) -> None:
+    def _record_longest(self, state: Hashable, candidates: list[int]) -> None:
         """Record the longest partial order, for the report."""
-        if len(self._all) - self._left > self._longest[0]:
-            self._longest = len(self._all) - self._left, self._order.copy(), state, candidates
+        if len(self._all) - self._remaining > self._longest[0]:
+            self._longest = len(self._all) - self._remaining, self._order.copy(), state, candidates
 
     def _violation(self) -> Violation:
         _, order, state, stuck = self._longest

@@ -108,7 +108,7 @@ class MemoryAgent:
         self.disk.clock = self.events_disk.clock = clock
         self._network = self._cluster.wire.host(self.name, self.address, clock=clock, paused=lambda: clock.paused)
         disk = self.disk
-        configuration = self._load()
+        configuration = self._load_configuration()
         stores = Stores(
             node_id=self.node_id,
             log=MemoryLogStore(disk),
@@ -127,7 +127,7 @@ class MemoryAgent:
             begin=lambda: FILES,
             notify=lambda state: None,
         )
-        self.agent = Agent(configuration, stores, self._network, environment, self._failed, ended=self.stop)
+        self.agent = Agent(configuration, stores, self._network, environment, self._on_failure, ended=self.stop)
         self.agent.startService()
 
     def stop(self) -> Deferred[None]:
@@ -183,14 +183,14 @@ class MemoryAgent:
         """Suspend the process for some seconds. Its host still receives data."""
         self._clock.pause(seconds)
 
-    def _failed(self, reason: Failure) -> None:
+    def _on_failure(self, reason: Failure) -> None:
         self.failure = reason
         self._cluster.clock.callLater(0, self.kill)
 
     def _wall_ns(self) -> int:
         return int((BEGAN_UTC + self._cluster.clock.now + self.wall_offset) * _NANOSECONDS)
 
-    def _load(self) -> Configuration:
+    def _load_configuration(self) -> Configuration:
         keys = {
             "node_name": self.name,
             "bind_addr": self.address,

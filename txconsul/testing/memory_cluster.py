@@ -17,11 +17,11 @@ from txconsul.testing.memory_agent import MemoryAgent
 __all__ = ["MemoryCluster"]
 
 #: The default timeout in virtual seconds: longer than any blocking query waits.
-PATIENCE_SECONDS = 600.0
+TIMEOUT_SECONDS = 600.0
 #: Virtual seconds in which a cluster must elect a leader.
 START_SECONDS = 60.0
 #: Virtual seconds between two requests of a condition that asks an agent.
-_ASK_AGAIN_SECONDS = 0.1
+_POLL_SECONDS = 0.1
 #: The address of the test's requests.
 CLIENT_ADDRESS = "10.255.0.1"
 
@@ -67,7 +67,7 @@ class MemoryCluster:
         self._configuration = dict(configuration or {})
         self._datacenters = list(datacenters)
         # By name, since addresses may change.
-        self._joined = [f"server{number}" for number in range(1, servers + 1)]
+        self._first_servers = [f"server{number}" for number in range(1, servers + 1)]
         for datacenter in datacenters:
             for _ in range(servers):
                 self.add(datacenter=datacenter)
@@ -88,11 +88,11 @@ class MemoryCluster:
         count = 1 + sum(name.startswith(kind) for name in self.agents)
         name = f"{kind}{count}"
         keys: dict[str, object] = {"datacenter": datacenter, "server": server}
-        keys["retry_join"] = [prefix + other for other in self._joined if prefix + other != name]
-        if server and count <= len(self._joined):
-            keys["bootstrap_expect"] = len(self._joined)  # an additional server does not bootstrap a new group
+        keys["retry_join"] = [prefix + other for other in self._first_servers if prefix + other != name]
+        if server and count <= len(self._first_servers):
+            keys["bootstrap_expect"] = len(self._first_servers)  # an additional server does not bootstrap a new group
         if server and len(self._datacenters) > 1:
-            keys["retry_join_wan"] = self._joined
+            keys["retry_join_wan"] = self._first_servers
         elif server:
             keys["ports"] = {"serf_wan": -1}  # a WAN pool would have no other member
         node_id = str(UUID(bytes=self._random.randbytes(16), version=4))
@@ -142,8 +142,8 @@ class MemoryCluster:
         for agent in self.agents.values():
             if agent.failure is not None:
                 agent.failure.raiseException()
-        led = {server.configuration["datacenter"] for server in self.servers if server.leads}
-        return all(server.configuration["datacenter"] in led for server in self.servers)
+        with_leader = {server.configuration["datacenter"] for server in self.servers if server.leads}
+        return all(server.configuration["datacenter"] in with_leader for server in self.servers)
 
     def stop(self) -> None:
         """Stop all agents as termination signals do."""
@@ -156,7 +156,7 @@ class MemoryCluster:
         """Advance the time. An hour of an idle cluster takes a moment."""
         self.clock.advance(seconds)
 
-    def until(self, done: Callable[[], bool], seconds: float = PATIENCE_SECONDS) -> None:
+    def until(self, done: Callable[[], bool], seconds: float = TIMEOUT_SECONDS) -> None:
         """
         Advance the time until a condition is true.
 
@@ -165,21 +165,21 @@ class MemoryCluster:
         clock = self.clock
         end = clock.now + seconds
         while True:
-            looked = clock.now
+            checked_at = clock.now
             if done():
                 return
-            if looked < clock.now < end:  # the condition asked an agent
-                clock.run_until(min(end, clock.now + _ASK_AGAIN_SECONDS))
+            if checked_at < clock.now < end:  # the condition asked an agent
+                clock.run_until(min(end, clock.now + _POLL_SECONDS))
                 continue
             due = clock.next_time()
             if due is None or due > end:
                 clock.run_until(end)
                 if done():
                     return
-                raise TimeoutError(f"not so within {seconds} virtual seconds")
+                raise TimeoutError(f"the condition is still false after {seconds} virtual seconds")
             clock.step()
 
-    def result(self, deferred: Deferred[T], seconds: float = PATIENCE_SECONDS) -> T:
+    def result(self, deferred: Deferred[T], seconds: float = TIMEOUT_SECONDS) -> T:
         """
         Advance the time until a Deferred has fired.
 

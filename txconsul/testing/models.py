@@ -29,12 +29,12 @@ class Register:
 
     def step(self, state: Hashable, input: tuple[Hashable, ...], output: object) -> Hashable:
         """See L{Model<txconsul.testing.linearizability.Model>}."""
-        what = input[0]
-        if what == "read":
+        verb = input[0]
+        if verb == "read":
             return state if output is UNKNOWN or output == state else IMPOSSIBLE
-        if what == "write":
+        if verb == "write":
             return input[1] if output is UNKNOWN or output is True else IMPOSSIBLE
-        if what == "delete":
+        if verb == "delete":
             return None if output is UNKNOWN or output is True else IMPOSSIBLE
         fits = state == input[1]
         if output is UNKNOWN:
@@ -74,7 +74,7 @@ class Appended:
 
 class Lock:
     """
-    A lock that sessions acquire. Its state is the holder, or an empty text, and the destroyed sessions.
+    A lock that sessions acquire. Its state is the holder, or an empty string, and the destroyed sessions.
 
     Inputs: C{("acquire", session)} and C{("release", session)} return whether this was done; C{("destroy", session)}
     returns True, and releases the lock if that session held it; C{("read",)} returns the holder. An acquisition may
@@ -85,25 +85,25 @@ class Lock:
 
     def step(self, state: tuple[str, frozenset[str]], input: tuple[str, ...], output: object) -> Hashable:
         """See L{Model<txconsul.testing.linearizability.Model>}."""
-        holder, over = state
-        what, session = input[0], input[-1]
-        if what == "read":
+        holder, destroyed = state
+        verb, session = input[0], input[-1]
+        if verb == "read":
             return state if output is UNKNOWN or output == holder else IMPOSSIBLE
-        if what == "destroy":
-            return ("" if holder == session else holder, over | {session})
-        if what == "acquire":
-            can = holder in ("", session) and session not in over
+        if verb == "destroy":
+            return ("" if holder == session else holder, destroyed | {session})
+        if verb == "acquire":
+            is_possible = holder in ("", session) and session not in destroyed
             if output is UNKNOWN:
-                return (session, over) if can else state
+                return (session, destroyed) if is_possible else state
             if not output:
                 return state
-            return (session, over) if can else IMPOSSIBLE
-        can = holder == session
+            return (session, destroyed) if is_possible else IMPOSSIBLE
+        is_possible = holder == session
         if output is UNKNOWN:
-            return ("", over) if can else state
-        if bool(output) is not can:
+            return ("", destroyed) if is_possible else state
+        if bool(output) is not is_possible:
             return IMPOSSIBLE
-        return ("", over) if can else state
+        return ("", destroyed) if is_possible else state
 
     def is_idle(self, input: tuple[Hashable, ...], output: object) -> bool:
         """See L{Model<txconsul.testing.linearizability.Model>}."""

@@ -1,7 +1,7 @@
 """
 Agents that start without loading: for test suites, which start many.
 
-Loading all modules is most of the time that C{txconsul agent -dev} needs until it answers. With C{TXCONSUL_KEEP_LOADED}
+Loading all modules is most of the time that C{txconsul agent -dev} needs for its start. With C{TXCONSUL_KEEP_LOADED}
 in the environment, a background process loads them once, and forks a process for each agent. The command itself only
 waits for that process, and passes signals on. If the command is killed, so is the agent.
 
@@ -40,22 +40,22 @@ _LENGTH = struct.Struct("!I")
 _NUMBER = struct.Struct("!i")
 
 
-def run(arguments: Sequence[str], kept: str) -> int:
+def run(arguments: Sequence[str], idle_seconds: str) -> int:
     """
     Run a command of C{txconsul} in a forked process.
 
-    @param kept: the value of the variable: how long the background process waits for further commands.
+    @param idle_seconds: the value of the variable: how long the background process waits for further commands.
     @return: the exit status.
     """
-    if not kept.isdecimal():
-        sys.stderr.write(f"==> {VARIABLE} must be a number of seconds, not {kept!r}\n")
+    if not idle_seconds.isdecimal():
+        sys.stderr.write(f"==> {VARIABLE} must be a number of seconds, not {idle_seconds!r}\n")
         return 1
     try:
-        connection, pid = _begin(arguments, int(kept))
+        connection, pid = _request_fork(arguments, int(idle_seconds))
         with connection:
             for number in _SIGNALS:  # also those that a shell ignores in the background: an agent does not
-                signal.signal(number, lambda number, _: _signal(pid, number))
-            status = _number(connection)
+                signal.signal(number, lambda number, _: _send_signal(pid, number))
+            status = _receive_number(connection)
     except OSError as error:
         sys.stderr.write(f"==> The agent is not run as a fork ({VARIABLE}): {error}\n")
         return 1
@@ -64,7 +64,7 @@ def run(arguments: Sequence[str], kept: str) -> int:
     return status if status >= 0 else 128 - status
 
 
-def _begin(arguments: Sequence[str], seconds: int) -> tuple[socket.socket, int]:
+def _request_fork(arguments: Sequence[str], seconds: int) -> tuple[socket.socket, int]:
     """@return: the connection that reports the end of the forked process, and its process number."""
     mask = os.umask(0)
     os.umask(mask)
@@ -76,7 +76,7 @@ def _begin(arguments: Sequence[str], seconds: int) -> tuple[socket.socket, int]:
         try:
             socket.send_fds(connection, [_LENGTH.pack(len(request))], [0, 1, 2])
             connection.sendall(request)
-            return connection, _number(connection)
+            return connection, _receive_number(connection)
         except ConnectionError:  # the background process has just ended, because no agent had run for long enough
             connection.close()
             attempts -= 1
@@ -84,7 +84,7 @@ def _begin(arguments: Sequence[str], seconds: int) -> tuple[socket.socket, int]:
                 raise
 
 
-def _number(connection: socket.socket) -> int:
+def _receive_number(connection: socket.socket) -> int:
     """@raise ConnectionError: the background process was killed."""
     data = connection.recv(_NUMBER.size, socket.MSG_WAITALL)
     if len(data) < _NUMBER.size:
@@ -93,7 +93,7 @@ def _number(connection: socket.socket) -> int:
     return number
 
 
-def _signal(pid: int, number: int) -> None:
+def _send_signal(pid: int, number: int) -> None:
     with suppress(ProcessLookupError):  # it has just ended
         os.kill(pid, number)
 
@@ -125,7 +125,7 @@ def _connect(seconds: int) -> socket.socket:
                 time.sleep(0.01)  # another command has just bound it, and will listen
                 continue
             listener.listen(4096)
-            _start(listener, seconds)
+            _start_background_process(listener, seconds)
 
 
 def _check_user(connection: socket.socket) -> None:
@@ -136,7 +136,7 @@ def _check_user(connection: socket.socket) -> None:
         raise PermissionError(f"the socket of {VARIABLE} belongs to user {user}")
 
 
-def _start(listener: socket.socket, seconds: int) -> None:
+def _start_background_process(listener: socket.socket, seconds: int) -> None:
     """Start the background process."""
     import subprocess
 
@@ -163,7 +163,7 @@ def serve(descriptor: int, seconds: int) -> None:
     import txconsul.agent.startup_validation
     import txconsul.cli.commands.agent  # noqa: F401
 
-    _use_once()
+    _warm_up()
     gc.collect()
     gc.freeze()  # so that the collector of an agent does not copy the memory that it shares with this process
     os.chdir("/")
@@ -187,7 +187,7 @@ def serve(descriptor: int, seconds: int) -> None:
             running.add(pid)
 
 
-def _use_once() -> None:
+def _warm_up() -> None:
     """Run a simulated server for a moment: much is imported or compiled at its first use."""
     from types import ModuleType
 
@@ -222,7 +222,7 @@ def _supervise(connection: socket.socket) -> NoReturn:
         pid = os.fork()
         if not pid:
             connection.close()
-            _become(files, *marshal.loads(request))
+            _run_command(files, *marshal.loads(request))
         for file in files:  # a reader of its output gets to the end once the agent has ended
             os.close(file)
         connection.sendall(_NUMBER.pack(pid))
@@ -230,17 +230,17 @@ def _supervise(connection: socket.socket) -> NoReturn:
         poll.register(open_process(pid), select.POLLIN)
         poll.register(connection, select.POLLIN)
         if connection.fileno() in dict(poll.poll()):
-            _signal(pid, signal.SIGKILL)
+            _send_signal(pid, signal.SIGKILL)
         status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
         pid = 0
         connection.sendall(_NUMBER.pack(status))
     finally:
         if pid:  # it cannot be supervised
-            _signal(pid, signal.SIGKILL)
+            _send_signal(pid, signal.SIGKILL)
         os._exit(0)
 
 
-def _become(
+def _run_command(
     files: list[int],
     arguments: list[str],
     directory: str,
@@ -248,7 +248,7 @@ def _become(
     mask: int,
     ignored: list[int],
 ) -> None:
-    """Be the process of the command."""
+    """In a forked process: take over the streams, directory and environment of the command, and run it."""
     status = 1
     try:
         for number, file in enumerate(files):

@@ -29,14 +29,14 @@ __all__ = ["TestServer"]
 _HTTP, _DNS, _SERVER, _GOSSIP = 8500, 8600, 8300, 8301
 #: The limit of open files that the server gets. It must not change the limit of the test's process.
 _FILES = 1024
-#: Entries of the state's index table that go on after a reset: those of whole tables.
+#: Entries of the state's index table that continue after a reset: those of whole tables.
 _INDEXES = (
     *("kvs", "tombstones", "sessions", "prepared-queries", "config-entries", "nodes", "services", "checks"),
     *("peer.~:nodes", "peer.~:services", "peer.~:checks", "peer.~:service_last_extinction"),
 )
 
 
-def _emptied(reactor: IReactor, group: Group, index: int, term: int) -> MemoryDisk:
+def _empty_disk(reactor: IReactor, group: Group, index: int, term: int) -> MemoryDisk:
     """The disk of a server whose state is empty, but was changed at this index."""
     machine = StateMachine()
     machine.store.tables.raise_index(index, *_INDEXES)
@@ -86,7 +86,7 @@ class TestServer:
         """The URL of the HTTP API: C{http://127.0.0.1:PORT}."""
         return f"http://{LOOPBACK}:{self.http_port}"
 
-    def _load(self) -> Configuration:
+    def _load_configuration(self) -> Configuration:
         keys = {
             "server": True,
             "bootstrap_expect": 1,
@@ -114,24 +114,24 @@ class TestServer:
         """
         started: Deferred[TestServer] = Deferred()
 
-        def failed(reason: Failure) -> None:
+        def on_failure(reason: Failure) -> None:
             if not started.called:
                 started.errback(reason)
 
-        def ready(ports: list[int]) -> None:
+        def on_ready(ports: list[int]) -> None:
             self.http_port, self.dns_port = ports[0], ports[1]
             if not started.called:
                 started.callback(self)
 
-        configuration = self._load()
+        configuration = self._load_configuration()
         environment = replace(this_process(), begin=lambda: _FILES, notify=lambda state: None)
         self._node_id = self._node_id or configuration.node_id or environment.new_id()
         self._disk.crash()  # the stores of an earlier start must not write any more
         stores = volatile(self._reactor, self._node_id, kv_events=configuration.kv_events.enabled, disk=self._disk)
-        self._agent = agent = Agent(configuration, stores, self._network, environment, failed, ended=self.stop)
+        self._agent = agent = Agent(configuration, stores, self._network, environment, on_failure, ended=self.stop)
         dns = self._network.listening(_DNS) if configuration.dns_addresses else succeed(0)
         parts: list[Deferred[Any]] = [self._network.listening(_HTTP), dns, agent.delegate.ready]
-        gatherResults(parts).addCallbacks(ready, failed)
+        gatherResults(parts).addCallbacks(on_ready, on_failure)
         agent.startService()
         return started
 
@@ -154,11 +154,11 @@ class TestServer:
 
     def reset(self) -> Deferred[TestServer]:
         """
-        Start again with an empty state, on the same ports. Waiting requests get an answer, and connections are closed.
+        Start again with an empty state, on the same ports. Waiting requests get a response, and connections are closed.
 
         Indexes continue: whatever is written afterwards has a higher C{X-Consul-Index} than everything before.
 
-        @return: a Deferred as of L{start}.
+        @return: a Deferred as that of L{start}.
         @raise ValueError: it does not run, or other servers belong to its datacenter, which would have the old state.
         """
         if self._agent is None:
@@ -167,11 +167,11 @@ class TestServer:
         if len(consensus.configuration.servers) != 1:
             raise ValueError("only a server that is alone in its datacenter can be reset")
 
-        def stopped(_: object) -> Deferred[TestServer]:
-            self._disk = _emptied(self._reactor, consensus.configuration, consensus.applied_index, consensus.term)
+        def start_empty(_: object) -> Deferred[TestServer]:
+            self._disk = _empty_disk(self._reactor, consensus.configuration, consensus.applied_index, consensus.term)
             return self.start()
 
-        return self.stop(keep_ports=True).addCallback(stopped)
+        return self.stop(keep_ports=True).addCallback(start_empty)
 
     def request(
         self,

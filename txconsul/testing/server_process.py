@@ -20,7 +20,7 @@ from typing import Any, overload
 __all__ = ["ConsulCluster", "ConsulServer", "ServerProcess"]
 
 #: Seconds that a request may take. Starting three servers takes one or two.
-_PATIENCE_SECONDS = 120.0
+_TIMEOUT_SECONDS = 120.0
 #: The end of the process's output, for errors.
 _OUTPUT_BYTES = 4000
 
@@ -37,7 +37,7 @@ class ServerProcess:
         here = str(Path(__file__).parents[2])
         path = os.pathsep.join(filter(None, [here, os.environ.get("PYTHONPATH")]))
         ours, theirs = socket.socketpair()
-        ours.settimeout(_PATIENCE_SECONDS)
+        ours.settimeout(_TIMEOUT_SECONDS)
         with theirs:
             self._process = subprocess.Popen(
                 [sys.executable, "-P", "-m", "txconsul.testing.server_program", str(theirs.fileno())],
@@ -49,23 +49,23 @@ class ServerProcess:
                 process_group=0,  # an interrupt from the terminal is for the tests, which then end this process
             )
         self._socket = ours
-        self._answers = ours.makefile("rb")
+        self._responses = ours.makefile("rb")
 
-    def ask(self, method: str, *arguments: object) -> Any:
+    def call(self, method: str, *arguments: object) -> Any:
         """Call a method of L{txconsul.testing.server_program}, and return its result."""
         try:
             self._socket.sendall(json.dumps([method, *arguments]).encode() + b"\n")
-            line = self._answers.readline()
+            line = self._responses.readline()
         except OSError as error:
-            raise RuntimeError(self._complaint(f"the servers do not answer ({error})")) from error
+            raise RuntimeError(self._error_message(f"the servers do not respond ({error})")) from error
         if not line:
-            raise RuntimeError(self._complaint("the process of the servers has ended"))
+            raise RuntimeError(self._error_message("the process of the servers has ended"))
         succeeded, result = json.loads(line)
         if not succeeded:
             raise RuntimeError(result)
         return result
 
-    def _complaint(self, text: str) -> str:
+    def _error_message(self, text: str) -> str:
         self._output.seek(0)
         output = self._output.read()[-_OUTPUT_BYTES:].decode(errors="replace").strip()
         return f"{text}:\n{output}" if output else text
@@ -76,15 +76,16 @@ class ServerProcess:
 
         @param configuration: keys and values as in a configuration file.
         """
-        return [ConsulServer(**one, _process=self) for one in self.ask("start", count, dict(configuration or {}))]
+        servers = self.call("start", count, dict(configuration or {}))
+        return [ConsulServer(**fields, _process=self) for fields in servers]
 
     def close(self) -> None:
         """End the process."""
         self._socket.shutdown(socket.SHUT_RDWR)  # a fork of the tests may have it open, too
-        self._answers.close()
+        self._responses.close()
         self._socket.close()
         try:
-            self._process.wait(_PATIENCE_SECONDS)
+            self._process.wait(_TIMEOUT_SECONDS)
         finally:
             self._process.kill()
             self._output.close()
@@ -114,15 +115,15 @@ class ConsulServer:
 
     def reset(self) -> None:
         """Empty its state. The plugin does this between tests."""
-        self._process.ask("reset", self.number)
+        self._process.call("reset", self.number)
 
     def stop(self) -> None:
         """Stop it without leaving: to other servers it has failed."""
-        self._process.ask("stop", self.number)
+        self._process.call("stop", self.number)
 
     def start(self) -> None:
         """Start it again, with its state and ports."""
-        self._process.ask("start_again", self.number)
+        self._process.call("start_again", self.number)
 
 
 class ConsulCluster(Sequence[ConsulServer]):
@@ -133,22 +134,22 @@ class ConsulCluster(Sequence[ConsulServer]):
         self._servers = servers
 
     @overload
-    def __getitem__(self, place: int) -> ConsulServer: ...
+    def __getitem__(self, index: int) -> ConsulServer: ...
 
     @overload
-    def __getitem__(self, place: slice) -> Sequence[ConsulServer]: ...
+    def __getitem__(self, index: slice) -> Sequence[ConsulServer]: ...
 
-    def __getitem__(self, place: int | slice) -> ConsulServer | Sequence[ConsulServer]:
-        return self._servers[place]
+    def __getitem__(self, index: int | slice) -> ConsulServer | Sequence[ConsulServer]:
+        return self._servers[index]
 
     def __len__(self) -> int:
         return len(self._servers)
 
     def leader(self) -> ConsulServer:
         """The server that leads. This waits until one does."""
-        leader = self._process.ask("leader", *(server.number for server in self))
+        leader = self._process.call("leader", *(server.number for server in self))
         return next(server for server in self if server.number == leader)
 
     def stop(self) -> None:
         """Stop all servers for good."""
-        self._process.ask("end", *(server.number for server in self))
+        self._process.call("end", *(server.number for server in self))

@@ -3,8 +3,8 @@ Runs servers for tests in another process: what L{txconsul.testing.server_proces
 
     python -m txconsul.testing.server_program DESCRIPTOR
 
-Each request on the socket is one line of JSON: the name of a method of L{_Servers}, and its arguments. The answer is
-one line, C{[true, result]} or C{[false, text of the error]}. The process ends when the socket is closed.
+Each request on the socket is one line of JSON: the name of a method of L{_Servers}, and its arguments. The response is
+one line, C{[true, result]} or C{[false, error message]}. The process ends when the socket is closed.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from txconsul.net.interfaces import IReactor, global_reactor
 from txconsul.process import monotonic, stop_once
 from txconsul.testing.real_server import TestServer
 
-#: Seconds between two questions to a server.
-_LOOK_AGAIN_SECONDS = 0.01
+#: Seconds between two requests to a server.
+_POLL_SECONDS = 0.01
 
 
 class _Servers:
@@ -41,17 +41,17 @@ class _Servers:
         self._numbers = count()
 
     async def _start(self, server: TestServer) -> None:
-        """Start a server, and wait until it can answer: until it and the leader have found each other."""
+        """Start a server, and wait until it can respond: until it and the leader have found each other."""
         await server.start()
         while (await server.request("GET", "/v1/kv/?keys")).status == HTTPStatus.INTERNAL_SERVER_ERROR:
-            await deferLater(self._reactor, _LOOK_AGAIN_SECONDS)
+            await deferLater(self._reactor, _POLL_SECONDS)
 
     async def start(self, size: int, configuration: Mapping[str, object]) -> list[dict[str, object]]:
         """Start servers that form a datacenter of this size."""
         servers = [TestServer(self._reactor) for _ in range(size)]
-        for place, server in enumerate(servers, 1):
+        for position, server in enumerate(servers, 1):
             server.configuration = {
-                "node_name": f"server{place}",
+                "node_name": f"server{position}",
                 "bootstrap_expect": size,
                 "performance": {"raft_multiplier": 1},
                 "retry_join": [other.gossip_address for other in servers if other is not server],
@@ -92,31 +92,31 @@ class _Servers:
             for number in numbers:
                 if self._servers[number].is_leader:
                     return number
-            await deferLater(self._reactor, _LOOK_AGAIN_SECONDS)
+            await deferLater(self._reactor, _POLL_SECONDS)
 
 
 class _Requests(LineReceiver):
-    """Answers the requests of the test's process."""
+    """Serves the requests of the test's process."""
 
     delimiter = b"\n"
     MAX_LENGTH = 16 << 20
 
     def __init__(self, servers: _Servers, ended: Callable[[], object]) -> None:
         self._servers = servers
-        self._ended = ended
+        self._on_end = ended
 
     def lineReceived(self, line: bytes) -> None:
         name, *arguments = json.loads(line)
-        answer: Deferred[object] = maybeDeferred(getattr(self._servers, name), *arguments)
-        answer.addCallbacks(lambda result: [True, result], lambda reason: [False, _text(reason)])
-        answer.addCallback(lambda answer: self.sendLine(json.dumps(answer).encode()))
+        response: Deferred[object] = maybeDeferred(getattr(self._servers, name), *arguments)
+        response.addCallbacks(lambda result: [True, result], lambda reason: [False, _error_message(reason)])
+        response.addCallback(lambda response: self.sendLine(json.dumps(response).encode()))
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         ended = Deferred.fromCoroutine(self._servers.end())
-        ended.addBoth(lambda _: self._ended())
+        ended.addBoth(lambda _: self._on_end())
 
 
-def _text(reason: Failure) -> str:
+def _error_message(reason: Failure) -> str:
     error = reason.value
     while isinstance(error, FirstError):  # of gatherResults
         error = error.subFailure.value

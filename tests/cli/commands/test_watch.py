@@ -15,7 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.cli.invoking import FakeAgent, answer, invoke
 from txconsul.children import CannotStart, start_program
 from txconsul.cli.api_client import Request, Response, TransportFailed
-from txconsul.cli.child_process import ended, run_child, shell_words
+from txconsul.cli.child_process import exit_message, run_child, shell_words
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.watch import CursorFile, follow
 from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible
@@ -255,4 +255,6 @@ class ChildTests(SynchronousTestCase):
 
     def test_ends(self) -> None:
         """The text for a program's end is Go's."""
-        self.assertEqual([ended(0), ended(3), ended(-15)], ["", "exit status 3", "signal: terminated"])
+        self.assertEqual(
+            [exit_message(0), exit_message(3), exit_message(-15)], ["", "exit status 3", "signal: terminated"]
+        )

@@ -20,7 +20,7 @@ def info(call: Call) -> None:
       runtime.
     """
     client = call.client()
-    response = client.call("GET", "/v1/agent/self", lead="Error querying agent").json()
+    response = client.call("GET", "/v1/agent/self", error_prefix="Error querying agent").json()
     stats: object = response.get("Stats") if isinstance(response, dict) else None
     if not isinstance(stats, dict):
         raise Failed("Agent response did not contain 'Stats' key")
@@ -66,7 +66,7 @@ def monitor(call: Call) -> int:
 
 
 def _show_log(call: Call, response: Response) -> None:
-    """Write whole lines only."""
+    """Print the agent's log stream as it arrives, in whole lines."""
     rest = b""
     try:
         for piece in response.pieces():
@@ -119,15 +119,15 @@ def maint(call: Call) -> None:
     params = {"enable": "true" if enable else "false", **({"reason": reason} if enable else {})}
     path = api_path("/v1/agent/service/maintenance", service) if service else "/v1/agent/maintenance"
     what = "service" if service else "node"
-    client.call("PUT", path, params, lead=f"Error {'enabling' if enable else 'disabling'} {what} maintenance")
+    client.call("PUT", path, params, error_prefix=f"Error {'enabling' if enable else 'disabling'} {what} maintenance")
     state = "enabled" if enable else "disabled"
     call.print(f"{what.capitalize()} maintenance is now {state}" + (f" for {go_quoted(service)}" if service else ""))
 
 
 def _show_maintenance(call: Call, client: Client) -> None:
-    config = client.call("GET", "/v1/agent/self", lead="Error querying Consul agent").fields().get("Config")
+    config = client.call("GET", "/v1/agent/self", error_prefix="Error querying Consul agent").fields().get("Config")
     name = config.get("NodeName", "") if isinstance(config, dict) else ""
-    checks = client.call("GET", "/v1/agent/checks", lead="Error getting checks").fields()
+    checks = client.call("GET", "/v1/agent/checks", error_prefix="Error getting checks").fields()
     for id, check in sorted(checks.items()):
         if id == _NODE:
             call.print(f"Node:\n  Name:   {name}\n  Reason: {check.get('Notes', '')}\n")
@@ -143,7 +143,7 @@ def reload(call: Call) -> None:
       Makes the agent read its configuration files again, as SIGHUP does, and
       apply what has changed, such as services and checks.
     """
-    call.client().call("PUT", "/v1/agent/reload", lead="Error reloading")
+    call.client().call("PUT", "/v1/agent/reload", error_prefix="Error reloading")
     call.print("Configuration reload triggered")
 
 
@@ -162,6 +162,6 @@ def leave(call: Call) -> int | None:
         call.print_error(f"Error found unexpected args: [{' '.join(call.rest)}]")
         call.print(command_help(call.command.help, call.command.flags, ()))
         return 1
-    call.client().call("PUT", "/v1/agent/leave", lead="Error leaving")
+    call.client().call("PUT", "/v1/agent/leave", error_prefix="Error leaving")
     call.print("Graceful leave complete")
     return None

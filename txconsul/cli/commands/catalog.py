@@ -29,7 +29,7 @@ def datacenters(call: Call) -> None:
     """
     call.limit_arguments(0)
     client = call.client()
-    names = client.call("GET", "/v1/catalog/datacenters", lead="Error listing datacenters").json()
+    names = client.call("GET", "/v1/catalog/datacenters", error_prefix="Error listing datacenters").json()
     for name in names if isinstance(names, list) else ():
         call.print(str(name))
 
@@ -68,7 +68,7 @@ def nodes(call: Call) -> None:
     if call.flags["near"]:
         params["near"] = call.flags["near"]
     if call.flags["filter"]:
-        params["filter"] = _filter(call)
+        params["filter"] = _load_filter(call)
     service = call.flags["service"]
     node_list = _nodes_of_service(client, service, params) if service else _all_nodes(client, params)
     if not node_list:
@@ -79,18 +79,18 @@ def nodes(call: Call) -> None:
     call.print(table([header, *(_node_row(node, detailed) for node in node_list)]))
 
 
-def _filter(call: Call) -> str:
+def _load_filter(call: Call) -> str:
     with failing("Could not process filter argument", Failed):
         return load_text(call.flags["filter"], call.stdin)
 
 
 def _all_nodes(client: Client, params: Params) -> Sequence[Mapping[str, object]]:
-    return client.call("GET", "/v1/catalog/nodes", params, lead="Error listing nodes").objects()
+    return client.call("GET", "/v1/catalog/nodes", params, error_prefix="Error listing nodes").objects()
 
 
 def _nodes_of_service(client: Client, service: str, params: Params) -> Sequence[Mapping[str, object]]:
-    path, lead = api_path("/v1/catalog/service", service), "Error listing nodes for service"
-    instances = client.call("GET", path, params, lead=lead).objects()
+    path, error_prefix = api_path("/v1/catalog/service", service), "Error listing nodes for service"
+    instances = client.call("GET", path, params, error_prefix=error_prefix).objects()
     return [{**instance, "Meta": instance.get("NodeMeta")} for instance in instances]
 
 
@@ -98,13 +98,13 @@ def _node_row(node: Mapping[str, object], detailed: bool) -> list[str]:
     id = str(node.get("ID") or "")
     row = [str(node.get("Node", "")), id, str(node.get("Address", "")), str(node.get("Datacenter", ""))]
     if detailed:
-        return [*row, _pairs(node.get("TaggedAddresses")), _pairs(node.get("Meta"))]
+        return [*row, _format_pairs(node.get("TaggedAddresses")), _format_pairs(node.get("Meta"))]
     dash = id.find("-")
     row[1] = id[:dash] if dash > 0 else id
     return row
 
 
-def _pairs(value: object) -> str:
+def _format_pairs(value: object) -> str:
     return ", ".join(f"{key}={item}" for key, item in sorted(value.items())) if isinstance(value, dict) else ""
 
 
@@ -146,13 +146,13 @@ def services(call: Call) -> None:
 
 
 def _all_services(client: Client, params: Params) -> dict[str, list[str]]:
-    tags_by_service = client.call("GET", "/v1/catalog/services", params, lead="Error listing services").fields()
+    tags_by_service = client.call("GET", "/v1/catalog/services", params, error_prefix="Error listing services").fields()
     return {name: list(tags or ()) for name, tags in tags_by_service.items()}
 
 
 def _services_of_node(client: Client, node: str, params: Params) -> dict[str, list[str]]:
     path = api_path("/v1/catalog/node", node)
-    node_services = client.call("GET", path, params, lead="Error listing services for node").fields()
+    node_services = client.call("GET", path, params, error_prefix="Error listing services for node").fields()
     services: dict[str, list[str]] = {}
     instances = node_services.get("Services")
     for instance in instances.values() if isinstance(instances, dict) else ():

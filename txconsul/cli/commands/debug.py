@@ -24,7 +24,7 @@ from txconsul.net.os_errors import file_error, system_error
 #: What can be recorded; by default all.
 TARGETS = ("metrics", "logs", "pprof", "host", "agent", "members")
 #: Older names of targets.
-_OLDER = {"cluster": "members"}
+_FORMER_NAMES = {"cluster": "members"}
 _PROFILES = "pprof"
 _STREAMED = ("metrics", "logs", _PROFILES)
 _INTERVAL = 30 * SECOND
@@ -68,7 +68,7 @@ class Recording:
     Flag("since", STRING, "How far Consul's tool hcdiag looks back. Not available here."),
     *CLIENT_FLAGS,
     repeats_errors=True,
-    lead="==> Error parsing flags: ",
+    error_prefix="==> Error parsing flags: ",
 )
 def run(call: Call) -> None:
     """
@@ -102,7 +102,7 @@ def record(call: Call, wait: Callable[[float], object]) -> None:
 
     @param wait: waits so many seconds.
     @raise Failed: the recording is not possible.
-    @raise Interrupted: a signal came before the recording began, or while the archive was written.
+    @raise Interrupted: a signal came before the recording started, or while the archive was written.
     """
     if call.rest:
         raise Failed("debug: Too many arguments provided, expected 0")
@@ -152,24 +152,24 @@ def _prepare(call: Call, client: Client) -> tuple[Recording, str]:
     if interval < _INTERVAL_MIN:
         raise Failed(f"interval must be longer than {format_duration(_INTERVAL_MIN)}")
     if duration < interval:
-        shown, longer = format_duration(duration), format_duration(interval)
-        raise Failed(f"duration ({shown}) must be longer than interval ({longer})")
+        duration_text, interval_text = format_duration(duration), format_duration(interval)
+        raise Failed(f"duration ({duration_text}) must be longer than interval ({interval_text})")
     if call.flags["since"]:
         raise Failed("-since needs hcdiag, which txconsul does not have")
     try:
         agent = client.call("GET", "/v1/agent/self").fields()
     except ApiError as error:
         raise Failed(f"error querying target agent: {error}. verify connectivity and agent address") from None
-    config, debugged = (agent.get(name) for name in ("Config", "DebugConfig"))
+    config, debug_config = (agent.get(name) for name in ("Config", "DebugConfig"))
     version = config.get("Version") if isinstance(config, dict) else None
     if not isinstance(version, str):
         raise Failed("agent response did not contain version key")
     names = call.flags["capture"] or list(TARGETS)
     for target in names:
-        if target not in TARGETS and target not in _OLDER:
+        if target not in TARGETS and target not in _FORMER_NAMES:
             raise Failed(f"target not found: {target}")
-    targets = tuple(dict.fromkeys(_OLDER.get(target, target) for target in names))
-    allowed = isinstance(debugged, dict) and (debugged.get("EnableDebug") or debugged.get("ACLsEnabled"))
+    targets = tuple(dict.fromkeys(_FORMER_NAMES.get(target, target) for target in names))
+    allowed = isinstance(debug_config, dict) and (debug_config.get("EnableDebug") or debug_config.get("ACLsEnabled"))
     if _PROFILES in targets and not allowed:
         call.print_error(
             "[WARN] Unable to capture pprof. Set enable_debug to true on target agent to enable profiling."
@@ -231,7 +231,7 @@ _LAST_SECONDS = 2.0
 
 
 def capture_static(call: Call, client: Client, recording: Recording) -> None:
-    """Record what does not change. A request that fails is reported and left out."""
+    """Record the host, the agent and the members. A request that fails is reported and left out."""
     for target, path, params in _STATIC:
         if target not in recording.targets:
             continue
@@ -263,25 +263,25 @@ def capture_streams(call: Call, recording: Recording, wait: Callable[[float], ob
             _Stream(call.client(), recording.path("profile.prof"), "/debug/pprof/profile", {"seconds": cpu_seconds})
         )
     call.print(f"==> Beginning capture interval {_now()} (0)")
-    problem = ""
+    error_message = ""
     try:
         for stream in streams:
             stream.start()
         for count, seconds in enumerate(_intervals(recording)):
             if profiled:
-                streams += _profiles(call, recording)
+                streams += _start_profiles(call, recording)
             call.print(f"==> Capture successful {_now()} ({count})")
             wait(seconds)
     except Interrupted:
-        problem = "stopping collection due to shutdown signal"
+        error_message = "stopping collection due to shutdown signal"
     for stream in streams:
         stream.end()
-        problem = problem or stream.problem
-    if problem:
-        call.print_error(f"==> Error encountered during collection: {problem}")
+        error_message = error_message or stream.error_message
+    if error_message:
+        call.print_error(f"==> Error encountered during collection: {error_message}")
 
 
-def _profiles(call: Call, recording: Recording) -> list[_Stream]:
+def _start_profiles(call: Call, recording: Recording) -> list[_Stream]:
     """Start the profiles of one interval, in a folder of its own."""
     folder = recording.path(time.strftime(_FOLDER, time.gmtime()))
     try:
@@ -289,18 +289,18 @@ def _profiles(call: Call, recording: Recording) -> list[_Stream]:
     except OSError as error:
         call.print_error(f"Profiles cannot be written: {file_error(error, folder, 'mkdir')}")
         return []
-    started = [_Stream(call.client(), f"{folder}/{name}.prof", f"/debug/pprof/{name}", {}) for name in _PROFILE_NAMES]
-    for stream in started:
+    streams = [_Stream(call.client(), f"{folder}/{name}.prof", f"/debug/pprof/{name}", {}) for name in _PROFILE_NAMES]
+    for stream in streams:
         stream.start()
-    return started
+    return streams
 
 
 def _intervals(recording: Recording) -> Iterator[float]:
     """The lengths of the intervals in seconds. The last one may be shorter."""
-    left = recording.duration
-    while left > 0:
-        yield min(recording.interval, left) / SECOND
-        left -= recording.interval
+    remaining = recording.duration
+    while remaining > 0:
+        yield min(recording.interval, remaining) / SECOND
+        remaining -= recording.interval
 
 
 def _now() -> str:
@@ -311,7 +311,7 @@ class _Stream(threading.Thread):
     """
     Copies a long response into a file.
 
-    @ivar problem: the error, or an empty text.
+    @ivar error_message: the error, or an empty string.
     """
 
     def __init__(self, client: Client, name: str, path: str, params: dict[str, str]) -> None:
@@ -322,10 +322,10 @@ class _Stream(threading.Thread):
         self._params = params
         self._response: Response | None = None
         self._ended = False
-        self.problem = ""
+        self.error_message = ""
 
     def run(self) -> None:
-        """The thread."""
+        """Send the request, and write the response body to the file until it ends."""
         try:
             response = self._client.call("GET", self._path, self._params)
             self._response = response
@@ -334,9 +334,9 @@ class _Stream(threading.Thread):
                     file.write(piece)
         except ApiError as error:
             if not self._ended:
-                self.problem = str(error)
+                self.error_message = str(error)
         except OSError as error:
-            self.problem = file_error(error, self._name)
+            self.error_message = file_error(error, self._name)
 
     def end(self) -> None:
         """Stop copying."""

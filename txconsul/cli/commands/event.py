@@ -52,10 +52,10 @@ def run(call: Call) -> int | None:
         call.print_error("Too many command line arguments.\n")
         return SHOW_HELP
     client = call.client()
-    client.call("GET", "/v1/agent/self", lead="Error querying Consul agent").read()
+    client.call("GET", "/v1/agent/self", error_prefix="Error querying Consul agent").read()
     payload = to_bytes(call.rest[0]) if call.rest else b""
     event = client.call(
-        "PUT", api_path("/v1/event/fire", call.flags["name"]), filters, body=payload, lead="Error firing event"
+        "PUT", api_path("/v1/event/fire", call.flags["name"]), filters, body=payload, error_prefix="Error firing event"
     ).fields()
     call.print(f"Event ID: {event.get('ID', '')}")
     return None

@@ -26,12 +26,7 @@ _BAD_EXIT = 2
 
 @command(
     *FILTER_FLAGS,
-    Flag(
-        "prefix",
-        STRING,
-        "Prefix of the keys for the command and its output.",
-        default="_rexec",
-    ),
+    Flag("prefix", STRING, "Prefix of the keys for the command and its output.", default="_rexec"),
     Flag("shell", BOOL, "Let a shell run the command.", default=True),
     Flag(
         "wait",
@@ -68,15 +63,15 @@ def run(call: Call) -> int | None:
         return SHOW_HELP
     filters = agent_filters(call)
     client = call.client()
-    own = client.call("GET", "/v1/agent/self", lead="Error querying Consul agent").fields().get("Config")
-    own = own if isinstance(own, dict) else {}
+    config = client.call("GET", "/v1/agent/self", error_prefix="Error querying Consul agent").fields().get("Config")
+    config = config if isinstance(config, dict) else {}
     with interruptible() as interruptions:
         session = ""
         renewal = None
         try:
             with interruptions.defer():  # otherwise a new session could be left behind
                 requested_at = time.monotonic()
-                session = _create_session(call, client, own)
+                session = _create_session(call, client, config)
                 renewal = Renewal(call.client(), session, requested_at)
                 renewal.start()
             call.print_verbose(f"Created remote execution session: {session}")
@@ -108,7 +103,7 @@ def _command_spec(call: Call) -> CommandSpec | None:
     )
 
 
-def _create_session(call: Call, client: Client, own: dict[str, object]) -> str:
+def _create_session(call: Call, client: Client, agent_config: dict[str, object]) -> str:
     """
     Create a session whose keys are deleted with it. In another datacenter it belongs to the node of a server there,
     since the agent's own node is not in that catalog.
@@ -118,11 +113,11 @@ def _create_session(call: Call, client: Client, own: dict[str, object]) -> str:
     session: dict[str, object] = {"Name": "Remote Exec", "Behavior": "delete", "TTL": _TTL}
     datacenter = call.flags["datacenter"]
     with failing("Failed to create session", ApiError):
-        if datacenter and datacenter != own.get("Datacenter"):
+        if datacenter and datacenter != agent_config.get("Datacenter"):
             call.print_verbose("Remote exec in foreign datacenter, using Session TTL")
-            node = _server_of(client)
+            node = _find_server(client)
             call.print_verbose(f"Binding session to remote node {node}@{datacenter}")
-            name = f"Remote Exec via {own.get('NodeName', '')}@{own.get('Datacenter', '')}"
+            name = f"Remote Exec via {agent_config.get('NodeName', '')}@{agent_config.get('Datacenter', '')}"
             session |= {"Name": name, "Node": node, "Checks": []}
         id = client.call("PUT", "/v1/session/create", body=session).fields().get("ID")
     if not isinstance(id, str) or not id:
@@ -130,14 +125,14 @@ def _create_session(call: Call, client: Client, own: dict[str, object]) -> str:
     return id
 
 
-def _server_of(client: Client) -> str:
+def _find_server(client: Client) -> str:
     """
     The node of a server in another datacenter.
 
     @raise ApiError: there is none.
     """
     problem = "Failed to find Consul server in remote datacenter"
-    servers = client.call("GET", "/v1/health/service/consul", {"passing": "1"}, lead=problem).objects()
+    servers = client.call("GET", "/v1/health/service/consul", {"passing": "1"}, error_prefix=problem).objects()
     node = servers[0].get("Node") if servers else None
     if not isinstance(node, dict) or not node.get("Node"):
         raise ApiError(problem)
@@ -154,19 +149,19 @@ def _run(call: Call, client: Client, session: str, spec: CommandSpec, filters: d
     time.sleep(max(0.0, call.flags["wait-repl"] / SECOND))
     payload = {"Prefix": prefix, "Session": session}
     event = client.call(
-        "PUT", api_path("/v1/event/fire", COMMAND_EVENT), filters, body=payload, lead="Failed to fire event"
+        "PUT", api_path("/v1/event/fire", COMMAND_EVENT), filters, body=payload, error_prefix="Failed to fire event"
     ).fields()
     call.print_verbose(f"Fired remote execution event: {event.get('ID', '')}")
     results = Results(call, client, f"{prefix}/{session}/")
-    began = time.monotonic()
+    started_at = time.monotonic()
     results.follow(call.flags["wait"] / SECOND, time.monotonic)
     call.print(f"{results.exited} / {results.acknowledged} node(s) completed / acknowledged")
-    call.print_verbose(f"Completed in {time.monotonic() - began:.2f} seconds")
+    call.print_verbose(f"Completed in {time.monotonic() - started_at:.2f} seconds")
     return _BAD_EXIT if results.failed or results.exited < results.acknowledged else 0
 
 
 #: Each request for new keys waits at most so long, so that the command ends on time.
-_ANSWER_SECONDS_MAX = 5.0
+_WAIT_SECONDS_MAX = 5.0
 
 
 class Results:
@@ -197,7 +192,7 @@ class Results:
         """
         last = now()
         while (left := last + quiet * (2 if self.acknowledged > self.exited else 1) - now()) > 0:
-            if self._poll(min(left, _ANSWER_SECONDS_MAX)):
+            if self._poll(min(left, _WAIT_SECONDS_MAX)):
                 last = now()
 
     def _poll(self, seconds: float) -> bool:
@@ -208,8 +203,8 @@ class Results:
         """
         wait = format_duration(max(1, int(seconds * 1000)) * SECOND // 1000)
         params = {"keys": "", "wait": wait, **({"index": str(self._index)} if self._index else {})}
-        path, lead = key_path(self._directory), "Failed to read results"
-        response = self._client.call("GET", path, params, allowed=(200, 404), lead=lead)
+        path, error_prefix = key_path(self._directory), "Failed to read results"
+        response = self._client.call("GET", path, params, allowed=(200, 404), error_prefix=error_prefix)
         keys = response.json() if response.status == 200 else response.read() and []
         self._index = response.index
         new = [key for key in keys or () if isinstance(key, str) and key not in self._seen]
@@ -234,7 +229,7 @@ class Results:
             self._call.print_error(f"Unknown key '{name}', ignoring.")
 
     def _show_exit(self, node: str, key: str) -> None:
-        value = self._value(key)
+        value = self._read_value(key)
         if value is None:
             return
         try:
@@ -247,13 +242,13 @@ class Results:
         self._call.print(_prefix_lines("==>", node, f"finished with exit code {code}".encode()))
 
     def _show_output(self, node: str, key: str) -> None:
-        value = self._value(key)
+        value = self._read_value(key)
         if value:
             self._call.print(_prefix_lines("   ", node, value))
         elif value is not None:
             self._call.print_verbose(_prefix_lines("==>", node, b"heartbeat received"))
 
-    def _value(self, key: str) -> bytes | None:
+    def _read_value(self, key: str) -> bytes | None:
         try:
             entry = kv_requests.fetch(self._client, key, stale=False)
         except ApiError as error:
@@ -266,5 +261,5 @@ class Results:
 
 def _prefix_lines(arrow: str, node: str, text: bytes) -> bytes:
     """A string with the node's name before each line."""
-    lead = f"{arrow} {node}: ".encode()
-    return b"\n".join([lead + line for line in text.split(b"\n")]).rstrip()
+    prefix = f"{arrow} {node}: ".encode()
+    return b"\n".join([prefix + line for line in text.split(b"\n")]).rstrip()

@@ -37,31 +37,31 @@ def export(call: Call) -> None:
 
           $ txconsul services export -name=web -consumer-peers=east,west
     """
-    name = call.required("name", "Missing the required -name flag")
+    name = call.required_flag("name", "Missing the required -name flag")
     if not call.flags["consumer-peers"] and not call.flags["consumer-partitions"]:
         raise Failed("Missing the required -consumer-peers or -consumer-partitions flag")
-    peers = _names(call.flags["consumer-peers"], "peer")
-    partitions = _names(call.flags["consumer-partitions"], "partition")
+    peers = _split_names(call.flags["consumer-peers"], "peer")
+    partitions = _split_names(call.flags["consumer-partitions"], "partition")
     client = call.client("Error connect to Consul agent: ")
-    entry = _entry(client, call.flags["partition"] or "default")
+    entry = _read_entry(client, call.flags["partition"] or "default")
     new = [{"Peer": peer} for peer in peers] + [{"Partition": partition} for partition in partitions]
     _add_consumers(entry, name, call.flags["namespace"] or "", new)
     _write(client, entry)
-    texts = [f"cluster peers {go_quoted(call.flags['consumer-peers'])}"] if peers else []
+    consumers = [f"cluster peers {go_quoted(call.flags['consumer-peers'])}"] if peers else []
     if partitions:
-        texts.append(f"{'to ' if peers else ''}partitions {go_quoted(call.flags['consumer-partitions'])}")
-    call.print(f"Successfully exported service {go_quoted(name)} to {' and '.join(texts)}")
+        consumers.append(f"{'to ' if peers else ''}partitions {go_quoted(call.flags['consumer-partitions'])}")
+    call.print(f"Successfully exported service {go_quoted(name)} to {' and '.join(consumers)}")
 
 
-def _names(text: str, what: str) -> list[str]:
+def _split_names(text: str, what: str) -> list[str]:
     names = text.split(",") if text else []
     if not all(names):
         raise Failed(f'Invalid {what} ""')
     return names
 
 
-def _entry(client: Client, name: str) -> dict[str, object]:
-    """The present entry, or a new one."""
+def _read_entry(client: Client, name: str) -> dict[str, object]:
+    """The current exported-services entry, or an empty one if there is none."""
     try:
         return client.call("GET", api_path("/v1/config", _KIND, name)).fields()
     except ApiError as error:
@@ -88,7 +88,7 @@ def _add_consumers(entry: dict[str, Any], name: str, namespace: str, new: list[d
 
 def _write(client: Client, entry: Mapping[str, object]) -> None:
     params = {"cas": str(entry.get("ModifyIndex", 0))}
-    written = client.call("PUT", "/v1/config", params, body=entry, lead="Error writing config entry").json()
+    written = client.call("PUT", "/v1/config", params, body=entry, error_prefix="Error writing config entry").json()
     if written is not True:
         raise Failed("Config entry was changed during update. Please try again")
 
@@ -112,7 +112,7 @@ def list_(call: Call) -> None:
     """
     wants_json = call.wants_json("Invalid format, valid formats are {pretty|json}")
     client = call.client("Error connect to Consul agent: ")
-    exported = client.call("GET", "/v1/exported-services", lead="Error reading exported services").objects()
+    exported = client.call("GET", "/v1/exported-services", error_prefix="Error reading exported services").objects()
     if call.flags["filter"]:
         exported = _apply_filter(exported, call.flags["filter"])
     if not exported:
@@ -134,6 +134,6 @@ def _apply_filter(exported: list[dict[str, object]], expression: str) -> list[di
     from txconsul.records.filter import filter_for
 
     with failing("Error while creating filter", RequestRefused):
-        chosen = filter_for(expression, ResolvedExportedService)
+        entry_filter = filter_for(expression, ResolvedExportedService)
     records = [from_json(ResolvedExportedService, item) for item in exported]
-    return [to_json(ResolvedExportedService)(record) for record in chosen.select(records)]
+    return [to_json(ResolvedExportedService)(record) for record in entry_filter.select(records)]

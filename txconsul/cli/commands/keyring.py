@@ -26,11 +26,7 @@ _CHANGES = {
     Flag("remove", STRING, "Remove this key from all agents. It must not be the one that they encrypt with."),
     Flag("list", BOOL, "List the keys, and how many agents have each."),
     Flag("list-primary", BOOL, "List the keys that agents encrypt with."),
-    Flag(
-        "relay-factor",
-        INT,
-        f"Send each answer also through so many other agents, up to {_RELAY_FACTOR_MAX}.",
-    ),
+    Flag("relay-factor", INT, f"Send each answer also through so many other agents, up to {_RELAY_FACTOR_MAX}."),
     Flag("local-only", BOOL, "With -list: ask only the agent's own datacenter."),
     *CLIENT_FLAGS,
 )
@@ -72,20 +68,20 @@ def _change(call: Call, flag: str, params: Mapping[str, str]) -> None:
     method, text = _CHANGES[flag]
     client = call.client()
     call.print(f"==> {text}")
-    client.call(method, "/v1/operator/keyring", params, body={"Key": call.flags[flag]}, lead="error").read()
+    client.call(method, "/v1/operator/keyring", params, body={"Key": call.flags[flag]}, error_prefix="error").read()
 
 
 def _list(call: Call, text: str, column: str, params: Mapping[str, str]) -> None:
     client = call.client()
     call.print(f"==> {text}")
     local = {"local-only": "true"} if call.flags["local-only"] else {}
-    pools = client.call("GET", "/v1/operator/keyring", {**params, **local}, lead="error").objects()
+    pools = client.call("GET", "/v1/operator/keyring", {**params, **local}, error_prefix="error").objects()
     for pool in pools:
         call.print(_pool_text(pool, column))
 
 
 def _pool_text(pool: Mapping[str, Any], column: str) -> str:
-    """The keys of one pool."""
+    """The output for one gossip pool: its keys, and how many members have each."""
     name = "WAN" if pool.get("WAN") else f"{pool.get('Datacenter', '')} (LAN)"
     if pool.get("Segment"):
         name += f" [{pool['Segment']}]"

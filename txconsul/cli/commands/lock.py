@@ -9,11 +9,11 @@ import time
 
 from txconsul.children import CannotStart
 from txconsul.cli.api_client import ApiError, Client
-from txconsul.cli.child_process import Child, ended, shell_words
+from txconsul.cli.child_process import Child, exit_message, shell_words
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible
-from txconsul.cli.kv_requests import trimmed
+from txconsul.cli.kv_requests import strip_slash
 from txconsul.cli.lock_session import Renewal, create_session, watch_lock
 from txconsul.cli.locks import Clock, Lock, Mutex, Semaphore
 from txconsul.language.go.flags import BOOL, DURATION, INT, STRING, Flag
@@ -27,12 +27,7 @@ _CLOCK = Clock(time.monotonic, time.sleep)
 
 @command(
     Flag("child-exit-code", BOOL, "End with status 2 if the program failed, instead of 0."),
-    Flag(
-        "monitor-retry",
-        INT,
-        "How many requests in a row may fail before the lock counts as lost.",
-        default=3,
-    ),
+    Flag("monitor-retry", INT, "How many requests in a row may fail before the lock counts as lost.", default=3),
     Flag("n", INT, "Number of holders at the same time.", default=1),
     Flag("name", STRING, "Name of the lock's session. By default it contains the program and the prefix."),
     Flag("pass-stdin", BOOL, "Pass standard input on to the program."),
@@ -68,21 +63,21 @@ def run(call: Call) -> int:
         raise Failed("Timeout must be positive")
     if flags["monitor-retry"] < 0:
         raise Failed("Number for 'monitor-retry' must be >= 0")
-    prefix, words = trimmed(call.rest[0]), call.rest[1:]
+    prefix, words = strip_slash(call.rest[0]), call.rest[1:]
     client = call.client()
-    client.call("GET", "/v1/agent/self", lead="Error querying Consul agent").read()
+    client.call("GET", "/v1/agent/self", error_prefix="Error querying Consul agent").read()
     with failing("Lock setup failed", ApiError):
-        lock = _set_up(call, prefix, flags["n"])
+        lock = _create_lock(call, prefix, flags["n"])
     name = flags["name"] or f"Consul lock for '{' '.join(words)}' at '{prefix}'"
     with interruptible() as interruptions:
         try:
-            status = _hold(call, client, lock, name, words, interruptions)
+            status = _run_locked(call, client, lock, name, words, interruptions)
         except Interrupted:  # before the program ran; _run_program handles a later signal
             raise Failed("Shutdown triggered or timeout during lock acquisition") from None
     return status if flags["child-exit-code"] else 0
 
 
-def _set_up(call: Call, prefix: str, limit: int) -> Lock:
+def _create_lock(call: Call, prefix: str, limit: int) -> Lock:
     if limit == 1:
         mutex = Mutex(prefix)
         call.print_verbose(f"Setting up lock at path: {mutex.key}")
@@ -91,7 +86,9 @@ def _set_up(call: Call, prefix: str, limit: int) -> Lock:
     return Semaphore(prefix, limit)
 
 
-def _hold(call: Call, client: Client, lock: Lock, name: str, words: list[str], interruptions: Interruptions) -> int:
+def _run_locked(
+    call: Call, client: Client, lock: Lock, name: str, words: list[str], interruptions: Interruptions
+) -> int:
     """Acquire the lock, run the program, and clean up."""
     seconds = call.flags["timeout"] / _SECOND or None
     call.print_verbose("Attempting lock acquisition")
@@ -170,7 +167,7 @@ def _run_program(
     done.set()
     if lost.is_set() and not renewal.seconds_left:
         call.print_error(f"Lock lost: {_EXPIRED}")
-    problem = ended(child.status)
+    problem = exit_message(child.status)
     if problem:
         call.print_error(f"Error running handler: {problem}")
     if number:

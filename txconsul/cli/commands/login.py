@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from txconsul.cli.command_call import Call, Failed, command
-from txconsul.cli.commands.acl.object_requests import ask
+from txconsul.cli.commands.acl.object_requests import call_api
 from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.cli.input_data import read_text
 from txconsul.language.go.flags import KEY_VALUES, STRING, Flag
@@ -14,10 +14,10 @@ from txconsul.net.os_errors import file_error
 
 def _write(name: str, secret: str) -> None:
     """Write a secret in one step, into a file that only its owner may read."""
-    beside = os.fsencode(f"{name}.tmp")
-    with open(os.open(beside, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w", encoding="utf-8") as file:
+    temporary = os.fsencode(f"{name}.tmp")
+    with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w", encoding="utf-8") as file:
         file.write(secret)
-    os.replace(beside, os.fsencode(name))
+    os.replace(temporary, os.fsencode(name))
 
 
 @command(
@@ -42,18 +42,18 @@ def login(call: Call) -> None:
     if call.rest:
         raise Failed("Should have no non-flag arguments.")
     for name in ("method", "token-sink-file", "bearer-token-file"):
-        call.required(name, f"Missing required '-{name}' flag")
+        call.required_flag(name, f"Missing required '-{name}' flag")
     source = flags["bearer-token-file"]
     try:
-        proof = read_text(source).strip()
+        bearer_token = read_text(source).strip()
     except OSError as error:
         raise Failed(file_error(error, source)) from None
-    if not proof:
+    if not bearer_token:
         raise Failed(f"No bearer token found in {source}")
-    fields = {"AuthMethod": flags["method"], "BearerToken": proof, "Meta": flags["meta"] or None}
-    made = ask(call.client(), "POST", "/v1/acl/login", "Error logging in", fields)
+    fields = {"AuthMethod": flags["method"], "BearerToken": bearer_token, "Meta": flags["meta"] or None}
+    token = call_api(call.client(), "POST", "/v1/acl/login", "Error logging in", fields)
     try:
-        _write(flags["token-sink-file"], made["SecretID"])
+        _write(flags["token-sink-file"], token["SecretID"])
     except OSError as error:
         raise Failed(f"Error writing token to file sink: {file_error(error, flags['token-sink-file'])}") from None
 
@@ -69,4 +69,4 @@ def logout(call: Call) -> None:
     """
     if call.rest:
         raise Failed("Should have no non-flag arguments.")
-    ask(call.client(), "POST", "/v1/acl/logout", "Error destroying token")
+    call_api(call.client(), "POST", "/v1/acl/logout", "Error destroying token")

@@ -85,7 +85,7 @@ def _fetch_members(call: Call) -> list[_Member]:
         params["filter"] = call.flags["filter"]
     members = [
         _Member(str(member.get("Name", "")), _address(member), _status(member), _tags(member.get("Tags"), segment))
-        for member in client.call("GET", "/v1/agent/members", params, lead="Error retrieving members").objects()
+        for member in client.call("GET", "/v1/agent/members", params, error_prefix="Error retrieving members").objects()
     ]
     return [member for member in members if pattern is None or pattern.search(member.status)]
 
@@ -184,5 +184,7 @@ def force_leave(call: Call) -> int | None:
         call.print_error("A single node name must be specified to force leave.\n")
         return SHOW_HELP
     params = {name: "1" for name in ("prune", "wan") if call.flags[name]}
-    call.client().call("PUT", api_path("/v1/agent/force-leave", call.rest[0]), params, lead="Error force leaving")
+    call.client().call(
+        "PUT", api_path("/v1/agent/force-leave", call.rest[0]), params, error_prefix="Error force leaving"
+    )
     return None

@@ -15,7 +15,7 @@ from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import KEY_VALUES, STRING, Flag
 
 _PATH = "/v1/peering"
-#: The beginning of messages about wrong settings; C{establish} and C{delete} have another one in Consul too.
+#: The start of messages about wrong settings; C{establish} and C{delete} have another one in Consul too.
 _CONNECTING = "Error connect to Consul agent: "
 _NAME = Flag("name", STRING, "Name of the other cluster in this one. Required.")
 _FORMAT = Flag("format", STRING, "Output format: pretty or json.", default="pretty")
@@ -30,7 +30,7 @@ def _peer_name(call: Call) -> str:
 
     @raise Failed: it is missing.
     """
-    return call.required("name", "Missing the required -name flag")
+    return call.required_flag("name", "Missing the required -name flag")
 
 
 def _wants_json(call: Call) -> bool:
@@ -61,19 +61,19 @@ def _find(call: Call, name: str) -> dict[str, object]:
     @raise Failed: there is none, or the request fails.
     """
     client = call.client(_CONNECTING)
-    response = client.call("GET", api_path(_PATH, name), allowed=(200, 404), lead="Error reading peering")
+    response = client.call("GET", api_path(_PATH, name), allowed=(200, 404), error_prefix="Error reading peering")
     if response.status == 200:
         return response.fields()
     raise Failed(f"No peering with name {name} found.")
 
 
-def _services(peering: dict[str, Any], which: str) -> list[str]:
+def _services(peering: dict[str, Any], direction: str) -> list[str]:
     """
     The names of a peering's services.
 
-    @param which: C{Imported} or C{Exported}.
+    @param direction: C{Imported} or C{Exported}.
     """
-    return list((peering.get("StreamStatus") or {}).get(f"{which}Services") or ())
+    return list((peering.get("StreamStatus") or {}).get(f"{direction}Services") or ())
 
 
 @command(_FORMAT, *_AGENT_FLAGS)
@@ -86,11 +86,11 @@ def list_(call: Call) -> None:
 
           $ txconsul peering list
     """
-    json_wanted = _wants_json(call)
+    as_json = _wants_json(call)
     client = call.client(_CONNECTING)
-    peerings = client.call("GET", "/v1/peerings", lead="Error listing peerings").objects()
+    peerings = client.call("GET", "/v1/peerings", error_prefix="Error listing peerings").objects()
     peerings.sort(key=lambda peering: str(peering.get("Name")))
-    if json_wanted:
+    if as_json:
         call.print(_as_json(peerings))
         return
     if not peerings:
@@ -119,9 +119,9 @@ def read(call: Call) -> None:
 
           $ txconsul peering read -name=east
     """
-    name, json_wanted = _peer_name(call), _wants_json(call)
+    name, as_json = _peer_name(call), _wants_json(call)
     peering = _find(call, name)
-    call.print(_as_json(peering) if json_wanted else "".join(f"{line}\n" for line in _lines(peering)))
+    call.print(_as_json(peering) if as_json else "".join(f"{line}\n" for line in _lines(peering)))
 
 
 def _lines(peering: dict[str, Any]) -> Iterator[str]:
@@ -144,8 +144,8 @@ def _lines(peering: dict[str, Any]) -> Iterator[str]:
         yield "Peer Server Addresses:"
     # in one line, and without an empty line after it, as in Consul
     yield "".join(f"    {address}" for address in addresses)
-    for which in ("Imported", "Exported"):
-        yield f"{which} Services: {len(_services(peering, which))}"
+    for direction in ("Imported", "Exported"):
+        yield f"{direction} Services: {len(_services(peering, direction))}"
     yield ""
     status = peering.get("StreamStatus") or {}
     for what in ("Heartbeat", "Send", "Receive"):
@@ -192,12 +192,14 @@ def generate_token(call: Call) -> None:
           $ txconsul peering generate-token -name=east \\
                 -server-external-addresses=consul.example.com:8503
     """
-    name, json_wanted = _peer_name(call), _wants_json(call)
+    name, as_json = _peer_name(call), _wants_json(call)
     addresses = call.flags["server-external-addresses"]
     body = _request_body(call, ServerExternalAddresses=addresses.split(",") if addresses else None)
     client = call.client(_CONNECTING)
-    made = client.call("POST", f"{_PATH}/token", body=body, lead=f"Error generating peering token for {name}").fields()
-    call.print(_as_json(made) if json_wanted else str(made.get("PeeringToken") or ""))
+    token = client.call(
+        "POST", f"{_PATH}/token", body=body, error_prefix=f"Error generating peering token for {name}"
+    ).fields()
+    call.print(_as_json(token) if as_json else str(token.get("PeeringToken") or ""))
 
 
 @command(
@@ -216,10 +218,10 @@ def establish(call: Call) -> None:
           $ txconsul peering establish -name=west -peering-token=TOKEN
     """
     name = _peer_name(call)
-    token = call.required("peering-token", "Missing the required -peering-token flag")
+    token = call.required_flag("peering-token", "Missing the required -peering-token flag")
     client = call.client()
-    lead = f"Error establishing peering for {name}"
-    client.call("POST", f"{_PATH}/establish", body=_request_body(call, PeeringToken=token), lead=lead)
+    error_prefix = f"Error establishing peering for {name}"
+    client.call("POST", f"{_PATH}/establish", body=_request_body(call, PeeringToken=token), error_prefix=error_prefix)
     call.print(f"Successfully established peering connection with {name}")
 
 
@@ -235,7 +237,7 @@ def delete(call: Call) -> None:
     """
     name = _peer_name(call)
     client = call.client()
-    client.call("DELETE", api_path(_PATH, name), lead=f"Error deleting peering for {name}")
+    client.call("DELETE", api_path(_PATH, name), error_prefix=f"Error deleting peering for {name}")
     call.print(f"Successfully submitted peering connection, {name}, for deletion")
 
 
@@ -248,8 +250,8 @@ def exported_services(call: Call) -> None:
 
           $ txconsul peering exported-services -name=east
     """
-    name, json_wanted = _peer_name(call), _wants_json(call)
+    name, as_json = _peer_name(call), _wants_json(call)
     exported = _services(_find(call, name), "Exported")
     call.print(
-        _as_json([{"ID": service} for service in exported]) if json_wanted else table([service] for service in exported)
+        _as_json([{"ID": service} for service in exported]) if as_json else table([service] for service in exported)
     )

@@ -40,8 +40,8 @@ def run(call: Call) -> int | None:
     client = call.client()
     wan = call.flags["wan"]
     if len(nodes) == 1:
-        nodes.append(_own_name(client, wan))
-    pair = _of_servers(client, nodes) if wan else _of_nodes(client, nodes)
+        nodes.append(_agent_node_name(client, wan))
+    pair = _server_positions(client, nodes) if wan else _node_positions(client, nodes)
     positions: list[Position] = []
     for name, position in zip(nodes, pair, strict=True):
         if position is None:
@@ -57,33 +57,33 @@ def run(call: Call) -> int | None:
     return None
 
 
-def _own_name(client: Client, wan: bool) -> str:
-    config = client.call("GET", "/v1/agent/self", lead="Unable to look up agent info").fields().get("Config")
+def _agent_node_name(client: Client, wan: bool) -> str:
+    config = client.call("GET", "/v1/agent/self", error_prefix="Unable to look up agent info").fields().get("Config")
     if not isinstance(config, dict):
         raise Failed("Unable to look up agent info: it has no Config")
     name = str(config.get("NodeName", ""))
     return f"{name}.{config.get('Datacenter', '')}" if wan else name
 
 
-def _of_nodes(client: Client, nodes: list[str]) -> tuple[Position | None, Position | None]:
+def _node_positions(client: Client, nodes: list[str]) -> tuple[Position | None, Position | None]:
     """The coordinates of two nodes in the same segment."""
-    found: tuple[dict[str, Position], dict[str, Position]] = ({}, {})
-    for entry in _read(_objects(client, "/v1/coordinate/nodes")):
-        for name, positions in zip(nodes, found, strict=True):
+    by_segment: tuple[dict[str, Position], dict[str, Position]] = ({}, {})
+    for entry in _decode_coordinates(_fetch_coordinates(client, "/v1/coordinate/nodes")):
+        for name, positions in zip(nodes, by_segment, strict=True):
             if entry.node.lower() == name.lower() and entry.coord is not None:
                 positions[entry.segment] = entry.coord
-    return closest_segment(*found)
+    return closest_segment(*by_segment)
 
 
-def _of_servers(client: Client, nodes: list[str]) -> tuple[Position | None, Position | None]:
+def _server_positions(client: Client, nodes: list[str]) -> tuple[Position | None, Position | None]:
     """The coordinates of two servers in the same area."""
     names = [tuple(name.split(".")) for name in nodes]
     if any(len(parts) != 2 for parts in names):
         raise Failed("Node names must be specified as <node name>.<datacenter> with -wan")
     areas: dict[str, dict[tuple[str, str], Position]] = {}
-    for each in _objects(client, "/v1/coordinate/datacenters"):
-        datacenter, area = str(each.get("Datacenter", "")), areas.setdefault(str(each.get("AreaID", "")), {})
-        for entry in _read(each.get("Coordinates") or []):
+    for row in _fetch_coordinates(client, "/v1/coordinate/datacenters"):
+        datacenter, area = str(row.get("Datacenter", "")), areas.setdefault(str(row.get("AreaID", "")), {})
+        for entry in _decode_coordinates(row.get("Coordinates") or []):
             if entry.coord is not None:
                 area[entry.node.lower(), datacenter] = entry.coord
     for area in areas.values():
@@ -93,10 +93,10 @@ def _of_servers(client: Client, nodes: list[str]) -> tuple[Position | None, Posi
     return None, None
 
 
-def _objects(client: Client, path: str) -> list[dict[str, Any]]:
-    return client.call("GET", path, lead="Error getting coordinates").objects()
+def _fetch_coordinates(client: Client, path: str) -> list[dict[str, Any]]:
+    return client.call("GET", path, error_prefix="Error getting coordinates").objects()
 
 
-def _read(entries: Iterable[object]) -> list[Coordinate]:
+def _decode_coordinates(entries: Iterable[object]) -> list[Coordinate]:
     with failing("Error getting coordinates", TxconsulError, TypeError):
         return [json.from_json(Coordinate, entry) for entry in entries]

@@ -128,8 +128,8 @@ def register(call: Call) -> None:
         raise Failed("Service registration requires at least one argument or flags.")
     if call.rest and single["Name"]:
         raise Failed("Service registration requires arguments or -id, not both.")
-    if call.rest and (given := [f"-{flag.name}" for flag in _SERVICE_FLAGS if call.flags[flag.name]]):
-        raise Failed(f"Service registration requires arguments or {', '.join(given)}, not both.")
+    if call.rest and (conflicting := [f"-{flag.name}" for flag in _SERVICE_FLAGS if call.flags[flag.name]]):
+        raise Failed(f"Service registration requires arguments or {', '.join(conflicting)}, not both.")
     services = _services_of_files(call) if call.rest else [single]
     if not services:
         call.print_error(f"No service is defined in {', '.join(call.rest)}")
@@ -138,8 +138,8 @@ def register(call: Call) -> None:
 
     for service in services:
         name = str(service["Name"])
-        lead = f"Error registering service {go_quoted(name)}"
-        client.call("PUT", "/v1/agent/service/register", body=encode(service), lead=lead)
+        error_prefix = f"Error registering service {go_quoted(name)}"
+        client.call("PUT", "/v1/agent/service/register", body=encode(service), error_prefix=error_prefix)
         call.print(f"Registered service: {name}")
 
 
@@ -186,10 +186,10 @@ def _services_of_files(call: Call) -> list[dict[str, object]]:
             with failing(f"Invalid Tagged address for tagged address '{tag}' in service '{name}'", ValueError):
                 check_address(address.address, port_allowed=True)
         # the token of a definition is for an agent that reads the file itself
-        shown = to_json(ServiceDefinition)(replace(definition, token=""))
+        fields = to_json(ServiceDefinition)(replace(definition, token=""))
         if definition.check == CheckType():
-            del shown["Check"]
-        definitions.append(shown)
+            del fields["Check"]
+        definitions.append(fields)
     return definitions
 
 
@@ -212,8 +212,8 @@ def deregister(call: Call) -> None:
     services = _ids_of_files(call) if call.rest else [(id, "")]
     client = call.client()
     for service, name in services:
-        lead = f"Error deregistering service {go_quoted(name)}"
-        client.call("PUT", api_path("/v1/agent/service/deregister", service), lead=lead)
+        error_prefix = f"Error deregistering service {go_quoted(name)}"
+        client.call("PUT", api_path("/v1/agent/service/deregister", service), error_prefix=error_prefix)
         call.print(f"Deregistered service: {service}")
 
 

@@ -39,15 +39,15 @@ def tables(counts: Mapping[str, Any]) -> str:
 def _table(column: str, rows: Iterable[Mapping[str, Any]], seconds: float) -> str:
     sums: dict[str, list[int]] = {}
     for row in rows:
-        total = sums.setdefault(_printable(str(row[column])), [0, 0, 0])
-        for place, name in enumerate(("CPUTime", "Requests", "Blocking")):
-            total[place] += row[name]
+        total = sums.setdefault(_replace_unprintable(str(row[column])), [0, 0, 0])
+        for position, name in enumerate(("CPUTime", "Requests", "Blocking")):
+            total[position] += row[name]
     busiest = sorted(sums.items(), key=lambda item: ([-value for value in item[1]], item[0]))
-    shown = [
+    cells = [
         [name, f"{requests / seconds:.1f}", str(blocking), _percent(cpu, seconds)]
         for name, (cpu, requests, blocking) in busiest[:_ROWS_MAX]
     ]
-    text = table([[column, "Requests/s", "Blocking", "CPU"], *shown])
+    text = table([[column, "Requests/s", "Blocking", "CPU"], *cells])
     more = len(busiest) - _ROWS_MAX
     return f"{text}\n({more} more)" if more > 0 else text
 
@@ -56,7 +56,7 @@ def _percent(nanoseconds: int, seconds: float) -> str:
     return f"{100 * nanoseconds / SECOND / seconds:.1f}%"
 
 
-def _printable(text: str) -> str:
+def _replace_unprintable(text: str) -> str:
     return "".join([character if character.isprintable() else "?" for character in text])
 
 
@@ -86,7 +86,7 @@ def run(call: Call) -> None:
     clear = _CLEAR if call.writes_to_terminal and not call.flags["once"] else ""
     while True:
         counts = client.call(
-            "GET", "/v1/txconsul/requests", {"seconds": str(interval)}, lead="Error counting the requests"
+            "GET", "/v1/txconsul/requests", {"seconds": str(interval)}, error_prefix="Error counting the requests"
         ).fields()
         call.print(clear + tables(counts) + ("" if clear or call.flags["once"] else "\n"))
         if call.flags["once"]:

@@ -33,11 +33,11 @@ def _pretty() -> str:
 def _json() -> str:
     import json
 
-    shown = {
+    fields = {
         "Version": CONSUL_VERSION,
         "Revision": f"txconsul-{__version__}",
         "Prerelease": "",
         "BuildDate": RELEASE_DATE,
         "RPC": {"Default": _DEFAULT, "Min": _MIN, "Max": _MAX},
     }
-    return json.dumps(shown, indent=3)
+    return json.dumps(fields, indent=3)

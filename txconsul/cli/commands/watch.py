@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from txconsul.children import CannotStart
 from txconsul.cli.api_client import ApiError, Client
-from txconsul.cli.child_process import ended, run_child, shell_words
+from txconsul.cli.child_process import exit_message, run_child, shell_words
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.go_error_messages import go_quoted
@@ -76,7 +76,7 @@ def run(call: Call) -> int:
     cursors = CursorFile(call.flags["cursor-file"])
     progress = Progress(plan, cursors.load())
     # a request without token and leader, to report a wrong address at once
-    client.call("GET", "/v1/status/leader", lead="Error querying Consul agent").read()
+    client.call("GET", "/v1/status/leader", error_prefix="Error querying Consul agent").read()
 
     def handle(change: Change) -> bool:
         if call.rest:
@@ -87,8 +87,8 @@ def run(call: Call) -> int:
         return bool(call.rest)
 
     def failed(error: Exception, seconds: float) -> None:
-        shown = f"type={plan.type} error={go_quoted(str(error))} retry={_duration(seconds)}"
-        call.log("ERROR", "watch", f"Watch errored: {shown}")
+        details = f"type={plan.type} error={go_quoted(str(error))} retry={_duration(seconds)}"
+        call.log("ERROR", "watch", f"Watch errored: {details}")
 
     with interruptible() as interruptions, suppress(Interrupted):
         follow(client, plan, progress, handle, failed, time.sleep)
@@ -141,7 +141,7 @@ def _run_program(call: Call, change: Change, interruptions: Interruptions) -> No
     words = shell_words(call.rest, call.environment) if call.flags["shell"] else call.rest
     environment = {**call.environment, "CONSUL_INDEX": str(change.index)}
     with failing("Error starting handler", CannotStart):
-        problem = ended(run_child(words, environment, render(change.data) + b"\n", interruptions))
+        problem = exit_message(run_child(words, environment, render(change.data) + b"\n", interruptions))
     if problem:
         raise Failed(f"Error executing handler: {problem}")
 

@@ -1,6 +1,4 @@
-"""
-Contract tests of the interfaces that users can provide: a test case of your provider inherits them.
-"""
+"""Contract tests of the interfaces that users can provide: a test case of your provider inherits them."""
 
 from __future__ import annotations
 

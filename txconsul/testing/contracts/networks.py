@@ -154,37 +154,37 @@ class NetworkContract(_TestCase):
     def test_datagrams(self) -> _Test:
         """Datagrams are sent and received, with the address of the other side; the largest is received completely."""
         network = self.make_network()
-        echo, asker = EchoDatagrams(), Datagrams()
+        echo, sender = EchoDatagrams(), Datagrams()
         port = yield network.datagrams("udp:0:interface=127.0.0.1", echo)
         self.addCleanup(port.stopListening)
         verifyObject(IListeningPort, port)
-        where = ("127.0.0.1", port.getHost().port)
-        own = yield network.datagrams("udp:0:interface=127.0.0.1", asker)
+        destination = ("127.0.0.1", port.getHost().port)
+        own = yield network.datagrams("udp:0:interface=127.0.0.1", sender)
         self.addCleanup(own.stopListening)
         for data in (b"a", b"b" * 65000):
-            asker.transport.write(data, where)
-            got = yield asker.next()
-            self.assertEqual(got, (data, where))
-        asker.transport.write(b"c", ("127.0.0.1", own.getHost().port))
-        got = yield asker.next()
-        self.assertEqual(got[1][1], own.getHost().port)
+            sender.transport.write(data, destination)
+            received = yield sender.next()
+            self.assertEqual(received, (data, destination))
+        sender.transport.write(b"c", ("127.0.0.1", own.getHost().port))
+        received = yield sender.next()
+        self.assertEqual(received[1][1], own.getHost().port)
 
     @inlineCallbacks
     def test_datagramsRefused(self) -> _Test:
         """After C{connect} to a closed port, the receiver is notified; an open one works."""
         network = self.make_network()
-        gone = yield network.datagrams("udp:0:interface=127.0.0.1", Datagrams())
-        nowhere = gone.getHost().port
-        yield gone.stopListening()
-        asker = Datagrams()
-        port = yield network.datagrams("udp:0:interface=127.0.0.1", asker)
+        closed = yield network.datagrams("udp:0:interface=127.0.0.1", Datagrams())
+        closed_port = closed.getHost().port
+        yield closed.stopListening()
+        sender = Datagrams()
+        port = yield network.datagrams("udp:0:interface=127.0.0.1", sender)
         self.addCleanup(port.stopListening)
-        asker.transport.write(b"a", ("127.0.0.1", nowhere))
+        sender.transport.write(b"a", ("127.0.0.1", closed_port))
         yield self.turn(network)
-        self.assertFalse(asker.refused.called)
-        asker.transport.connect("127.0.0.1", nowhere)
-        asker.transport.write(b"a", None)
-        yield asker.refused
+        self.assertFalse(sender.refused.called)
+        sender.transport.connect("127.0.0.1", closed_port)
+        sender.transport.write(b"a", None)
+        yield sender.refused
 
     @inlineCallbacks
     def test_datagramsTaken(self) -> _Test:
@@ -217,15 +217,15 @@ class NetworkContract(_TestCase):
             lambda request: Response(200, b"", large if request.target == b"/large" else request.body), network.clock
         )
         port = yield self.listen(network, "tcp:0:interface=127.0.0.1", factory)
-        where = f"tcp:127.0.0.1:{port.getHost().port}"
-        client = yield network.connect(where, Factory.forProtocol(Collector))
+        destination = f"tcp:127.0.0.1:{port.getHost().port}"
+        client = yield network.connect(destination, Factory.forProtocol(Collector))
         client.transport.write(b"PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nab")
         client.transport.write(b"GET /large HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
         data = yield client.ended
         self.assertTrue(data.startswith(b"HTTP/1.1 200 OK\r\n"))
         self.assertIn(b"\r\n\r\nabHTTP/1.1", data)
         self.assertTrue(data.endswith(large))
-        client = yield network.connect(where, Factory.forProtocol(Collector))
+        client = yield network.connect(destination, Factory.forProtocol(Collector))
         client.transport.write(b"PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 2000000\r\n\r\n" + b"a" * 2_000_000)
         while not client.data:
             yield self.turn(network)

@@ -51,38 +51,38 @@ class LogStoreContract(_TestCase):
     def settle(self) -> None:
         """Complete all disk operations."""
 
-    def result(self, waited: Deferred[T]) -> T:
+    def result(self, deferred: Deferred[T]) -> T:
         """The result of a Deferred after all disk operations."""
         self.settle()
-        return self.successResultOf(waited)
+        return self.successResultOf(deferred)
 
     def test_interface(self) -> None:
         """The store provides ILogStore."""
         verifyObject(ILogStore, self.make_store())
 
     def test_emptyLog(self) -> None:
-        """An empty log begins and ends at 0, has no entries, and a sync returns immediately."""
+        """An empty log starts and ends at 0, has no entries, and a sync returns immediately."""
         log = self.make_store()
         self.assertEqual((log.first, log.last), (0, 0))
         self.assertEqual(self.result(log.sync()), 0)
-        for ask in (log.entry, log.term):
-            self.assertRaises(KeyError, ask, 1)
-            self.assertRaises(KeyError, ask, 0)
+        for lookup in (log.entry, log.term):
+            self.assertRaises(KeyError, lookup, 1)
+            self.assertRaises(KeyError, lookup, 0)
         self.assertRaises(KeyError, log.entries, 1, 2, 100)
 
     def test_appendedAtOnceDurableLater(self) -> None:
         """Entries can be read as soon as they are appended; a sync returns the newest durable index."""
         log = self.make_store()
-        given = entries(1, 3)
-        log.append(given)
+        expected = entries(1, 3)
+        log.append(expected)
         self.assertEqual((log.first, log.last), (1, 3))
-        self.assertEqual([log.entry(i) for i in (1, 2, 3)], given)
+        self.assertEqual([log.entry(i) for i in (1, 2, 3)], expected)
         self.assertEqual(self.result(log.sync()), 3)
 
     def test_everyFieldComesBack(self) -> None:
         """All fields of an entry are stored; None and empty bytes are different."""
         log = self.make_store()
-        given = [
+        expected = [
             Entry(index=7, term=3, type=EntryType.NOOP, data=None),
             Entry(index=8, term=3, type=EntryType.CONFIGURATION, data=b"", extensions=b""),
             Entry(
@@ -90,11 +90,11 @@ class LogStoreContract(_TestCase):
             ),
             Entry(index=10, term=2**63, type=EntryType.BARRIER, data=bytes(100_000), appended_at=b"odd"),
         ]
-        log.append(given)
+        log.append(expected)
         self.result(log.sync())
-        again = self.reopen(log)
-        self.assertEqual(again.entries(7, 11, 1 << 30), given)
-        self.assertEqual([again.term(i) for i in (7, 8, 9, 10)], [3, 3, 4, 2**63])
+        reopened = self.reopen(log)
+        self.assertEqual(reopened.entries(7, 11, 1 << 30), expected)
+        self.assertEqual([reopened.term(i) for i in (7, 8, 9, 10)], [3, 3, 4, 2**63])
 
     def test_anyFirstIndex(self) -> None:
         """The first entry of an empty log may have any index."""
@@ -143,10 +143,10 @@ class LogStoreContract(_TestCase):
         log.append(entries(1, 5))
         log.append(entries(6, 5, term=2))
         self.result(log.sync())
-        again = self.reopen(log)
-        self.assertEqual((again.first, again.last), (1, 10))
-        self.assertEqual(again.entries(1, 11, 1 << 20), entries(1, 5) + entries(6, 5, term=2))
-        self.assertEqual([again.term(5), again.term(6)], [1, 2])
+        reopened = self.reopen(log)
+        self.assertEqual((reopened.first, reopened.last), (1, 10))
+        self.assertEqual(reopened.entries(1, 11, 1 << 20), entries(1, 5) + entries(6, 5, term=2))
+        self.assertEqual([reopened.term(5), reopened.term(6)], [1, 2])
 
     def test_truncate(self) -> None:
         """After a truncation, other entries can replace the deleted ones, and the truncation is durable."""
@@ -158,7 +158,7 @@ class LogStoreContract(_TestCase):
         self.assertRaises(KeyError, log.entry, 5)
         self.assertRaises(KeyError, log.term, 5)
         log.append(entries(5, 2, term=3))
-        for store in (log, self._synced(log)):
+        for store in (log, self._sync_and_reopen(log)):
             self.assertEqual(store.last, 6)
             self.assertEqual([e.term for e in store.entries(1, 7, 1 << 20)], [1, 1, 1, 1, 3, 3])
             self.assertEqual([store.term(i) for i in (4, 5)], [1, 3])
@@ -171,8 +171,8 @@ class LogStoreContract(_TestCase):
         log.append(entries(5, 1, term=2))
         log.truncate_after(2)
         log.append(entries(3, 1, term=3))
-        again = self._synced(log)
-        self.assertEqual([e.term for e in again.entries(1, 9, 1 << 20)], [1, 1, 3])
+        reopened = self._sync_and_reopen(log)
+        self.assertEqual([e.term for e in reopened.entries(1, 9, 1 << 20)], [1, 1, 3])
 
     def test_truncateAll(self) -> None:
         """Truncation before the first entry leaves an empty log."""
@@ -181,7 +181,7 @@ class LogStoreContract(_TestCase):
         self.result(log.sync())
         log.truncate_after(4)
         self.assertEqual((log.first, log.last), (0, 0))
-        self.assertEqual(self._synced(log).last, 0)
+        self.assertEqual(self._sync_and_reopen(log).last, 0)
 
     def test_truncateNothing(self) -> None:
         """Truncation at or after the newest entry changes nothing."""
@@ -201,9 +201,9 @@ class LogStoreContract(_TestCase):
         self.assertRaises(KeyError, log.entry, 10)
         log.append(entries(101, 2, term=5))
         self.assertEqual(self.result(log.sync()), 102)
-        again = self.reopen(log)
-        self.assertEqual((again.first, again.last), (101, 102))
-        self.assertRaises(KeyError, again.term, 10)
+        reopened = self.reopen(log)
+        self.assertEqual((reopened.first, reopened.last), (101, 102))
+        self.assertRaises(KeyError, reopened.term, 10)
 
     def test_compactKeepsTheRest(self) -> None:
         """Compaction deletes no entry after its index."""
@@ -213,7 +213,7 @@ class LogStoreContract(_TestCase):
             self.result(log.sync())
         log.compact(150)
         self.settle()
-        for store in (log, self._synced(log)):
+        for store in (log, self._sync_and_reopen(log)):
             self.assertLessEqual(store.first, 151)
             self.assertEqual(store.last, 200)
             self.assertEqual(len(store.entries(151, 201, 1 << 20)), 50)
@@ -230,7 +230,7 @@ class LogStoreContract(_TestCase):
         self.assertEqual(self.result(synced), 2)
         self.assertIsNone(self.result(closed))
 
-    def _synced(self, log: ILogStore) -> ILogStore:
+    def _sync_and_reopen(self, log: ILogStore) -> ILogStore:
         self.result(log.sync())
         return self.reopen(log)
 
@@ -275,9 +275,9 @@ class SnapshotStoreContract(_TestCase):
         """The same store, opened by a new process."""
         raise NotImplementedError
 
-    def result(self, waited: Deferred[T]) -> T:
+    def result(self, deferred: Deferred[T]) -> T:
         """The result of a Deferred that has fired."""
-        return self.successResultOf(waited)
+        return self.successResultOf(deferred)
 
     def save(self, store: ISnapshotStore, index: int, state: bytes = b"state", term: int = 2) -> SnapshotMeta:
         """Write one snapshot in two pieces."""
@@ -301,10 +301,10 @@ class SnapshotStoreContract(_TestCase):
         meta = self.save(store, 10, b"the state")
         self.assertEqual((meta.index, meta.term, meta.size), (10, 2, 9))
         self.assertEqual((meta.configuration, meta.configuration_index), (SERVERS, 1))
-        for again in (store, self.reopen(store)):
-            self.assertEqual(list(again.list()), [meta])
-            found, stream = again.open(meta.id)
-            self.assertEqual(found, meta)
+        for reopened in (store, self.reopen(store)):
+            self.assertEqual(list(reopened.list()), [meta])
+            opened, stream = reopened.open(meta.id)
+            self.assertEqual(opened, meta)
             self.assertEqual(stream.read(), b"the state")
             stream.close()
 
@@ -322,8 +322,8 @@ class SnapshotStoreContract(_TestCase):
         store = self.make_store()
         old, useless = self.save(store, 10), self.save(store, 20)
         self.result(store.discard(useless.id))
-        for again in (store, self.reopen(store)):
-            self.assertEqual(list(again.list()), [old])
+        for reopened in (store, self.reopen(store)):
+            self.assertEqual(list(reopened.list()), [old])
 
     def test_sameIndexTwice(self) -> None:
         """Two snapshots with the same index have different ids."""
@@ -336,8 +336,8 @@ class SnapshotStoreContract(_TestCase):
         unfinished = store.create(5, 1, SERVERS, 1)
         unfinished.write(b"x")
         self.assertEqual(list(store.list()), [])
-        given_up = store.create(6, 1, SERVERS, 1)
-        given_up.abort()
+        aborted = store.create(6, 1, SERVERS, 1)
+        aborted.abort()
         self.assertEqual(list(self.reopen(store).list()), [])
 
     def test_unknownId(self) -> None:

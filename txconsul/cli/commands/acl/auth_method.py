@@ -6,9 +6,9 @@ from collections.abc import Mapping
 
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.acl.format import FORMAT, META, auth_method_lines, show_all, show_auth_method
-from txconsul.cli.commands.acl.object_requests import AUTH_METHOD, given_fields
+from txconsul.cli.commands.acl.object_requests import AUTH_METHOD, changed_fields
 from txconsul.cli.http_flags import HTTP_FLAGS
-from txconsul.cli.input_data import load_text, parsed_json
+from txconsul.cli.input_data import decode_json, load_text
 from txconsul.language.go.flags import BOOL, DURATION, STRING, Flag
 
 _NAME = Flag("name", STRING, "Name of the auth method. Required.")
@@ -40,26 +40,26 @@ def _kubernetes_config(call: Call) -> dict[str, str]:
         authority = load_text(authority, call.stdin)
         if not authority:
             raise Failed("Kubernetes CA Cert is empty")
-    given = {
+    config = {
         "Host": flags["kubernetes-host"],
         "CACert": authority,
         "ServiceAccountJWT": flags["kubernetes-service-account-jwt"],
     }
-    return {name: value for name, value in given.items() if value}
+    return {name: value for name, value in config.items() if value}
 
 
-def _load_config(call: Call, lead: str) -> Mapping[str, object]:
+def _load_config(call: Call, error_prefix: str) -> Mapping[str, object]:
     """
     The configuration that C{-config} gives.
 
-    @param lead: how the message starts where it is not JSON.
+    @param error_prefix: how the message starts where it is not JSON.
     @raise Failed: it is not, or cannot be read.
     """
     text = load_text(call.flags["config"], call.stdin)
-    with failing(lead, Failed):
-        config = parsed_json(text)
+    with failing(error_prefix, Failed):
+        config = decode_json(text)
     if not isinstance(config, dict):
-        raise Failed(f"{lead}: it is no object")
+        raise Failed(f"{error_prefix}: it is no object")
     return config
 
 
@@ -82,7 +82,7 @@ def read(call: Call) -> None:
 
           $ txconsul acl auth-method read -name=ci
     """
-    name = call.required("name")
+    name = call.required_flag("name")
     show_auth_method(call, AUTH_METHOD.read(call.client(), name))
 
 
@@ -97,14 +97,14 @@ def create(call: Call) -> None:
     """
     flags = call.flags
     for name in ("type", "name"):
-        call.required(name, f"Missing required '-{name}' flag\n{call.command.help}")
-    given = _kubernetes_config(call)
-    if flags["config"] and given:
+        call.required_flag(name, f"Missing required '-{name}' flag\n{call.command.help}")
+    kubernetes_config = _kubernetes_config(call)
+    if flags["config"] and kubernetes_config:
         raise Failed("Cannot use command line arguments with '-config' flags")
     if flags["config"]:
         config = _load_config(call, "Error parsing JSON configuration file")
     else:
-        config = given
+        config = kubernetes_config
         for flag, field in (("host", "Host"), ("ca-cert", "CACert"), ("service-account-jwt", "ServiceAccountJWT")):
             if flags["type"] == "kubernetes" and field not in config:
                 raise Failed(f"Missing required '-kubernetes-{flag}' flag")
@@ -131,27 +131,28 @@ def update(call: Call) -> None:
           $ txconsul acl auth-method update -name=ci -config=@ci.json
     """
     flags = call.flags
-    name = call.required("name", "Cannot update an auth method without specifying the -name parameter")
+    name = call.required_flag("name", "Cannot update an auth method without specifying the -name parameter")
     client = call.client()
-    present = AUTH_METHOD.read_for_update(client, name)
-    given = _kubernetes_config(call)
-    if flags["config"] and given:
+    current = AUTH_METHOD.read_for_update(client, name)
+    kubernetes_config = _kubernetes_config(call)
+    if flags["config"] and kubernetes_config:
         raise Failed("Cannot use command line arguments with '-config' flag")
-    old = {} if flags["no-merge"] else present
+    old = {} if flags["no-merge"] else current
     config = old.get("Config")
     if flags["config"]:
         config = _load_config(call, "Error parsing JSON for auth method config")
-    elif given:
-        config = {**(config or {}), **given}
+    elif kubernetes_config:
+        config = {**(config or {}), **kubernetes_config}
     changes = {
         "display-name": ("DisplayName", flags["display-name"]),
         "description": ("Description", flags["description"]),
         "token-locality": ("TokenLocality", flags["token-locality"]),
         "max-token-ttl": ("MaxTokenTTL", flags["max-token-ttl"]),
     }
-    kept = {"Name": present["Name"], "Type": present["Type"]}
+    fixed_fields = {"Name": current["Name"], "Type": current["Type"]}
     show_auth_method(
-        call, AUTH_METHOD.update(client, name, {**old, **given_fields(call, changes), **kept, "Config": config})
+        call,
+        AUTH_METHOD.update(client, name, {**old, **changed_fields(call, changes), **fixed_fields, "Config": config}),
     )
 
 
@@ -164,5 +165,5 @@ def delete(call: Call) -> None:
 
           $ txconsul acl auth-method delete -name=ci
     """
-    name = call.required("name")
+    name = call.required_flag("name")
     AUTH_METHOD.delete(call, call.client(), name)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.acl.format import FORMAT, META, binding_rule_lines, show, show_all
-from txconsul.cli.commands.acl.object_requests import BINDING_RULE, given_fields
+from txconsul.cli.commands.acl.object_requests import BINDING_RULE, changed_fields
 from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.language.go.flags import BOOL, KEY_VALUES, STRING, Flag
 
@@ -40,7 +40,7 @@ def read(call: Call) -> None:
 
           $ txconsul acl binding-rule read -id=43cb72
     """
-    id, client = call.required("id", "Must specify the -id parameter."), call.client()
+    id, client = call.required_flag("id", "Must specify the -id parameter."), call.client()
     show(call, BINDING_RULE.read(client, BINDING_RULE.full_id(client, id)), binding_rule_lines)
 
 
@@ -56,7 +56,7 @@ def create(call: Call) -> None:
     """
     flags = call.flags
     for name in ("method", "bind-type", "bind-name"):
-        call.required(name, f"Missing required '-{name}' flag\n{call.command.help}")
+        call.required_flag(name, f"Missing required '-{name}' flag\n{call.command.help}")
     if flags["bind-vars"] and flags["bind-type"] != "templated-policy":
         raise Failed("Cannot specify -bind-vars when -bind-type is not templated-policy")
     fields = {
@@ -81,13 +81,13 @@ def update(call: Call) -> None:
           $ txconsul acl binding-rule update -id=43cb72 -bind-name=ops
     """
     flags = call.flags
-    id = call.required("id", "Cannot update a binding rule without specifying the -id parameter")
+    id = call.required_flag("id", "Cannot update a binding rule without specifying the -id parameter")
     client = call.client()
     id = BINDING_RULE.full_id(client, id)
-    present = BINDING_RULE.read_for_update(client, id)
+    current = BINDING_RULE.read_for_update(client, id)
     if flags["no-merge"] and not flags["bind-name"]:
         raise Failed(f"Missing required '-bind-name' flag\n{call.command.help}")
-    old = {"AuthMethod": present["AuthMethod"]} if flags["no-merge"] else present
+    old = {"AuthMethod": current["AuthMethod"]} if flags["no-merge"] else current
     changes = {
         "description": ("Description", flags["description"]),
         "bind-type": ("BindType", flags["bind-type"]),
@@ -95,7 +95,7 @@ def update(call: Call) -> None:
         "bind-vars": ("BindVars", flags["bind-vars"]),
         "selector": ("Selector", flags["selector"]),
     }
-    fields = {"BindType": flags["bind-type"], **old, **given_fields(call, changes), "ID": id}
+    fields = {"BindType": flags["bind-type"], **old, **changed_fields(call, changes), "ID": id}
     if fields["BindType"] != "templated-policy":
         fields["BindVars"] = None
     show(call, BINDING_RULE.update(client, id, fields), binding_rule_lines)
@@ -110,5 +110,5 @@ def delete(call: Call) -> None:
 
           $ txconsul acl binding-rule delete -id=43cb72
     """
-    id, client = call.required("id"), call.client()
+    id, client = call.required_flag("id"), call.client()
     BINDING_RULE.delete(call, client, BINDING_RULE.full_id(client, id))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.acl.format import FORMAT, show, token_lines
-from txconsul.cli.commands.acl.object_requests import ask
+from txconsul.cli.commands.acl.object_requests import call_api
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.cli.input_data import load_text, read_text, text_from
@@ -13,13 +13,13 @@ from txconsul.net.os_errors import file_error, system_error
 
 
 def _read_secret(call: Call, name: str) -> str:
-    lead = "Error reading provided token"
+    error_prefix = "Error reading provided token"
     try:
         text = text_from(call.stdin.read(), "standard input") if name == "-" else read_text(name)
         return text.strip()
     except OSError as error:
-        why = f"Failed to read stdin: {system_error(error)}" if name == "-" else file_error(error, name)
-        raise Failed(f"{lead}: Failed to read file: {why}") from None
+        reason = f"Failed to read stdin: {system_error(error)}" if name == "-" else file_error(error, name)
+        raise Failed(f"{error_prefix}: Failed to read file: {reason}") from None
 
 
 @command(FORMAT, *HTTP_FLAGS)
@@ -38,8 +38,8 @@ def bootstrap(call: Call) -> None:
         raise Failed("This command takes up to one argument")
     secret = _read_secret(call, call.rest[0]) if call.rest else ""
     fields = {"BootstrapSecret": secret} if secret else None
-    made = ask(call.client(), "PUT", "/v1/acl/bootstrap", "Failed ACL bootstrapping", fields)
-    show(call, {name: value for name, value in made.items() if name != "ID"}, token_lines)
+    token = call_api(call.client(), "PUT", "/v1/acl/bootstrap", "Failed ACL bootstrapping", fields)
+    show(call, {name: value for name, value in token.items() if name != "ID"}, token_lines)
 
 
 _TYPES = ("agent", "default", "dns", "recovery", "replication", "config_file_service_registration")
@@ -61,17 +61,17 @@ def set_agent_token(call: Call) -> None:
 
       TOKEN may be @ and the name of a file with it, or - for standard input.
     """
-    given = call.rest
-    if not given:
+    arguments = call.rest
+    if not arguments:
         raise Failed("Error! Missing TYPE and TOKEN arguments")
-    if len(given) == 1:
-        raise Failed("Error! Missing TOKEN argument" if given[0] in _TYPES else "Error! MISSING TYPE argument")
-    if len(given) > 2:
-        raise Failed(f"Error! Too many arguments: expected 2 got {len(given)}")
-    kind, secret = given[0], load_text(given[1], call.stdin).strip()
+    if len(arguments) == 1:
+        raise Failed("Error! Missing TOKEN argument" if arguments[0] in _TYPES else "Error! MISSING TYPE argument")
+    if len(arguments) > 2:
+        raise Failed(f"Error! Too many arguments: expected 2 got {len(arguments)}")
+    kind, secret = arguments[0], load_text(arguments[1], call.stdin).strip()
     client = call.client("Error connecting to Consul Agent: ")
     if kind not in _TYPES:
         raise Failed("Unknown token type")
-    lead = f"Failed to set ACL token {go_quoted(kind)}"
-    client.call("PUT", api_path("/v1/agent/token", kind), body={"Token": secret}, lead=lead).read()
+    error_prefix = f"Failed to set ACL token {go_quoted(kind)}"
+    client.call("PUT", api_path("/v1/agent/token", kind), body={"Token": secret}, error_prefix=error_prefix).read()
     call.print(f"ACL token {go_quoted(kind)} set successfully")

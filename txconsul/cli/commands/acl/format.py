@@ -1,6 +1,4 @@
-"""
-How the C{acl} commands show objects: as text, or as JSON.
-"""
+"""How the C{acl} commands show objects: as text, or as JSON."""
 
 from __future__ import annotations
 
@@ -24,19 +22,19 @@ META = Flag("meta", BOOL, "Show also hashes and indexes.")
 
 def show(call: Call, item: Item, lines: Format) -> None:
     """
-    Show one object.
+    Print an ACL object as JSON or as lines, according to C{-format}.
 
     @raise Failed: C{-format} is no format.
     """
     if call.wants_json():
         call.print(_as_json(item))
     else:
-        call.print("".join(f"{line}\n" for line in lines(item, _with_meta(call))))
+        call.print("".join(f"{line}\n" for line in lines(item, _wants_meta(call))))
 
 
 def show_all(call: Call, items: list[Item], lines: Format, title: str = "", between: str = "") -> None:
     """
-    Show a list.
+    Print a list of ACL objects as JSON or as lines, according to C{-format}.
 
     @param title: the field that stands above each object. The object's other lines are then indented.
     @param between: what stands between two objects.
@@ -45,35 +43,35 @@ def show_all(call: Call, items: list[Item], lines: Format, title: str = "", betw
     if call.wants_json():
         call.print(_as_json(items))
         return
-    shown = []
+    blocks = []
     for item in items:
-        item_lines = lines(item, _with_meta(call))
+        item_lines = lines(item, _wants_meta(call))
         if title:
             item_lines = [f"{item[title]}:", *(f"   {line}" for line in item_lines if not line.startswith(f"{title}:"))]
-        shown.append("".join(f"{line}\n" for line in item_lines))
-    if shown:
-        call.print(between.join(shown))
+        blocks.append("".join(f"{line}\n" for line in item_lines))
+    if blocks:
+        call.print(between.join(blocks))
 
 
-def _with_meta(call: Call) -> bool:
+def _wants_meta(call: Call) -> bool:
     return bool(call.flags.values.get("meta"))
 
 
 def _as_json(value: object) -> str:
-    return json.dumps(_plain(value), indent=4, ensure_ascii=False)
+    return json.dumps(_to_cli_json(value), indent=4, ensure_ascii=False)
 
 
-def _plain(value: object) -> object:
-    """As Consul's command line shows it: templates by their names alone, variables with a capital."""
+def _to_cli_json(value: object) -> object:
+    """Change an API value to the form of Consul's CLI: no template IDs, and capitalized names of variables."""
     if isinstance(value, list):
-        return [_plain(item) for item in value]
+        return [_to_cli_json(item) for item in value]
     if not isinstance(value, dict):
         return value
-    shown = {name: _plain(item) for name, item in value.items() if name != "TemplateID"}
+    fields = {name: _to_cli_json(item) for name, item in value.items() if name != "TemplateID"}
     for name in ("TemplateVariables", "BindVars"):
-        if isinstance(variables := shown.get(name), dict):
-            shown[name] = {key[:1].upper() + key[1:]: text for key, text in variables.items()}
-    return shown
+        if isinstance(variables := fields.get(name), dict):
+            fields[name] = {key[:1].upper() + key[1:]: text for key, text in variables.items()}
+    return fields
 
 
 # ---- lines ----
@@ -90,19 +88,19 @@ def go_time(text: str) -> str:
 
 
 def datacenters(item: Item) -> str:
-    """Where an identity or a templated policy is valid."""
+    """The datacenters in which an identity or a templated policy is valid, joined by commas."""
     return ", ".join(item.get("Datacenters") or ()) or "all"
 
 
-def _meta(item: Item, width: int, hashed: bool = True) -> Iterator[str]:
-    if hashed:
+def _meta_lines(item: Item, width: int, with_hash: bool = True) -> Iterator[str]:
+    if with_hash:
         yield f"{'Hash:':<{width}}{b64decode(item.get('Hash') or '').hex()}"
     yield f"{'Create Index:':<{width}}{item['CreateIndex']}"
     yield f"{'Modify Index:':<{width}}{item['ModifyIndex']}"
 
 
-def _links(item: Item) -> Iterator[str]:
-    """The policies, roles and identities of a token or role."""
+def _link_lines(item: Item) -> Iterator[str]:
+    """The output lines for the policies, roles and identities of a token or role."""
     for name in ("Policies", "Roles"):
         if item.get(name):
             yield f"{name}:"
@@ -127,7 +125,7 @@ def _links(item: Item) -> Iterator[str]:
 
 
 def token_head(item: Item, meta: bool) -> Iterator[str]:
-    """A token without its policies, roles and identities."""
+    """The output lines for a token, without its policies, roles and identities."""
     yield f"AccessorID:       {item['AccessorID']}"
     yield f"SecretID:         {item['SecretID']}"
     yield f"Description:      {item['Description']}"
@@ -138,37 +136,37 @@ def token_head(item: Item, meta: bool) -> Iterator[str]:
     if item.get("ExpirationTime"):
         yield f"Expiration Time:  {go_time(item['ExpirationTime'])}"
     if meta:
-        yield from _meta(item, 18)
+        yield from _meta_lines(item, 18)
 
 
 def token_lines(item: Item, meta: bool) -> Iterator[str]:
-    """A token."""
+    """The output lines for a token."""
     yield from token_head(item, meta)
-    yield from _links(item)
+    yield from _link_lines(item)
 
 
 def role_lines(item: Item, meta: bool) -> Iterator[str]:
-    """A role."""
+    """The output lines for a role."""
     yield f"ID:           {item['ID']}"
     yield f"Name:         {item['Name']}"
     yield f"Description:  {item['Description']}"
     if meta:
-        yield from _meta(item, 14)
-    yield from _links(item)
+        yield from _meta_lines(item, 14)
+    yield from _link_lines(item)
 
 
 def policy_lines(item: Item, meta: bool) -> Iterator[str]:
-    """A policy without its rules."""
+    """The output lines for a policy, without its rules."""
     yield f"ID:           {item['ID']}"
     yield f"Name:         {item['Name']}"
     yield f"Description:  {item['Description']}"
     yield f"Datacenters:  {', '.join(item.get('Datacenters') or ())}"
     if meta:
-        yield from _meta(item, 14)
+        yield from _meta_lines(item, 14)
 
 
 def binding_rule_lines(item: Item, meta: bool) -> Iterator[str]:
-    """A binding rule."""
+    """The output lines for a binding rule."""
     for name in ("ID", "AuthMethod", "Description", "BindType", "BindName"):
         yield f"{name + ':':<14}{item[name]}"
     variable = (item.get("BindVars") or {}).get("name")
@@ -177,17 +175,17 @@ def binding_rule_lines(item: Item, meta: bool) -> Iterator[str]:
         yield f"     - Name: {variable}"
     yield f"Selector:     {item['Selector']}"
     if meta:
-        yield from _meta(item, 14, hashed=False)
+        yield from _meta_lines(item, 14, with_hash=False)
 
 
 def auth_method_lines(item: Item, meta: bool) -> Iterator[str]:
-    """An auth method in a list."""
+    """The output lines for an auth method in a list."""
     yield f"Type:         {item['Type']}"
     if item.get("DisplayName"):
         yield f"DisplayName:  {item['DisplayName']}"
     yield f"Description:  {item.get('Description', '')}"
     if meta:
-        yield from _meta(item, 14, hashed=False)
+        yield from _meta_lines(item, 14, with_hash=False)
 
 
 # ---- what ends without a newline ----
@@ -202,7 +200,7 @@ def show_policy(call: Call, item: Item) -> None:
     if call.wants_json():
         call.print(_as_json({**item, "Datacenters": item.get("Datacenters")}))
     else:
-        call.print("\n".join([*policy_lines(item, _with_meta(call)), "Rules:", item["Rules"]]))
+        call.print("\n".join([*policy_lines(item, _wants_meta(call)), "Rules:", item["Rules"]]))
 
 
 def show_auth_method(call: Call, item: Item) -> None:
@@ -219,7 +217,7 @@ def show_auth_method(call: Call, item: Item) -> None:
         lines.append(f"DisplayName:   {item['DisplayName']}")
     lines.append(f"Description:   {item.get('Description', '')}")
     lines += [f"{name + ':':<15}{item[name]}" for name in ("MaxTokenTTL", "TokenLocality") if item.get(name)]
-    if _with_meta(call):
-        lines += _meta(item, 15, hashed=False)
+    if _wants_meta(call):
+        lines += _meta_lines(item, 15, with_hash=False)
     config = json.dumps(item.get("Config"), indent=2, sort_keys=True, ensure_ascii=False)
     call.print("\n".join([*lines, "Config:", config]))

@@ -1,6 +1,4 @@
-"""
-The policies, roles, identities and templated policies that flags give to tokens and roles.
-"""
+"""The policies, roles, identities and templated policies that flags give to tokens and roles."""
 
 from __future__ import annotations
 
@@ -56,13 +54,13 @@ TEMPLATE_UPDATE_FLAGS = (
 
 
 def append_flags(flags: Iterable[Flag]) -> list[Flag]:
-    """For each flag one that adds to the present values."""
+    """For each flag, an C{-append-} variant that adds to the current values."""
     return [Flag(f"append-{flag.name}", flag.kind, f"As -{flag.name}, added to the present ones.") for flag in flags]
 
 
 def require_link(call: Call, noun: str, flags: Sequence[str], last: str) -> None:
     """
-    Check the flags of a new token or role.
+    Check that the flags give a new token or role at least one policy, role or identity.
 
     @param flags: at least one of them must be given.
     @param last: what stands before the last one in the message.
@@ -81,14 +79,14 @@ def links(client: Client, resource: Resource, names: Iterable[str], ids: Iterabl
 
     @raise Failed: no object has an id.
     """
-    lead = f"Error resolving {resource.name} ID"
+    error_prefix = f"Error resolving {resource.name} ID"
     result = [{"Name": name} for name in names if name]
-    return [*result, *[{"ID": resource.full_id(client, id, f"{lead} {id}")} for id in ids if id]]
+    return [*result, *[{"ID": resource.full_id(client, id, f"{error_prefix} {id}")} for id in ids if id]]
 
 
 def merge(old: Sequence[Item] | None, new: Iterable[Item], *keys: str) -> list[Item]:
     """
-    A list with new items at its end, without those that it has.
+    The old items, followed by the new ones that are not among them.
 
     @param keys: two items are the same if one of these fields is. Without keys, all fields must be.
     """
@@ -106,14 +104,14 @@ def merge_services(old: Sequence[Item] | None, new: Sequence[Item]) -> list[Item
     return [*[identity for identity in old or () if identity["ServiceName"] not in names], *new]
 
 
-def service_identities(given: Iterable[str]) -> list[Item]:
+def service_identities(arguments: Iterable[str]) -> list[Item]:
     """
-    The values of C{-service-identity}.
+    Parse the values of C{-service-identity} into the API's objects.
 
     @raise Failed: one is malformed.
     """
     identities: list[Item] = []
-    for text in filter(None, given):
+    for text in filter(None, arguments):
         name, *datacenters = text.split(":")
         if len(datacenters) > 1:
             raise Failed(f"Malformed -service-identity argument: {go_quoted(text)}")
@@ -121,14 +119,14 @@ def service_identities(given: Iterable[str]) -> list[Item]:
     return identities
 
 
-def node_identities(given: Iterable[str]) -> list[Item]:
+def node_identities(arguments: Iterable[str]) -> list[Item]:
     """
-    The values of C{-node-identity}.
+    Parse the values of C{-node-identity} into the API's objects.
 
     @raise Failed: one is malformed.
     """
     identities = []
-    for text in filter(None, given):
+    for text in filter(None, arguments):
         name, *datacenter = text.split(":")
         if len(datacenter) != 1:
             raise Failed(f"Malformed -node-identity argument: {go_quoted(text)}")
@@ -138,7 +136,7 @@ def node_identities(given: Iterable[str]) -> list[Item]:
 
 def templated_policies(call: Call, prefix: str = "") -> list[Item]:
     """
-    The values of L{template_flags}.
+    The templated policies that the L{template_flags} name, from C{-var} or from a file.
 
     @raise Failed: one is malformed, or the file is.
     """
@@ -153,9 +151,9 @@ def templated_policies(call: Call, prefix: str = "") -> list[Item]:
     return policies
 
 
-def _variables(given: Iterable[str]) -> dict[str, str] | None:
+def _variables(arguments: Iterable[str]) -> dict[str, str] | None:
     variables = {}
-    for text in given:
+    for text in arguments:
         name, *value = text.split(":")
         if len(value) != 1:
             raise Failed(f"malformed -var argument: {go_quoted(text)}, expecting VariableName:Value")
@@ -164,18 +162,18 @@ def _variables(given: Iterable[str]) -> dict[str, str] | None:
 
 
 def _templates_in_file(name: str) -> list[Item]:
-    """Blocks C{TemplatedPolicy "NAME" { Name = "..." }}, in HCL or JSON."""
+    """Read templated policies from a file with blocks C{TemplatedPolicy "NAME" { Name = "..." }}, in HCL or JSON."""
     from txconsul.language.hcl.scanner import HCLError
     from txconsul.language.hcl.values import parse
 
     try:
-        whole: Mapping[str, object] = parse(read_text(name))
+        document: Mapping[str, object] = parse(read_text(name))
     except OSError as error:
         raise Failed(f"Failed to read file: {file_error(error, name)}") from None
     except HCLError as error:
         raise Failed(f"{name}: {error}") from None
     templates = []
-    for block in _as_list(whole.get("TemplatedPolicy")):
+    for block in _as_list(document.get("TemplatedPolicy")):
         for template, bodies in block.items():
             for body in _as_list(bodies):
                 variables = {key: value for key, value in body.items() if key.lower() == "name"}

@@ -14,29 +14,29 @@ from txconsul.cli.command_call import Call, Failed
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.codec.apipath import api_path
 
-#: An object of the API.
+#: An ACL object as the API returns it.
 Item = dict[str, Any]
 
 _UUID_CHARACTERS = 36
 
 
-def ask(client: Client, method: str, path: str, lead: str, body: Content = None, **params: str) -> Any:
+def call_api(client: Client, method: str, path: str, error_prefix: str, body: Content = None, **params: str) -> Any:
     """
     Make a request, and return the agent's response as JSON.
 
-    @param lead: how the error message starts.
+    @param error_prefix: how the error message starts.
     @raise Failed: the agent refuses the request.
     """
-    return client.call(method, path, params, body=body, lead=lead).json()
+    return client.call(method, path, params, body=body, error_prefix=error_prefix).json()
 
 
-def ask_optional(client: Client, path: str, lead: str) -> Item | None:
+def get_optional(client: Client, path: str, error_prefix: str) -> Item | None:
     """
-    An object, or None if it does not exist.
+    Get the ACL object at a path; None if it does not exist.
 
-    @raise Failed: as L{ask}.
+    @raise Failed: as L{call_api}.
     """
-    response = client.call("GET", path, allowed=(200, 404), lead=lead)
+    response = client.call("GET", path, allowed=(200, 404), error_prefix=error_prefix)
     return None if response.status == 404 else response.fields()
 
 
@@ -65,43 +65,44 @@ class Resource(NamedTuple):
         return f"/v1/acl/{self.name.replace(' ', '-')}"
 
     def list_all(self, client: Client, **params: str) -> list[Item]:
-        """All objects."""
-        lead = f"Failed to retrieve the {self.name} list"
-        return ask(client, "GET", f"/v1/acl/{self.plural}", lead, None, **params) or []
+        """Get all ACL objects of this kind from the agent."""
+        error_prefix = f"Failed to retrieve the {self.name} list"
+        return call_api(client, "GET", f"/v1/acl/{self.plural}", error_prefix, None, **params) or []
 
-    def full_id(self, client: Client, id: str, lead: str = "") -> str:
+    def full_id(self, client: Client, id: str, error_prefix: str = "") -> str:
         """
-        The whole id for one that may be shortened.
+        Expand a prefix of an ID, or an alias, to the whole ID.
 
         @raise Failed: no id starts like that, or several do.
         """
-        lead = lead or f"Error determining {self.name} ID"
+        error_prefix = error_prefix or f"Error determining {self.name} ID"
         if id in self.aliases:
             return self.aliases[id]
         if len(id) == _UUID_CHARACTERS:
             return id
-        objects = ask(client, "GET", f"/v1/acl/{self.plural}", lead) or ()
+        objects = call_api(client, "GET", f"/v1/acl/{self.plural}", error_prefix) or ()
         ids = [str(item[self.id_field]) for item in objects if str(item[self.id_field]).startswith(id)]
         if len(ids) > 1:
-            raise Failed(f"{lead}: Partial {self.name.split()[-1]} ID is not unique")
+            raise Failed(f"{error_prefix}: Partial {self.name.split()[-1]} ID is not unique")
         if not ids:
-            raise Failed(f"{lead}: {self.unknown_id.format(name=self.name, id=id)}")
+            raise Failed(f"{error_prefix}: {self.unknown_id.format(name=self.name, id=id)}")
         return ids[0]
 
-    def read(self, client: Client, id: str, lead: str = "") -> Item:
+    def read(self, client: Client, id: str, error_prefix: str = "") -> Item:
         """
-        One object.
+        Get the ACL object with this ID from the agent.
 
         @raise Failed: there is none.
         """
-        item = ask_optional(client, api_path(self.path, id), lead or f"Error reading {self.name} {go_quoted(id)}")
+        error_prefix = error_prefix or f"Error reading {self.name} {go_quoted(id)}"
+        item = get_optional(client, api_path(self.path, id), error_prefix)
         if item is None:
             raise Failed(f"{self.name.capitalize()} not found with {self.id_name} {go_quoted(id)}")
         return item
 
     def read_for_update(self, client: Client, id: str) -> Item:
         """
-        One object that is to be changed.
+        Get the ACL object with this ID, with the error message of an update.
 
         @raise Failed: there is none.
         """
@@ -109,18 +110,18 @@ class Resource(NamedTuple):
 
     def create(self, client: Client, fields: Item) -> Item:
         """Make an object, and return it as the agent does."""
-        made: Item = ask(client, "PUT", self.path, f"Failed to create new {self.name}", fields)
-        return made
+        created: Item = call_api(client, "PUT", self.path, f"Failed to create new {self.name}", fields)
+        return created
 
     def update(self, client: Client, id: str, fields: Item) -> Item:
         """Replace an object's fields, and return it as the agent does."""
-        lead = f"Error updating {self.name} {go_quoted(id)}"
-        changed: Item = ask(client, "PUT", api_path(self.path, id), lead, fields)
+        error_prefix = f"Error updating {self.name} {go_quoted(id)}"
+        changed: Item = call_api(client, "PUT", api_path(self.path, id), error_prefix, fields)
         return changed
 
     def delete(self, call: Call, client: Client, id: str) -> None:
         """Delete an object, and print a message."""
-        ask(client, "DELETE", api_path(self.path, id), f"Error deleting {self.name} {go_quoted(id)}")
+        call_api(client, "DELETE", api_path(self.path, id), f"Error deleting {self.name} {go_quoted(id)}")
         call.print(f"{self.name.capitalize()} {go_quoted(id)} deleted successfully")
 
 
@@ -152,7 +153,7 @@ def id_or_name(call: Call, missing: str = "Must specify either the -id or -name 
     return id, name
 
 
-def given_fields(call: Call, values: Mapping[str, tuple[str, object]]) -> Item:
+def changed_fields(call: Call, values: Mapping[str, tuple[str, object]]) -> Item:
     """
     The fields that an update changes: those with a given flag. An empty value removes the present one.
 

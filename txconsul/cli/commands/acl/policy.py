@@ -5,7 +5,7 @@ from __future__ import annotations
 from txconsul.cli.api_client import Client
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.acl.format import FORMAT, META, policy_lines, show_all, show_policy
-from txconsul.cli.commands.acl.object_requests import POLICY, ask, ask_optional, given_fields, id_or_name
+from txconsul.cli.commands.acl.object_requests import POLICY, call_api, changed_fields, get_optional, id_or_name
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.cli.input_data import load_text
@@ -33,9 +33,9 @@ def _load_rules(call: Call) -> str:
     """
     from txconsul.acl.rule_warnings import remarks
 
-    given: str = call.flags["rules"]
-    text = load_text(given, call.stdin)
-    where = f"{given[1:]}, " if given.startswith("@") else ""
+    argument: str = call.flags["rules"]
+    text = load_text(argument, call.stdin)
+    where = f"{argument[1:]}, " if argument.startswith("@") else ""
     for remark in remarks(text):
         call.print_error(f"Warning: {where}{remark}")
     return text
@@ -49,11 +49,11 @@ def _full_id(client: Client, id: str, name: str) -> str:
     """
     if id:
         return POLICY.full_id(client, id)
-    lead = "Error determining policy ID"
+    error_prefix = "Error determining policy ID"
     path = api_path("/v1/acl/policy/name", name)
-    policy = ask_optional(client, path, f"{lead}: Failed to find policy with name {name}")
+    policy = get_optional(client, path, f"{error_prefix}: Failed to find policy with name {name}")
     if policy is None:
-        raise Failed(f"{lead}: No such policy with name: {name}")
+        raise Failed(f"{error_prefix}: No such policy with name: {name}")
     return str(policy["ID"])
 
 
@@ -80,10 +80,10 @@ def read(call: Call) -> None:
     client = call.client()
     if id:
         id = POLICY.full_id(client, id)
-        policy = ask(client, "GET", api_path(POLICY.path, id), f"Error reading policy {go_quoted(f'id:{id}')}")
+        policy = call_api(client, "GET", api_path(POLICY.path, id), f"Error reading policy {go_quoted(f'id:{id}')}")
     else:
-        lead = f"Error reading policy {go_quoted(f'name:{name}')}"
-        policy = ask_optional(client, api_path("/v1/acl/policy/name", name), lead)
+        error_prefix = f"Error reading policy {go_quoted(f'name:{name}')}"
+        policy = get_optional(client, api_path("/v1/acl/policy/name", name), error_prefix)
     if policy is None:
         raise Failed(f"Error policy not found: {name}")
     show_policy(call, policy)
@@ -99,7 +99,7 @@ def create(call: Call) -> None:
           $ txconsul acl policy create -name=shop -rules=@shop.hcl
     """
     flags = call.flags
-    name = call.required("name", f"Missing required '-name' flag\n{call.command.help}")
+    name = call.required_flag("name", f"Missing required '-name' flag\n{call.command.help}")
     client = call.client()
     fields = {
         "Name": name,
@@ -133,10 +133,10 @@ def update(call: Call) -> None:
         "valid-datacenter": ("Datacenters", [datacenter for datacenter in flags["valid-datacenter"] if datacenter]),
         "rules": ("Rules", _load_rules(call)),
     }
-    present = {}
+    current = {}
     if not flags["no-merge"]:
-        present = ask(client, "GET", api_path(POLICY.path, id), f"Error reading policy {go_quoted(id)}")
-    show_policy(call, POLICY.update(client, id, {**present, **given_fields(call, changes), "ID": id}))
+        current = call_api(client, "GET", api_path(POLICY.path, id), f"Error reading policy {go_quoted(id)}")
+    show_policy(call, POLICY.update(client, id, {**current, **changed_fields(call, changes), "ID": id}))
 
 
 @command(_ID, _NAME, *HTTP_FLAGS)

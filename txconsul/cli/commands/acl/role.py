@@ -18,7 +18,7 @@ from txconsul.cli.commands.acl.link_flags import (
     service_identities,
     templated_policies,
 )
-from txconsul.cli.commands.acl.object_requests import POLICY, ROLE, Item, ask_optional, given_fields, id_or_name
+from txconsul.cli.commands.acl.object_requests import POLICY, ROLE, Item, changed_fields, get_optional, id_or_name
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.codec.apipath import api_path
@@ -28,8 +28,8 @@ _ID = Flag("id", STRING, "ID of the role; its beginning is enough.")
 _NAME = Flag("name", STRING, "Name of the role.")
 
 
-def _by_name(client: Client, name: str, lead: str) -> Item | None:
-    return ask_optional(client, api_path("/v1/acl/role/name", name), lead)
+def _by_name(client: Client, name: str, error_prefix: str) -> Item | None:
+    return get_optional(client, api_path("/v1/acl/role/name", name), error_prefix)
 
 
 @command(FORMAT, META, *HTTP_FLAGS)
@@ -82,7 +82,7 @@ def create(call: Call) -> None:
           $ txconsul acl role create -name=shops -policy-name=shop
     """
     flags = call.flags
-    name = call.required("name", f"Missing required '-name' flag\n{call.command.help}")
+    name = call.required_flag("name", f"Missing required '-name' flag\n{call.command.help}")
     needed = ("policy-name", "policy-id", "service-identity", "node-identity")
     require_link(call, "role", [*needed, "templated-policy-file", "templated-policy"], " or")
     client = call.client()
@@ -119,25 +119,25 @@ def update(call: Call) -> None:
           $ txconsul acl role update -id=57147d -service-identity=cart
     """
     flags = call.flags
-    id = call.required("id", "Cannot update a role without specifying the -id parameter")
+    id = call.required_flag("id", "Cannot update a role without specifying the -id parameter")
     client = call.client()
     id = ROLE.full_id(client, id)
     new_services, new_nodes = service_identities(flags["service-identity"]), node_identities(flags["node-identity"])
-    added, instead = templated_policies(call, "append-"), templated_policies(call, "replace-")
-    if added and instead:
+    added, replacements = templated_policies(call, "append-"), templated_policies(call, "replace-")
+    if added and replacements:
         raise Failed("Cannot combine the use of append-templated-policy flags with replace-templated-policy")
-    present = ROLE.read_for_update(client, id)
-    old = {} if flags["no-merge"] else present
+    current = ROLE.read_for_update(client, id)
+    old = {} if flags["no-merge"] else current
     new_policies = links(client, POLICY, flags["policy-name"], flags["policy-id"])
     fields = {
         **old,
-        **given_fields(call, {"description": ("Description", flags["description"])}),
+        **changed_fields(call, {"description": ("Description", flags["description"])}),
         "ID": id,
         "Name": flags["name"] or old.get("Name", ""),
         "Policies": merge(old.get("Policies"), new_policies, "ID", "Name"),
         "ServiceIdentities": merge_services(old.get("ServiceIdentities"), new_services),
         "NodeIdentities": merge(old.get("NodeIdentities"), new_nodes),
-        "TemplatedPolicies": instead or [*(old.get("TemplatedPolicies") or ()), *added],
+        "TemplatedPolicies": replacements or [*(old.get("TemplatedPolicies") or ()), *added],
     }
     show(call, ROLE.update(client, id, fields), role_lines)
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.acl.format import FORMAT, META, show, show_policy
 from txconsul.cli.commands.acl.link_flags import VAR, templated_policies
-from txconsul.cli.commands.acl.object_requests import Item, ask
+from txconsul.cli.commands.acl.object_requests import Item, call_api
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.codec.apipath import api_path
@@ -21,8 +21,9 @@ def list_(call: Call) -> None:
 
       Lists the templates.
     """
-    found = ask(call.client(), "GET", "/v1/acl/templated-policies", "Failed to retrieve the templated policies list")
-    show(call, found, lambda templates, meta: sorted(templates))
+    error_prefix = "Failed to retrieve the templated policies list"
+    by_name = call_api(call.client(), "GET", "/v1/acl/templated-policies", error_prefix)
+    show(call, by_name, lambda templates, meta: sorted(templates))
 
 
 @command(Flag("name", STRING, "Name of the template. Required."), FORMAT, META, *HTTP_FLAGS)
@@ -34,12 +35,13 @@ def read(call: Call) -> None:
 
           $ txconsul acl templated-policy read -name=builtin/service
     """
-    name = call.required("name")
+    name = call.required_flag("name")
     path = api_path("/v1/acl/templated-policy/name", name)
-    show(call, ask(call.client(), "GET", path, f"Error reading templated policy {go_quoted(name)}"), _lines)
+    template = call_api(call.client(), "GET", path, f"Error reading templated policy {go_quoted(name)}")
+    show(call, template, _template_lines)
 
 
-def _lines(item: Item, meta: bool) -> Iterator[str]:
+def _template_lines(item: Item, meta: bool) -> Iterator[str]:
     name, schema = item["TemplateName"], item["Schema"]
     yield f"Name:            {name}"
     yield f"Description:     {item['Description']}"
@@ -75,4 +77,6 @@ def preview(call: Call) -> None:
         raise Failed("Can only preview a single templated policy at a time.")
     path = api_path("/v1/acl/templated-policy/preview", policies[0]["TemplateName"])
     variables = policies[0]["TemplateVariables"] or {}
-    show_policy(call, ask(call.client(), "POST", path, "Failed to generate the templated policy preview", variables))
+    show_policy(
+        call, call_api(call.client(), "POST", path, "Failed to generate the templated policy preview", variables)
+    )

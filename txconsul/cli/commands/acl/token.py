@@ -20,7 +20,7 @@ from txconsul.cli.commands.acl.link_flags import (
     service_identities,
     templated_policies,
 )
-from txconsul.cli.commands.acl.object_requests import POLICY, ROLE, TOKEN, Item, Resource, ask, given_fields
+from txconsul.cli.commands.acl.object_requests import POLICY, ROLE, TOKEN, Item, Resource, call_api, changed_fields
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.codec.apipath import api_path
@@ -34,20 +34,20 @@ _MISSING = "Must specify the -accessor-id parameter"
 _MISSING_UPDATE = "Cannot update a token without specifying the -accessor-id parameter"
 
 
-def _accessor_id(call: Call, client: Client, missing: str, lead: str = "") -> str:
+def _accessor_id(call: Call, client: Client, missing: str, error_prefix: str = "") -> str:
     """
     The accessor ID that the flags name.
 
     @param missing: the message where they name none.
     @raise Failed: that, or there is no such token, or several.
     """
-    given = call.flags["accessor-id"]
-    if not given and call.flags["id"]:
-        given = call.flags["id"]
+    id = call.flags["accessor-id"]
+    if not id and call.flags["id"]:
+        id = call.flags["id"]
         call.print_error("Use the -accessor-id parameter to specify token by Accessor ID")
-    if not given:
+    if not id:
         raise Failed(missing)
-    return TOKEN.full_id(client, given, lead)
+    return TOKEN.full_id(client, id, error_prefix)
 
 
 @command(FORMAT, META, *HTTP_FLAGS)
@@ -81,16 +81,16 @@ def read(call: Call) -> None:
     if call.flags["self"]:
         if call.flags["expanded"]:
             raise Failed("Cannot use both -expanded and -self. Instead, use -expanded and -accessor-id=<accessor id>.")
-        show(call, ask(client, "GET", "/v1/acl/token/self", "Error reading token"), token_lines)
+        show(call, call_api(client, "GET", "/v1/acl/token/self", "Error reading token"), token_lines)
         return
     id = _accessor_id(call, client, _MISSING)
-    path, lead = api_path(TOKEN.path, id), f"Error reading token {go_quoted(id)}"
+    path, error_prefix = api_path(TOKEN.path, id), f"Error reading token {go_quoted(id)}"
     if call.flags["expanded"]:
         from txconsul.cli.commands.acl.token_expanded import expanded_token_lines
 
-        show(call, ask(client, "GET", path, lead, expanded="true"), expanded_token_lines)
+        show(call, call_api(client, "GET", path, error_prefix, expanded="true"), expanded_token_lines)
     else:
-        show(call, ask(client, "GET", path, lead), token_lines)
+        show(call, call_api(client, "GET", path, error_prefix), token_lines)
 
 
 @command(
@@ -167,23 +167,23 @@ def update(call: Call) -> None:
     flags = call.flags
     client = call.client()
     id = _accessor_id(call, client, _MISSING_UPDATE, "Error determining token Accessor ID")
-    fields: Item = ask(client, "GET", api_path(TOKEN.path, id), "Error when retrieving current token")
-    fields |= given_fields(call, {"description": ("Description", flags["description"])})
-    fields["Policies"] = _updated_links(call, client, POLICY, fields.get("Policies"))
-    fields["Roles"] = _updated_links(call, client, ROLE, fields.get("Roles"))
-    fields["ServiceIdentities"] = _updated_identities(call, "service", fields.get("ServiceIdentities"))
-    fields["NodeIdentities"] = _updated_identities(call, "node", fields.get("NodeIdentities"))
-    added, instead = templated_policies(call, "append-"), templated_policies(call, "replace-")
-    if added and instead:
+    fields: Item = call_api(client, "GET", api_path(TOKEN.path, id), "Error when retrieving current token")
+    fields |= changed_fields(call, {"description": ("Description", flags["description"])})
+    fields["Policies"] = _links_after_update(call, client, POLICY, fields.get("Policies"))
+    fields["Roles"] = _links_after_update(call, client, ROLE, fields.get("Roles"))
+    fields["ServiceIdentities"] = _identities_after_update(call, "service", fields.get("ServiceIdentities"))
+    fields["NodeIdentities"] = _identities_after_update(call, "node", fields.get("NodeIdentities"))
+    added, replacements = templated_policies(call, "append-"), templated_policies(call, "replace-")
+    if added and replacements:
         raise Failed("Cannot combine the use of -append-templated-policy flags with replace-templated-policy")
     if not flags.given.isdisjoint(("replace-templated-policy", "replace-templated-policy-file")):
-        fields["TemplatedPolicies"] = instead
+        fields["TemplatedPolicies"] = replacements
     else:
         fields["TemplatedPolicies"] = [*(fields.get("TemplatedPolicies") or ()), *added]
-    show(call, ask(client, "PUT", api_path(TOKEN.path, id), f"Failed to update token {id}", fields), token_lines)
+    show(call, call_api(client, "PUT", api_path(TOKEN.path, id), f"Failed to update token {id}", fields), token_lines)
 
 
-def _updated_links(call: Call, client: Client, resource: Resource, present: list[Item] | None) -> list[Item]:
+def _links_after_update(call: Call, client: Client, resource: Resource, current: list[Item] | None) -> list[Item]:
     flags, kind = call.flags, resource.name
     names, ids = flags[f"{kind}-name"], flags[f"{kind}-id"]
     more_names, more_ids = flags[f"append-{kind}-name"], flags[f"append-{kind}-id"]
@@ -191,17 +191,17 @@ def _updated_links(call: Call, client: Client, resource: Resource, present: list
         raise Failed(f"Cannot combine the use of {kind}-id/{kind}-name flags with append- variants.")
     if (names or ids) and not flags[f"merge-{resource.plural}"]:
         return links(client, resource, names, ids)
-    return merge(present, links(client, resource, names or more_names, ids or more_ids), "ID", "Name")
+    return merge(current, links(client, resource, names or more_names, ids or more_ids), "ID", "Name")
 
 
-def _updated_identities(call: Call, kind: str, present: list[Item] | None) -> list[Item]:
-    given, more = call.flags[f"{kind}-identity"], call.flags[f"append-{kind}-identity"]
-    if given and more:
+def _identities_after_update(call: Call, kind: str, current: list[Item] | None) -> list[Item]:
+    replacing, appending = call.flags[f"{kind}-identity"], call.flags[f"append-{kind}-identity"]
+    if replacing and appending:
         raise Failed(f"Cannot combine the use of {kind}-identity flag with append-{kind}-identity.")
-    new = (node_identities if kind == "node" else service_identities)(given or more)
-    if given and not call.flags[f"merge-{kind}-identities"]:
+    new = (node_identities if kind == "node" else service_identities)(replacing or appending)
+    if replacing and not call.flags[f"merge-{kind}-identities"]:
         return new
-    return merge(present, new) if kind == "node" else merge_services(present, new)
+    return merge(current, new) if kind == "node" else merge_services(current, new)
 
 
 @command(
@@ -221,7 +221,7 @@ def clone(call: Call) -> None:
     client = call.client()
     id = _accessor_id(call, client, _MISSING_UPDATE, "Error determining token Accessor ID")
     fields = {"Description": call.flags["description"]}
-    show(call, ask(client, "PUT", api_path(TOKEN.path, id, "clone"), "Error cloning token", fields), token_lines)
+    show(call, call_api(client, "PUT", api_path(TOKEN.path, id, "clone"), "Error cloning token", fields), token_lines)
 
 
 @command(*_ACCESSOR_FLAGS, *HTTP_FLAGS)

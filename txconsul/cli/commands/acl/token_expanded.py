@@ -1,6 +1,4 @@
-"""
-A token with the rules of all its policies, roles and identities, as C{acl token read -expanded} shows it.
-"""
+"""A token with the rules of all its policies, roles and identities, as C{acl token read -expanded} shows it."""
 
 from __future__ import annotations
 
@@ -30,11 +28,11 @@ _DOWN = (
 
 
 def expanded_token_lines(item: Item, meta: bool) -> Iterator[str]:
-    """The token."""
+    """The output lines for a token with the rules of all its policies, roles and identities."""
     policies = {policy["ID"]: policy for policy in item.get("ExpandedPolicies") or ()}
     roles = {role["ID"]: role for role in item.get("ExpandedRoles") or ()}
     yield from token_head(item, meta)
-    yield from _links(item, policies, "")
+    yield from _link_lines(item, policies, "")
     if item.get("Roles"):
         yield "Roles:"
         for link in item["Roles"]:
@@ -43,7 +41,7 @@ def expanded_token_lines(item: Item, meta: bool) -> Iterator[str]:
                 yield f"{_STEP}Role Name: {role['Name']}"
                 yield f"{_STEP * 2}ID: {role['ID']}"
                 yield f"{_STEP * 2}Description: {role['Description']}"
-                yield from _links(role, policies, _STEP * 2)
+                yield from _link_lines(role, policies, _STEP * 2)
     yield "=== End of Authorizer Layer 0: Token ==="
     yield "=== Start of Authorizer Layer 2: Agent Configuration Defaults (Inherited) ==="
     yield f"Description: {_AGENT}"
@@ -57,7 +55,7 @@ def expanded_token_lines(item: Item, meta: bool) -> Iterator[str]:
     yield ""
 
 
-def _links(holder: Item, policies: dict[str, Item], indent: str) -> Iterator[str]:
+def _link_lines(holder: Item, policies: dict[str, Item], indent: str) -> Iterator[str]:
     """The policies and identities of a token or role, with their rules."""
     inner = indent + _STEP
     if holder.get("Policies"):
@@ -67,17 +65,17 @@ def _links(holder: Item, policies: dict[str, Item], indent: str) -> Iterator[str
             if policy is not None:
                 yield f"{inner}Policy Name: {policy['Name']}"
                 yield f"{inner}{_STEP}ID: {policy['ID']}"
-                yield from _rules(policy["Description"], policy["Rules"], inner)
+                yield from _rule_lines(policy["Description"], policy["Rules"], inner)
     if holder.get("ServiceIdentities"):
         yield f"{indent}Service Identities:"
         for identity in holder["ServiceIdentities"]:
             yield f"{inner}Name: {identity['ServiceName']} (Datacenters: {datacenters(identity)})"
-            yield from _synthetic(SERVICE_TEMPLATE, identity["ServiceName"], inner)
+            yield from _synthetic_policy_lines(SERVICE_TEMPLATE, identity["ServiceName"], inner)
     if holder.get("NodeIdentities"):
         yield f"{indent}Node Identities:"
         for identity in holder["NodeIdentities"]:
             yield f"{inner}Name: {identity['NodeName']} (Datacenter: {identity['Datacenter']})"
-            yield from _synthetic(NODE_TEMPLATE, identity["NodeName"], inner)
+            yield from _synthetic_policy_lines(NODE_TEMPLATE, identity["NodeName"], inner)
     if holder.get("TemplatedPolicies"):
         yield f"{indent}Templated Policies:"
         for policy in holder["TemplatedPolicies"]:
@@ -86,17 +84,17 @@ def _links(holder: Item, policies: dict[str, Item], indent: str) -> Iterator[str
             if name:
                 yield f"{inner}{_STEP}Name: {name}"
             yield f"{inner}{_STEP}Datacenters: {datacenters(policy)}"
-            yield from _synthetic(policy["TemplateName"], name, inner)
+            yield from _synthetic_policy_lines(policy["TemplateName"], name, inner)
 
 
-def _synthetic(template: str, name: str, indent: str) -> Iterator[str]:
-    given = ACLTemplatedPolicy(template_name=template, template_variables=ACLTemplatedPolicyVariables(name=name))
-    policy = synthetic(given)
+def _synthetic_policy_lines(template: str, name: str, indent: str) -> Iterator[str]:
+    templated = ACLTemplatedPolicy(template_name=template, template_variables=ACLTemplatedPolicyVariables(name=name))
+    policy = synthetic(templated)
     if policy is not None:
-        yield from _rules(policy.description, policy.rules.removeprefix("\n"), indent)
+        yield from _rule_lines(policy.description, policy.rules.removeprefix("\n"), indent)
 
 
-def _rules(description: str, rules: str, indent: str) -> Iterator[str]:
+def _rule_lines(description: str, rules: str, indent: str) -> Iterator[str]:
     yield f"{indent}{_STEP}Description: {description}"
     yield f"{indent}{_STEP}Rules:"
     yield from (f"{indent}{_STEP * 2}{line}" for line in rules.split("\n"))

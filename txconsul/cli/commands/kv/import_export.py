@@ -28,8 +28,8 @@ _TRANSACTION_BYTES_MAX = 500_000
 
 
 @dataclass(frozen=True)
-class Imported:
-    """One entry of the text, with its value in base64."""
+class ExportEntry:
+    """One entry of an export, with its value in base64."""
 
     key: str = ""
     flags: int = 0
@@ -60,18 +60,18 @@ def run(call: Call) -> None:
         raise Failed(f"Error! Too many arguments (expected 1, got {len(call.rest)})")
     if not call.rest[0]:
         raise Failed("Error! Empty DATA argument")
-    with _text(call, call.rest[0]) as text:
+    with _open_seekable(call, call.rest[0]) as text:
         keys = _Writer(call)
         start = text.tell()
-        deque(_entries(call, text), maxlen=0)  # a first pass, so that nothing is written of a malformed text
+        deque(_read_entries(call, text), maxlen=0)  # a first pass, so that nothing is written of a malformed text
         text.seek(start)
-        for entry in _entries(call, text):
+        for entry in _read_entries(call, text):
             keys.add(entry)
         keys.finish()
 
 
 @contextmanager
-def _text(call: Call, argument: str) -> Iterator[BinaryIO]:
+def _open_seekable(call: Call, argument: str) -> Iterator[BinaryIO]:
     """The source that the argument names, as a file that can be read twice: a pipe is copied to the disk."""
     try:
         source = open_source(argument, call.stdin)
@@ -94,11 +94,11 @@ class _Writer:
     def __init__(self, call: Call) -> None:
         self._call = call
         self._client = call.client()
-        self._waiting: list[tuple[str, bytes, Imported]] = []
+        self._waiting: list[tuple[str, bytes, ExportEntry]] = []
         self._operations: list[bytes] = []
         self._size = 0
 
-    def add(self, entry: Imported) -> None:
+    def add(self, entry: ExportEntry) -> None:
         """
         Write a key with the next transaction.
 
@@ -166,7 +166,7 @@ def _join_key(prefix: str, key: str) -> str:
     return joined + "/" if key.endswith("/") else joined
 
 
-def _entries(call: Call, text: BinaryIO) -> Iterator[Imported]:
+def _read_entries(call: Call, text: BinaryIO) -> Iterator[ExportEntry]:
     """
     The entries of an export, one after the other.
 
@@ -174,18 +174,18 @@ def _entries(call: Call, text: BinaryIO) -> Iterator[Imported]:
     """
     argument = call.rest[0]
     with failing("Cannot unmarshal data", BadText, BadJSONText, ValueError):
-        yield from map(_entry, elements(decode_pieces(source_pieces(argument, text), source_name(argument))))
+        yield from map(_decode_entry, elements(decode_pieces(source_pieces(argument, text), source_name(argument))))
 
 
 _FIELD_TYPES = {"key": str, "flags": int, "value": str, "namespace": str}
 
 
-def _entry(given: object) -> Imported:
+def _decode_entry(element: object) -> ExportEntry:
     """Decode an entry like Go: names in any letter case, unknown ones ignored, null as absent."""
-    if not isinstance(given, dict):
-        raise ValueError(f"json: cannot unmarshal {json_kind(given)} into an entry")
+    if not isinstance(element, dict):
+        raise ValueError(f"json: cannot unmarshal {json_kind(element)} into an entry")
     fields: dict[str, Any] = {}
-    for name, value in given.items():
+    for name, value in element.items():
         kind = _FIELD_TYPES.get(name.lower())
         if kind is None or value is None:
             continue
@@ -193,4 +193,4 @@ def _entry(given: object) -> Imported:
             number = f" {value}" if json_kind(value) == "number" else ""
             raise ValueError(f"json: cannot unmarshal {json_kind(value)}{number} into field {name.lower()}")
         fields[name.lower()] = value
-    return Imported(**fields)
+    return ExportEntry(**fields)

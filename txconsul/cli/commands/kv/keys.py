@@ -46,7 +46,7 @@ def get(call: Call) -> None:
       Without a prefix, both start at the root.
     """
     call.limit_arguments(1)
-    key = kv_requests.trimmed(call.rest[0] if call.rest else "")
+    key = kv_requests.strip_slash(call.rest[0] if call.rest else "")
     recurse, names = call.flags["recurse"], call.flags["keys"]
     if not key and not (recurse or names):
         raise Failed("Error! Missing KEY argument")
@@ -56,8 +56,8 @@ def get(call: Call) -> None:
             call.print_lines(kv_requests.keys(client, key, call.flags["separator"], stale))
         elif recurse:
             between = b"\n" if call.flags["detailed"] else b""
-            entries = enumerate(kv_requests.listing(client, key, stale))
-            call.print_lines((between if place else b"") + _format_entry(entry, call) for place, entry in entries)
+            entries = enumerate(kv_requests.list_entries(client, key, stale))
+            call.print_lines((between if number else b"") + _format_entry(entry, call) for number, entry in entries)
         elif entry := kv_requests.fetch(client, key, stale):
             call.print(_format_entry(entry, call))
         else:
@@ -68,13 +68,13 @@ def _format_entry(entry: Entry, call: Call) -> bytes:
     value = b64encode(entry.value) if call.flags["base64"] else entry.value
     only_name = call.flags["keys"]
     if call.flags["detailed"]:
-        return _details(entry, None if only_name else value)
+        return _format_details(entry, None if only_name else value)
     if only_name:
         return to_bytes(entry.key)
     return to_bytes(entry.key) + b":" + value if call.flags["recurse"] else value
 
 
-def _details(entry: Entry, value: bytes | None) -> bytes:
+def _format_details(entry: Entry, value: bytes | None) -> bytes:
     from txconsul.cli.tables import align
 
     rows: list[tuple[str, int | str]] = [
@@ -89,7 +89,7 @@ def _details(entry: Entry, value: bytes | None) -> bytes:
         rows.append(("Partition", entry.partition))
     if entry.namespace:
         rows.append(("Namespace", entry.namespace))
-    text = b"".join(to_bytes(f"{name}\t{shown}\n") for name, shown in rows)
+    text = b"".join(to_bytes(f"{name}\t{cell}\n") for name, cell in rows)
     return align(text + (b"" if value is None else b"Value\t" + value))
 
 
@@ -134,7 +134,7 @@ def put(call: Call) -> None:
           $ txconsul kv put -ttl=30s shop/workers/node-7 busy
     """
     flags = call.flags
-    key, value = _data(call)
+    key, value = _key_and_value(call)
     if flags["base64"]:
         from txconsul.language.go.base64 import BadBase64, decode_base64
 
@@ -170,7 +170,7 @@ def put(call: Call) -> None:
     call.print(done)
 
 
-def _data(call: Call) -> tuple[str, bytes]:
+def _key_and_value(call: Call) -> tuple[str, bytes]:
     from txconsul.cli.input_data import load_source
 
     if not call.rest:
@@ -205,7 +205,7 @@ def delete(call: Call) -> None:
           $ txconsul kv delete -recurse shop/
     """
     call.limit_arguments(1)
-    key = kv_requests.trimmed(call.rest[0] if call.rest else "")
+    key = kv_requests.strip_slash(call.rest[0] if call.rest else "")
     cas, index, recurse = call.flags["cas"], call.flags["modify-index"], call.flags["recurse"]
     if not key and not recurse:
         raise Failed("Error! Missing KEY argument")
@@ -246,10 +246,10 @@ def export(call: Call) -> None:
           $ txconsul kv export shop/ > shop.json
     """
     call.limit_arguments(1)
-    prefix = kv_requests.trimmed(call.rest[0] if call.rest else "")
+    prefix = kv_requests.strip_slash(call.rest[0] if call.rest else "")
     client = call.client()
     with failing("Error querying Consul agent", ApiError):
-        call.print_lines(_json_lines(kv_requests.listing(client, prefix, bool(call.flags["stale"]))))
+        call.print_lines(_json_lines(kv_requests.list_entries(client, prefix, bool(call.flags["stale"]))))
 
 
 def _json_lines(entries: Iterable[Entry]) -> Iterator[str]:

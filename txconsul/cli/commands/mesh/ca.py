@@ -6,7 +6,7 @@ import json
 
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
-from txconsul.cli.input_data import parsed_json, read_text
+from txconsul.cli.input_data import decode_json, read_text
 from txconsul.language.go.flags import BOOL, STRING, Flag
 from txconsul.net.os_errors import file_error
 
@@ -22,7 +22,7 @@ def get_config(call: Call) -> None:
       key that was configured is part of it.
     """
     client = call.client("Error initializing client: ")
-    config = client.call("GET", _PATH, call.stale, lead="Error querying CA configuration").fields()
+    config = client.call("GET", _PATH, call.stale, error_prefix="Error querying CA configuration").fields()
     call.print(json.dumps(config, indent="\t", ensure_ascii=False))
 
 
@@ -51,9 +51,9 @@ def set_config(call: Call) -> None:
           { "Provider": "consul", "Config": { "LeafCertTTL": "24h" } }
     """
     client = call.client("Error initializing client: ")
-    name = call.required("config-file", "The -config-file flag is required")
+    name = call.required_flag("config-file", "The -config-file flag is required")
     try:
-        config = parsed_json(read_text(name), call.print_error)
+        config = decode_json(read_text(name), call.print_error)
     except OSError as error:
         raise Failed(f"Error reading config file: {file_error(error, name)}") from None
     except Failed as error:
@@ -61,5 +61,5 @@ def set_config(call: Call) -> None:
     if not isinstance(config, dict):
         raise Failed("Error parsing config file: it holds no object")
     config["ForceWithoutCrossSigning"] = call.flags["force-without-cross-signing"]
-    client.call("PUT", _PATH, body=config, lead="Error setting CA configuration").read()
+    client.call("PUT", _PATH, body=config, error_prefix="Error setting CA configuration").read()
     call.print("Configuration updated!")

@@ -26,11 +26,11 @@ def list_(call: Call) -> None:
 
           $ txconsul config list -kind=service-defaults
     """
-    kind, expression = call.required("kind"), call.flags["filter"]
+    kind, expression = call.required_flag("kind"), call.flags["filter"]
     client = call.client(_CONNECTING)
-    lead = f"Error listing config entries for kind {go_quoted(kind)}"
+    error_prefix = f"Error listing config entries for kind {go_quoted(kind)}"
     params = {"filter": expression} if expression else {}
-    entries = client.call("GET", api_path("/v1/config", kind), params, lead=lead).objects()
+    entries = client.call("GET", api_path("/v1/config", kind), params, error_prefix=error_prefix).objects()
     for entry in entries:
         call.print(str(entry.get("Name", kind)))  # the entry of kind mesh has no name
 
@@ -49,10 +49,10 @@ def read(call: Call) -> None:
 
           $ txconsul config read -kind=service-defaults -name=web
     """
-    kind, name = call.required("kind"), call.required("name")
+    kind, name = call.required_flag("kind"), call.required_flag("name")
     client = call.client(_CONNECTING)
     entry = client.call(
-        "GET", api_path("/v1/config", kind, name), lead=f"Error reading config entry {kind}/{name}"
+        "GET", api_path("/v1/config", kind, name), error_prefix=f"Error reading config entry {kind}/{name}"
     ).fields()
     entry.pop("Hash", None)
     first = {key: entry[key] for key in ("Kind", "Name") if key in entry}
@@ -87,15 +87,15 @@ def write(call: Call) -> None:
     if len(call.rest) != 1:
         raise Failed("Must provide exactly one positional argument to specify the config entry to write")
     entry = load_entry(call.rest[0], call.stdin, call.print_error)
-    named = f"{entry.KIND}/{entry.entry_name}"
+    kind_and_name = f"{entry.KIND}/{entry.entry_name}"
     client = call.client(_CONNECTING)
     params = {"cas": str(call.flags["modify-index"])} if call.flags["cas"] else {}
     written = client.call(
-        "PUT", "/v1/config", params, body=encode(entry), lead=f"Error writing config entry {named}"
+        "PUT", "/v1/config", params, body=encode(entry), error_prefix=f"Error writing config entry {kind_and_name}"
     ).json()
     if written is not True:
-        raise Failed(f"Config entry not updated: {named}")
-    call.print(f"Config entry written: {named}")
+        raise Failed(f"Config entry not updated: {kind_and_name}")
+    call.print(f"Config entry written: {kind_and_name}")
     if getattr(entry, "mutual_tls_mode", "") == "permissive":
         call.print_error(f"WARNING: MutualTLSMode=permissive is insecure: {_INSECURE}.")
     elif getattr(entry, "allow_enabling_permissive_mutual_tls", False):
@@ -125,12 +125,12 @@ def delete(call: Call) -> None:
     """
     kind, name = _kind_and_name(call)
     client = call.client(_CONNECTING)
-    compares = call.flags["cas"]
-    params = {"cas": str(call.flags["modify-index"])} if compares else {}
+    is_cas = call.flags["cas"]
+    params = {"cas": str(call.flags["modify-index"])} if is_cas else {}
     deleted = client.call(
-        "DELETE", api_path("/v1/config", kind, name), params, lead=f"Error deleting config entry {kind}/{name}"
+        "DELETE", api_path("/v1/config", kind, name), params, error_prefix=f"Error deleting config entry {kind}/{name}"
     ).json()
-    if compares and deleted is not True:
+    if is_cas and deleted is not True:
         raise Failed(f"Config entry not deleted: {kind}/{name}")
     call.print(f"Config entry deleted: {kind}/{name}")
 
@@ -144,7 +144,7 @@ def _kind_and_name(call: Call) -> tuple[str, str]:
     if not (file or kind or name):
         raise Failed("Must specify the -kind or -filename parameter")
     if not file:
-        kind, name = call.required("kind"), call.required("name")
+        kind, name = call.required_flag("kind"), call.required_flag("name")
     if flags["cas"] and not flags["modify-index"]:
         raise Failed("Must specify a -modify-index greater than 0 with -cas")
     if flags["modify-index"] and not flags["cas"]:

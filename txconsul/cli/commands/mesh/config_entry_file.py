@@ -1,6 +1,4 @@
-"""
-Configuration entries in files or from standard input, as HCL or JSON.
-"""
+"""Configuration entries in files or from standard input, as HCL or JSON."""
 
 from __future__ import annotations
 
@@ -9,7 +7,7 @@ from collections.abc import Callable
 from typing import BinaryIO
 
 from txconsul.cli.command_call import Failed, failing
-from txconsul.cli.input_data import load_text, parsed_json
+from txconsul.cli.input_data import decode_json, load_text
 from txconsul.codec.config_entry import entry_from
 from txconsul.language.hcl.key_line_numbers import KEYS_MAX, KeyLines
 from txconsul.language.hcl.scanner import HCLError
@@ -35,18 +33,18 @@ def load_entry(name: str, stdin: BinaryIO, warn: Callable[[str], object] | None 
         return entry_from(_parse(text, name, warn))
     except (BadValue, Failed, HCLError) as error:
         place = "" if name == "-" else f"{name}: "
-        lines = _lines(text, str(error)) if isinstance(error, BadValue) else ""
+        lines = _line_numbers(text, str(error)) if isinstance(error, BadValue) else ""
         raise Failed(f"Failed to decode config entry input: {place}{lines}{error}") from None
 
 
-def _lines(text: str, message: str) -> str:
-    """The lines of the keys that an error message names."""
+def _line_numbers(text: str, message: str) -> str:
+    """A prefix for an error message, such as C{line 3: }, with the lines of the keys that the message names."""
     keys = re.findall(r"""(?:key "|error decoding '|parse '|\* ')([^'"]+)""", message)
     numbers = sorted({KeyLines(text).line(key) for key in keys[:KEYS_MAX]} - {0})
     return f"line {', '.join(map(str, numbers))}: " if numbers else ""
 
 
 def _parse(text: str, name: str, warn: Callable[[str], object] | None) -> object:
-    """JSON is not parsed as HCL, since the two differ in details."""
+    """Parse a file as JSON if it looks like JSON, otherwise as HCL; the two differ in details."""
     is_json = text.lstrip().startswith("{") or (name.lower().endswith(".json") and text.strip())
-    return parsed_json(text, warn) if is_json else parse(text, warn=warn)
+    return decode_json(text, warn) if is_json else parse(text, warn=warn)

@@ -77,46 +77,46 @@ def run(call: Call) -> int:
     id = gateway_id(call, proxy_id(call))
     if not id:
         raise Failed("No proxy ID specified. One of -sidecar-for, -proxy-id and -gateway is required")
-    admin = _place("-admin-bind", call.flags["admin-bind"])
-    authority = _authority(call)
+    admin = _parse_address("-admin-bind", call.flags["admin-bind"])
+    authority = _read_ca(call)
     client = call.client()
     registration = client.call(
-        "GET", api_path("/v1/agent/service", id), lead=f"Error asking for the proxy {id}"
+        "GET", api_path("/v1/agent/service", id), error_prefix=f"Error asking for the proxy {id}"
     ).fields()
     if registration.get("Kind") not in _KINDS:
         raise Failed(f"{id} is not the registration of a proxy, or of an ingress, mesh or terminating gateway")
     proxy = registration.get("Proxy") or {}
     config = settings(proxy.get("Config"))
-    made = bootstrap(
+    bootstrap_config = bootstrap(
         id,
         proxy.get("DestinationServiceName") or registration["Service"],
         registration.get("Datacenter", ""),
         call.settings().token,
-        _agent_place(call, client, with_tls=bool(authority)),
+        _grpc_address(call, client, with_tls=bool(authority)),
         admin,
         authority,
-        _metric_places(call, config, registration["Kind"]),
-        _texts(config.get("envoy_stats_tags")),
+        _metric_addresses(call, config, registration["Kind"]),
+        _strings(config.get("envoy_stats_tags")),
     )
-    text = json.dumps(made, indent=2)
+    text = json.dumps(bootstrap_config, indent=2)
     if call.flags["bootstrap"]:
         call.print(text)
         return 0
-    _become_envoy(call, text)
+    _exec_envoy(call, text)
     return 0
 
 
-def _texts(value: object) -> list[str]:
-    """The texts of a setting that may have one or several."""
+def _strings(value: object) -> list[str]:
+    """The values of a setting that may be a single value or a list, as strings."""
     return [str(item) for item in (value if isinstance(value, list) else [value]) if item]
 
 
-def _metric_places(call: Call, config: Mapping[str, object], kind: str) -> dict[str, SocketAddress]:
+def _metric_addresses(call: Call, config: Mapping[str, object], kind: str) -> dict[str, SocketAddress]:
     """The addresses for metrics and readiness, by their settings in the registration. Flags replace one of them."""
     receivers = {}
     for name in filter(config.get, (*PAGES, *SINKS)):
         try:
-            receivers[name] = _place(name, _expand_address(call, str(config[name])))
+            receivers[name] = _parse_address(name, _expand_address(call, str(config[name])))
         except Failed as error:  # one value in proxy-defaults must not keep all proxies from starting
             call.print_error(f"Warning: {error}. The setting is ignored")
     ready = gateway_address(call, "address") if kind == GATEWAYS["ingress"] else None
@@ -134,7 +134,7 @@ def _expand_address(call: Call, address: str) -> str:
     return address.replace("${HOST_IP}", call.environment.get("HOST_IP", "")).removeprefix("udp://")
 
 
-def _authority(call: Call) -> str:
+def _read_ca(call: Call) -> str:
     """The certificates by which Envoy verifies the agent; empty for a connection without TLS."""
     path = call.flags["grpc-ca-file"] or call.environment.get("CONSUL_GRPC_CACERT", "")
     if not path:
@@ -149,27 +149,27 @@ def _authority(call: Call) -> str:
     return pem
 
 
-def _agent_place(call: Call, client: Client, *, with_tls: bool) -> SocketAddress:
+def _grpc_address(call: Call, client: Client, *, with_tls: bool) -> SocketAddress:
     """The address of the agent's gRPC interface."""
     address = call.flags["grpc-addr"] or call.environment.get("CONSUL_GRPC_ADDR", "")
     if address.startswith("https://") and not with_tls:
         raise Failed("-grpc-addr has https: this needs -grpc-ca-file, by which Envoy verifies the agent")
     if address:
-        return _place("-grpc-addr", address.removeprefix("http://").removeprefix("https://"))
-    port = _port(client, "TLS" if with_tls else "Plaintext")
+        return _parse_address("-grpc-addr", address.removeprefix("http://").removeprefix("https://"))
+    port = _grpc_port(client, "TLS" if with_tls else "Plaintext")
     settings = call.settings()
     host = "" if settings.unix else split_address(settings.address, port)[0]
     return _resolve("-http-addr", host or "localhost", port)
 
 
-def _port(client: Client, kind: str) -> int:
+def _grpc_port(client: Client, kind: str) -> int:
     """
     The agent's gRPC port, or the default one if the token may not read it.
 
     @param kind: Plaintext or TLS.
     """
-    lead = "Error asking the agent where it listens for Envoys"
-    response = client.call("GET", "/v1/agent/self", allowed=(200, 403), lead=lead)
+    error_prefix = "Error asking the agent where it listens for Envoys"
+    response = client.call("GET", "/v1/agent/self", allowed=(200, 403), error_prefix=error_prefix)
     if response.status == 403:
         return _DEFAULT_PORTS[kind]
     ports = (response.fields().get("xDS") or {}).get("Ports") or {}
@@ -183,9 +183,9 @@ def _port(client: Client, kind: str) -> int:
     raise Failed("The agent does not listen for Envoys: its configuration needs ports.grpc")
 
 
-def _place(what: str, address: str) -> SocketAddress:
+def _parse_address(what: str, address: str) -> SocketAddress:
     """
-    An address from a flag.
+    Parse and resolve an address; C{what} names its flag or setting in errors.
 
     @raise Failed: it is invalid, or cannot be resolved.
     """
@@ -196,7 +196,7 @@ def _place(what: str, address: str) -> SocketAddress:
 
 
 def _resolve(what: str, host: str, port: int) -> SocketAddress:
-    """Look up the IP address, since Envoy needs one."""
+    """Look up a host's IP address, since Envoy needs one."""
     if not 0 <= port <= PORT_MAX:
         raise Failed(f"{what}: there is no port {port}")
     try:
@@ -205,7 +205,7 @@ def _resolve(what: str, host: str, port: int) -> SocketAddress:
         raise Failed(f"{what}: {host}: {error.args[-1]}") from None
 
 
-def _become_envoy(call: Call, text: str) -> None:
+def _exec_envoy(call: Call, text: str) -> None:
     """Replace this process with Envoy, which reads its configuration from a pipe, since that has a token."""
     program = call.flags["envoy-binary"] or "envoy"
     reading, writing = os.pipe()

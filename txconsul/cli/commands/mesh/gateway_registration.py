@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import socket
-from typing import TypedDict
 
 from txconsul.cli.command_call import Call, Failed, failing
 from txconsul.cli.commands.mesh.sidecar_registration import only_registration
@@ -47,11 +46,11 @@ GATEWAY_FLAGS = (
 )
 
 
-def gateway_id(call: Call, given: str) -> str:
+def gateway_id(call: Call, explicit_id: str) -> str:
     """
     The service ID of the gateway that the flags name, which is registered first if they say so.
 
-    @param given: the ID that the user has given; returned without C{-gateway}.
+    @param explicit_id: the ID that the user has given; returned without C{-gateway}.
     @raise Failed: there is no ID, and the agent has no gateway of this kind, or several.
     """
     name = call.flags["gateway"]
@@ -60,9 +59,9 @@ def gateway_id(call: Call, given: str) -> str:
     if call.flags["register"]:
         if not name:
             raise Failed("-register is only for gateways, and needs -gateway")
-        return _register(call, GATEWAYS[name], given)
-    if given or not name:
-        return given
+        return _register(call, GATEWAYS[name], explicit_id)
+    if explicit_id or not name:
+        return explicit_id
     kind = GATEWAYS[name]
     return only_registration(
         call, lambda registration: registration.get("Kind") == kind, f"{kind} registered with the agent"
@@ -91,9 +90,9 @@ def _register(call: Call, kind: str, id: str) -> str:
     """
     name = call.flags["service"] or kind
     id = id or name
-    given = {what: gateway_address(call, flag) for what, flag in (("lan", "address"), ("wan", "wan-address"))}
-    places = {what: _place(*value) for what, value in given.items() if value is not None and value[0]}
-    host, port = given["lan"] or ("", _PORT)
+    flag_addresses = {what: gateway_address(call, flag) for what, flag in (("lan", "address"), ("wan", "wan-address"))}
+    addresses = {what: _address(*value) for what, value in flag_addresses.items() if value is not None and value[0]}
+    host, port = flag_addresses["lan"] or ("", _PORT)
     check = {
         "Name": f"{kind} listening",
         "TCP": f"[{host}]:{port}" if ":" in host else f"{host or THIS_HOST}:{port}",
@@ -106,41 +105,38 @@ def _register(call: Call, kind: str, id: str) -> str:
         "ID": id,
         "Address": host,
         "Port": port,
-        "TaggedAddresses": places,
-        "Proxy": {"Config": _bound(call, places)},
+        "TaggedAddresses": addresses,
+        "Proxy": {"Config": _bind_settings(call, addresses)},
         "Check": check,
     }
-    call.client().call("PUT", "/v1/agent/service/register", body=definition, lead=f"Error registering service {name}")
+    call.client().call(
+        "PUT", "/v1/agent/service/register", body=definition, error_prefix=f"Error registering service {name}"
+    )
     if not call.flags["bootstrap"]:
         call.print(f"Registered service: {name}")
     return id
 
 
-class _Address(TypedDict):
-    Address: str
-    Port: int
-
-
-def _place(host: str, port: int) -> _Address:
+def _address(host: str, port: int) -> dict[str, str | int]:
     return {"Address": host, "Port": port}
 
 
-def _bound(call: Call, places: dict[str, _Address]) -> dict[str, object]:
+def _bind_settings(call: Call, addresses: dict[str, dict[str, str | int]]) -> dict[str, object]:
     """The settings that say where Envoy listens; by default at the address of the registration."""
     if call.flags["bind-address"]:
         with failing("-bind-address", ValueError):
-            bound = {name: _place(*split_address(text)) for name, text in call.flags["bind-address"].items()}
-        return {"envoy_gateway_no_default_bind": True, "envoy_gateway_bind_addresses": bound}
-    here = {what for what, place in places.items() if _is_here(place["Address"])}
-    if "lan" in places and "lan" not in here:
-        address = places["lan"]["Address"]
+            bind_addresses = {name: _address(*split_address(text)) for name, text in call.flags["bind-address"].items()}
+        return {"envoy_gateway_no_default_bind": True, "envoy_gateway_bind_addresses": bind_addresses}
+    local = {what for what, tagged in addresses.items() if _is_local_address(str(tagged["Address"]))}
+    if "lan" in addresses and "lan" not in local:
+        address = addresses["lan"]["Address"]
         raise Failed(f"-address: {address} is not an address of this machine. Say with -bind-address where to listen")
-    if here == {"lan", "wan"}:
+    if local == {"lan", "wan"}:
         return {"envoy_gateway_no_default_bind": True, "envoy_gateway_bind_tagged_addresses": True}
     return {}
 
 
-def _is_here(host: str) -> bool:
+def _is_local_address(host: str) -> bool:
     """Whether a program can listen at this IP address."""
     with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
         try:

@@ -11,7 +11,7 @@ from txconsul.cli.api_client import Client
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS
-from txconsul.cli.input_data import parsed_json, read_text
+from txconsul.cli.input_data import decode_json, read_text
 from txconsul.cli.tables import table
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, KEY_VALUES, Flag
@@ -20,14 +20,14 @@ from txconsul.net.os_errors import file_error
 _PATH = "/v1/connect/intentions"
 
 
-def _read(client: Client, lead: str, *words: str) -> dict[str, Any] | None:
+def _read(client: Client, error_prefix: str, *words: str) -> dict[str, Any] | None:
     """
     The intention with an ID, or for exactly this source and destination; None where there is none.
 
-    @param lead: how the error message starts.
+    @param error_prefix: how the error message starts.
     """
     path, params = _path_of(words)
-    response = client.call("GET", path, params, allowed=(200, 404), lead=lead)
+    response = client.call("GET", path, params, allowed=(200, 404), error_prefix=error_prefix)
     return response.fields() if response.status == 200 else None
 
 
@@ -55,7 +55,7 @@ def _find(client: Client, words: list[str]) -> dict[str, Any]:
     raise Failed(f"Intention not found with source {go_quoted(words[0])} and destination {go_quoted(words[1])}")
 
 
-def _service(intention: Mapping[str, object], side: str) -> str:
+def _service_name(intention: Mapping[str, object], side: str) -> str:
     """
     The name of one side's service.
 
@@ -70,7 +70,7 @@ def _summary(intention: dict[str, Any]) -> str:
     """An intention in one line."""
     permissions = len(intention.get("Permissions") or ())
     detail = f"{permissions} permission{'s' * (permissions > 1)}" if permissions else intention.get("Action") or ""
-    return f"{_service(intention, 'Source')} => {_service(intention, 'Destination')} ({detail})"
+    return f"{_service_name(intention, 'Source')} => {_service_name(intention, 'Destination')} ({detail})"
 
 
 _COLUMNS = ("ID", "SourceName", "Action", "DestinationName", "Precedence")
@@ -84,7 +84,7 @@ def list_(call: Call) -> int:
       Lists all intentions by their precedence, the highest first. Exit status 2
       means that there are none.
     """
-    intentions = call.client().call("GET", _PATH, lead="Failed to retrieve the intentions list").objects()
+    intentions = call.client().call("GET", _PATH, error_prefix="Failed to retrieve the intentions list").objects()
     if not intentions:
         call.print_error("There are no intentions.")
         return 2
@@ -108,15 +108,15 @@ def get(call: Call) -> None:
           $ txconsul intention get web db
     """
     intention = _find(call.client(), call.rest)
-    rows = [("Source:", _service(intention, "Source")), ("Destination:", _service(intention, "Destination"))]
+    rows = [("Source:", _service_name(intention, "Source")), ("Destination:", _service_name(intention, "Destination"))]
     rows += [(f"{field}:", str(intention[field])) for field in ("Action", "ID", "Description") if intention.get(field)]
     rows += [(f"Meta[{key}]:", str(value)) for key, value in sorted((intention.get("Meta") or {}).items())]
-    call.print(table([*rows, ("Created At:", _local(intention.get("CreatedAt")))]))
+    call.print(table([*rows, ("Created At:", _format_local_time(intention.get("CreatedAt")))]))
     if intention.get("Permissions"):
         call.print("Permissions:\n" + json.dumps(intention["Permissions"], indent=2, ensure_ascii=False))
 
 
-def _local(time: str | None) -> str:
+def _format_local_time(time: str | None) -> str:
     """A time in the format of RFC 850, in the local time zone."""
     if not time:
         return _NEVER
@@ -154,14 +154,16 @@ def create(call: Call) -> None:
     """
     if call.flags["allow"] and call.flags["deny"]:
         raise Failed("Only one of -allow or -deny may be specified.")
-    if call.flags["file"] and (given := [f"-{name}" for name in ("allow", "deny", "meta") if call.flags[name]]):
-        raise Failed(f"Only one of -file or {', '.join(given)} may be specified.")
+    if call.flags["file"] and (conflicting := [f"-{name}" for name in ("allow", "deny", "meta") if call.flags[name]]):
+        raise Failed(f"Only one of -file or {', '.join(conflicting)} may be specified.")
     intentions = _read_files(call.rest) if call.flags["file"] else [_from_arguments(call)]
     client = call.client()
     for intention in intentions:
         if call.flags["replace"] and _replace_existing(client, intention):
             continue
-        client.call("POST", _PATH, body=intention, lead=f"Error creating intention {go_quoted(_summary(intention))}")
+        client.call(
+            "POST", _PATH, body=intention, error_prefix=f"Error creating intention {go_quoted(_summary(intention))}"
+        )
         call.print(f"Created: {_summary(intention)}")
 
 
@@ -169,8 +171,8 @@ def _from_arguments(call: Call) -> dict[str, object]:
     if len(call.rest) != 2:
         raise Failed("Error: Must specify two arguments: source and destination")
     intention: dict[str, object] = {"SourceType": "consul", "Action": "deny" if call.flags["deny"] else "allow"}
-    for side, given in zip(("Source", "Destination"), call.rest, strict=True):
-        *before, name = given.split("/")
+    for side, argument in zip(("Source", "Destination"), call.rest, strict=True):
+        *before, name = argument.split("/")
         if len(before) > 2:
             raise Failed(f"Error: Invalid intention {side.lower()}: input can contain at most two '/'")
         fields = dict(zip(("NS", "Partition"), reversed(before), strict=False))
@@ -184,7 +186,7 @@ def _read_files(names: list[str]) -> list[dict[str, object]]:
     intentions = []
     for name in names:
         try:
-            intention = parsed_json(read_text(name))
+            intention = decode_json(read_text(name))
         except OSError as error:
             raise Failed(f"Error: {file_error(error, name)}") from None
         except Failed as error:
@@ -206,12 +208,14 @@ def _replace_existing(client: Client, intention: Mapping[str, object]) -> bool:
 
     @return: whether there was one.
     """
-    source, destination = _service(intention, "Source"), _service(intention, "Destination")
+    source, destination = _service_name(intention, "Source"), _service_name(intention, "Destination")
     which = f"with source {go_quoted(source)} and destination {go_quoted(destination)}"
     old = _read(client, f"Error looking up intention for replacement {which}", source, destination)
     if old is None:
         return False
-    client.call("PUT", api_path(_PATH, old.get("ID") or ""), body=intention, lead=f"Error replacing intention {which}")
+    client.call(
+        "PUT", api_path(_PATH, old.get("ID") or ""), body=intention, error_prefix=f"Error replacing intention {which}"
+    )
     return True
 
 
@@ -229,7 +233,7 @@ def delete(call: Call) -> None:
     client = call.client()
     if len(call.rest) not in (1, 2):
         raise Failed("command requires exactly 1 or 2 arguments")
-    client.call("DELETE", *_path_of(call.rest), lead="Error deleting the intention")
+    client.call("DELETE", *_path_of(call.rest), error_prefix="Error deleting the intention")
     call.print("Intention deleted.")
 
 
@@ -249,7 +253,7 @@ def check(call: Call) -> int:
     source, destination = call.rest
     pair = {"source": source, "destination": destination, "source-type": "consul"}
     try:
-        response = call.client().call("GET", f"{_PATH}/check", pair, lead="Error checking the connection")
+        response = call.client().call("GET", f"{_PATH}/check", pair, error_prefix="Error checking the connection")
         allowed = response.fields().get("Allowed")
     except Failed as error:
         call.print_error(str(error))
@@ -279,6 +283,6 @@ def match(call: Call) -> None:
         raise Failed("Error: only one of -source or -destination may be specified")
     name, by = call.rest[0], "source" if call.flags["source"] else "destination"
     params = {"by": by, "name": name}
-    response = call.client().call("GET", f"{_PATH}/match", params, lead="Error matching the connection")
+    response = call.client().call("GET", f"{_PATH}/match", params, error_prefix="Error matching the connection")
     for intention in response.fields().get(name) or ():
         call.print(_summary(intention))

@@ -77,10 +77,10 @@ def _settings_of_flags(call: Call) -> Settings:
     if not call.flags["service"]:
         raise InvalidRequest("One of -sidecar-for, -proxy-id and -service says what the proxy is to do")
     upstreams = tuple(map(read_upstream, call.flags["upstream"]))
-    return Settings(call.flags["service"], _public(call), upstreams)
+    return Settings(call.flags["service"], _public_listener(call), upstreams)
 
 
-def _public(call: Call) -> Public | None:
+def _public_listener(call: Call) -> Public | None:
     from txconsul.proxy.settings import Public
 
     listen, program = call.flags["listen"], call.flags["service-addr"]

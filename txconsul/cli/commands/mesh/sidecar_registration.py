@@ -1,6 +1,4 @@
-"""
-The registration of the proxy that C{connect envoy} and C{connect proxy} run.
-"""
+"""The registration of the proxy that C{connect envoy} and C{connect proxy} run."""
 
 from __future__ import annotations
 
@@ -34,17 +32,17 @@ def proxy_id(call: Call) -> str:
     return only_registration(call, is_sidecar, f"sidecar proxy registered for {service}")
 
 
-def only_registration(call: Call, is_wanted: Callable[[Mapping[str, object]], bool], what: str) -> str:
+def only_registration(call: Call, matches: Callable[[Mapping[str, object]], bool], what: str) -> str:
     """
-    The ID of the agent's only service of this description.
+    The ID of the agent's only service for which C{matches} is true; C{what} describes it in errors.
 
     @raise Failed: there is none, or several.
     """
-    response = call.client().call("GET", "/v1/agent/services", lead=f"Failed looking for a {what}")
-    found = [id for id, registration in response.fields().items() if is_wanted(registration)]
-    if not found:
+    response = call.client().call("GET", "/v1/agent/services", error_prefix=f"Failed looking for a {what}")
+    matching = [id for id, registration in response.fields().items() if matches(registration)]
+    if not matching:
         raise Failed(f"No {what}")
-    if len(found) > 1:
-        ids = ", ".join(sorted(found))
+    if len(matching) > 1:
+        ids = ", ".join(sorted(matching))
         raise Failed(f"More than one {what}.\n    Start proxy with -proxy-id and one of the following IDs: {ids}")
-    return found[0]
+    return matching[0]

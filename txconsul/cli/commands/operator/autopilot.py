@@ -34,7 +34,7 @@ def _fetch_config(client: Client, params: Params) -> dict[str, object]:
 
     @raise Failed: the request fails.
     """
-    return client.call("GET", _PATH, params, lead="Error querying Autopilot configuration").fields()
+    return client.call("GET", _PATH, params, error_prefix="Error querying Autopilot configuration").fields()
 
 
 @command(*CLIENT_FLAGS, *SERVER_FLAGS)
@@ -92,7 +92,7 @@ def set_config(call: Call) -> int:
         if value is not None:
             config[name] = format_duration(value) if flag in _DURATIONS else value
     params = {"cas": str(config.get("ModifyIndex", 0))}
-    response = client.call("PUT", _PATH, params, body=config, lead="Error setting Autopilot configuration")
+    response = client.call("PUT", _PATH, params, body=config, error_prefix="Error setting Autopilot configuration")
     if response.read().strip() == b"true":
         call.print("Configuration updated!")
         return 0
@@ -129,17 +129,17 @@ def state(call: Call) -> None:
     """
     client = call.client("Error initializing client: ")
     state = client.call(
-        "GET", "/v1/operator/autopilot/state", call.stale, lead="Error querying Autopilot state"
+        "GET", "/v1/operator/autopilot/state", call.stale, error_prefix="Error querying Autopilot state"
     ).fields()
     if call.wants_json():
         call.print(json.dumps(state, indent=4, ensure_ascii=False))
     else:
-        call.print("\n".join(_pretty(state)) + "\n")
+        call.print("\n".join(_state_lines(state)) + "\n")
 
 
-def _pretty(state: Mapping[str, Any]) -> Iterator[str]:
+def _state_lines(state: Mapping[str, Any]) -> Iterator[str]:
     for title, name in _GROUP.items():
-        yield f"{title + ':':<30}{_text(state.get(name))}"
+        yield f"{title + ':':<30}{_format_value(state.get(name))}"
     yield "Voters:"
     for id in state.get("Voters") or ():
         yield f"   {id}"
@@ -147,7 +147,7 @@ def _pretty(state: Mapping[str, Any]) -> Iterator[str]:
     for id, server in sorted((state.get("Servers") or {}).items()):
         yield f"   {id}"
         for title, name in _SERVER.items():
-            yield f"      {title + ':':<17}{_text(server.get(name))}"
+            yield f"      {title + ':':<17}{_format_value(server.get(name))}"
         if server.get("ReadReplica"):
             yield f"      {'Read Replica:':<17}true"
         meta = server.get("Meta") or {}
@@ -157,5 +157,5 @@ def _pretty(state: Mapping[str, Any]) -> Iterator[str]:
                 yield f"         {go_quoted(key)}: {go_quoted(value)}"
 
 
-def _text(value: object) -> str:
+def _format_value(value: object) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)

@@ -40,13 +40,13 @@ def run(call: Call) -> int:
             call.print(_paragraph("   ", "Use a token with it: -token, or CONSUL_HTTP_TOKEN."))
             return TROUBLE
     findings: list[dict[str, object]] = diagnosis.get("Findings") or []
-    examined = diagnosis.get("Examination", {}).get("Reports") or []
+    reports = diagnosis.get("Examination", {}).get("Reports") or []
     if not findings:
-        call.print(_paragraph("", f"Nothing is wrong. Examined: {_names(examined)}"))
+        call.print(_paragraph("", f"Nothing is wrong. Examined: {_names(reports)}"))
     for number, finding in enumerate(findings, 1):
         call.print(_paragraph(f"{number}. ", str(finding.get("Cause"))))
         call.print(_paragraph(" " * len(f"{number}. "), str(finding.get("Action"))))
-    if partial := [report for report in examined if report.get("Partial")]:
+    if partial := [report for report in reports if report.get("Partial")]:
         text = "Not examined: disk, clock, certificate files, connections and permissions of"
         call.print(
             _paragraph("", f"{text} {_names(partial)}. Only servers of txconsul report them, not those of Consul.")
@@ -58,9 +58,9 @@ def _names(reports: list[dict[str, object]]) -> str:
     return ", ".join(str(report.get("Node")) for report in reports)
 
 
-def _paragraph(lead: str, text: str) -> str:
-    """A string in lines, as wide as a terminal. Addresses and commands are not broken."""
-    indent = " " * len(lead)
+def _paragraph(prefix: str, text: str) -> str:
+    """Wrap a string to a terminal's width, after a prefix. Addresses and commands are not broken."""
+    indent = " " * len(prefix)
     return fill(
-        text, _WIDTH, initial_indent=lead, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
+        text, _WIDTH, initial_indent=prefix, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
     )

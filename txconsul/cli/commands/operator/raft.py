@@ -22,7 +22,7 @@ _COLUMNS = ("Node", "ID", "Address", "State", "Voter", "RaftProtocol", "Commit I
 
 def peers_table(configuration: Mapping[str, object]) -> str:
     """
-    The servers, and how far each is behind the leader.
+    A table of the Raft servers, and how far each is behind the leader.
 
     @param configuration: the response of C{/v1/operator/raft/configuration}.
     """
@@ -58,8 +58,10 @@ def list_peers(call: Call) -> None:
       far each is behind the leader. Without a leader, use -stale.
     """
     client = call.client("Error initializing client: ")
-    lead = "Error getting peers: Failed to retrieve raft configuration"
-    configuration = client.call("GET", "/v1/operator/raft/configuration", call.stale, lead=lead).fields()
+    error_prefix = "Error getting peers: Failed to retrieve raft configuration"
+    configuration = client.call(
+        "GET", "/v1/operator/raft/configuration", call.stale, error_prefix=error_prefix
+    ).fields()
     call.print(peers_table(configuration))
 
 
@@ -78,13 +80,13 @@ def remove_peer(call: Call) -> None:
       cluster: use 'txconsul force-leave' for it.
     """
     client = call.client("Error initializing client: ")
-    given = {name: call.flags[name] for name in ("address", "id") if call.flags[name]}
-    if not given:
+    params = {name: call.flags[name] for name in ("address", "id") if call.flags[name]}
+    if not params:
         raise Failed("Error removing peer: an address or id is required for the peer to remove")
-    if len(given) > 1:
+    if len(params) > 1:
         raise Failed("Error removing peer: cannot give both an address and id")
-    client.call("DELETE", "/v1/operator/raft/peer", given, lead="Error removing peer")
-    ((name, value),) = given.items()
+    client.call("DELETE", "/v1/operator/raft/peer", params, error_prefix="Error removing peer")
+    ((name, value),) = params.items()
     call.print(f"Removed peer with {name} {go_quoted(value)}")
 
 
@@ -150,7 +152,7 @@ def recover(call: Call) -> None:
       Then move the data directories of all other servers to a safe place, and start
       their agents. They join the first one.
     """
-    path = call.required("data-dir", "Must specify -data-dir")
+    path = call.required_flag("data-dir", "Must specify -data-dir")
     if call.flags["address"] and not call.flags["alone"]:
         raise Failed("-address is of use with -alone only")
     from txconsul.storage.directory import DataDirectory, load_node_id

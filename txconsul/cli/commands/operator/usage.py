@@ -35,8 +35,9 @@ def instances(call: Call) -> None:
     if billable and connect:
         raise Failed("Cannot specify both -billable and -connect flags")
     client = call.client()
+    params = {"global": ""} if everywhere else {}
     response = client.call(
-        "GET", "/v1/operator/usage", {"global": ""} if everywhere else {}, lead="Error fetching usage information"
+        "GET", "/v1/operator/usage", params, error_prefix="Error fetching usage information"
     ).fields()
     usage: _Usage = dict(sorted((response.get("Usage") or {}).items()))
     if not connect:
@@ -44,12 +45,12 @@ def instances(call: Call) -> None:
         for name, counts in usage.items():
             call.print(f"{name} Billable Service Instances: {counts.get('BillableServiceInstances', 0)}")
         call.print("\nBillable Services")
-        call.print(_align_lines(_billable(usage, everywhere)) + b"\n")
+        call.print(_align_lines(_billable_lines(usage, everywhere)) + b"\n")
         call.print("\nNodes")
-        call.print(_align_lines(_nodes(usage)) + b"\n\n")
+        call.print(_align_lines(_node_lines(usage)) + b"\n\n")
     if not billable:
         call.print("Connect Services")
-        call.print(_align_lines(_connect(usage, everywhere)))
+        call.print(_align_lines(_connect_lines(usage, everywhere)))
 
 
 def _total(usage: _Usage, name: str) -> int:
@@ -60,12 +61,12 @@ def _align_lines(lines: list[str]) -> bytes:
     return align("\n".join(lines).encode()).strip()
 
 
-def _nodes(usage: _Usage) -> list[str]:
+def _node_lines(usage: _Usage) -> list[str]:
     rows = [f"{name}\t{counts.get('Nodes', 0)}" for name, counts in usage.items()]
     return ["Datacenter\tCount\t\t", *rows, "\t", f"Total\t{_total(usage, 'Nodes')}"]
 
 
-def _billable(usage: _Usage, everywhere: bool) -> list[str]:
+def _billable_lines(usage: _Usage, everywhere: bool) -> list[str]:
     rows = [
         (f"{name}\t" if everywhere else "")
         + f"{counts.get('Services', 0)}\t{counts.get('BillableServiceInstances', 0)}"
@@ -77,18 +78,18 @@ def _billable(usage: _Usage, everywhere: bool) -> list[str]:
     return ["Datacenter\tServices\tService instances", *rows, "\t\t", sums]
 
 
-def _connect(usage: _Usage, everywhere: bool) -> list[str]:
-    found = [
+def _connect_lines(usage: _Usage, everywhere: bool) -> list[str]:
+    instance_counts = [
         (name, kind, count)
         for name, counts in usage.items()
         for kind, count in sorted((counts.get("ConnectServiceInstances") or {}).items())
     ]
-    rows = [(f"{name}\t" if everywhere else "") + f"{kind}\t{count}" for name, kind, count in found]
+    rows = [(f"{name}\t" if everywhere else "") + f"{kind}\t{count}" for name, kind, count in instance_counts]
     if not everywhere:
         return ["Type\tService instances", *rows]
     return [
         "Datacenter\tType\tService instances",
         *rows,
         "\t\t",
-        f"Total\t\t{sum(count for _, _, count in found)}",
+        f"Total\t\t{sum(count for _, _, count in instance_counts)}",
     ]

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from ipaddress import ip_address
 
 from txconsul.cli.command_call import Call, command, failing
-from txconsul.cli.commands.snapshot.file import named_file, open_snapshot
+from txconsul.cli.commands.snapshot.file import file_argument, open_snapshot
 from txconsul.cli.commands.snapshot.inspect import StateReader, type_name
 from txconsul.codec import json
 from txconsul.codec.gomsgpack import BadMessage, from_wire, unpack, unpack_first
@@ -61,7 +61,7 @@ def run(call: Call) -> None:
       FILE may also be a state.bin in a server's data directory, with its meta.json
       in the same folder.
     """
-    name = named_file(call)
+    name = file_argument(call)
     with open_snapshot(name) as (meta, state):
         call.print(_line("SnapshotHeader", meta))
         reader = StateReader(state.read)
@@ -71,15 +71,15 @@ def run(call: Call) -> None:
             while (number := reader.type_byte()) is not None:
                 name = type_name(number)
                 value = reader.value(f"msg type {name}")
-                call.print(_line(name, readers.get(number, _plain)(value)))
+                call.print(_line(name, readers.get(number, _to_json_value)(value)))
 
 
 def _readers() -> dict[int, Callable[[object], object]]:
     """By record type, the function from a decoded value to what is shown."""
     readers: dict[int, Callable[[object], object]] = {number: from_wire(record) for number, record in _RECORDS.items()}
     readers[Command.COORDINATE_BATCH_UPDATE] = _coordinates
-    readers[Command.SERVICE_VIRTUAL_IP] = _with_address(ServiceVirtualIP)
-    readers[Command.FREE_VIRTUAL_IP] = _with_address(FreeVirtualIP)
+    readers[Command.SERVICE_VIRTUAL_IP] = _virtual_ip_reader(ServiceVirtualIP)
+    readers[Command.FREE_VIRTUAL_IP] = _virtual_ip_reader(FreeVirtualIP)
     readers[Command.CONFIG_ENTRY] = _config_entry
     return readers
 
@@ -90,38 +90,38 @@ def _coordinates(value: object) -> list[Coordinate]:
     return list(map(from_wire(Coordinate), value))
 
 
-def _with_address(record: type[ServiceVirtualIP | FreeVirtualIP]) -> Callable[[object], object]:
-    """Virtual IP addresses are sixteen bytes in the snapshot, and text in the output."""
+def _virtual_ip_reader(record: type[ServiceVirtualIP | FreeVirtualIP]) -> Callable[[object], object]:
+    """A function that decodes a record of a virtual IP, and turns its address from bytes into a string."""
     read, show = from_wire(record), json.to_json(record)
 
-    def shown(value: object) -> object:
+    def convert(value: object) -> object:
         virtual = read(value)
         address = ip_address(virtual.ip) if virtual.ip and len(virtual.ip) in (4, 16) else None
         return {**show(virtual), "IP": str(getattr(address, "ipv4_mapped", None) or address or "")}
 
-    return shown
+    return convert
 
 
 def _config_entry(value: object) -> object:
     """Decode a request that is packed into bytes, after the name of its kind."""
     if type(value) is not bytes:
         raise BadMessage("a config entry that is no bytes")
-    return _plain(unpack(unpack_first(value)[1]))
+    return _to_json_value(unpack(unpack_first(value)[1]))
 
 
 def _line(name: str, data: object) -> bytes:
     return json.encode({"Data": data, "Type": name})
 
 
-def _plain(value: object) -> object:
+def _to_json_value(value: object) -> object:
     """Make JSON's types of a msgpack value whose record type is unknown."""
     match value:
         case bytes():
             return value.decode("utf-8", "replace")
         case dict():
-            return {str(_plain(name)): _plain(item) for name, item in value.items()}
+            return {str(_to_json_value(name)): _to_json_value(item) for name, item in value.items()}
         case list():
-            return [_plain(item) for item in value]
+            return [_to_json_value(item) for item in value]
         case bool() | int() | float() | None:
             return value
     return str(value)

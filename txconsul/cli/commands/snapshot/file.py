@@ -24,7 +24,7 @@ _EXPIRY = b"ExpiresAt"
 _PIECE_BYTES = 1 << 20
 
 
-def named_file(call: Call) -> str:
+def file_argument(call: Call) -> str:
     """
     The command's only argument, a file name.
 
@@ -32,8 +32,7 @@ def named_file(call: Call) -> str:
     """
     if not call.rest:
         raise Failed("Missing FILE argument")
-    if len(call.rest) > 1:
-        raise Failed(f"Too many arguments (expected 1, got {len(call.rest)})")
+    call.limit_arguments(1)
     return call.rest[0]
 
 
@@ -48,7 +47,7 @@ def open_snapshot(name: str) -> Iterator[tuple[SnapshotMeta, BinaryIO]]:
     """
     with _open(name, "Error opening snapshot file: ") as file:
         if os.path.basename(name).lower() == "state.bin":
-            yield _meta_beside(name), file
+            yield _read_meta_file(name), file
             return
         with tempfile.TemporaryFile() as spool:
             yield _read(file, spool, "Error reading snapshot: "), spool
@@ -63,11 +62,11 @@ def verify_snapshot(name: str) -> int:
     """
     with _open(name, "Error opening snapshot file for verify: ") as file, tempfile.TemporaryFile() as spool:
         _read(file, spool, "Error verifying snapshot file: ")
-        return _expiring_keys(spool)
+        return _count_expiring_keys(spool)
 
 
-def _expiring_keys(state: BinaryIO) -> int:
-    """Decoding a million keys takes seconds, so this is done only if the field's name occurs at all."""
+def _count_expiring_keys(state: BinaryIO) -> int:
+    """Count the keys that expire. Decoding is slow, so it is skipped if the field's name does not occur."""
     rest = b""
     while piece := state.read(_PIECE_BYTES):
         if _EXPIRY in rest + piece:
@@ -84,36 +83,36 @@ def _expiring_keys(state: BinaryIO) -> int:
         return sum([type_ == Command.KVS and _EXPIRY in value for type_, value in zip(values, values, strict=False)])
 
 
-def _read(file: BinaryIO, spool: BinaryIO, lead: str) -> SnapshotMeta:
+def _read(file: BinaryIO, spool: BinaryIO, error_prefix: str) -> SnapshotMeta:
     """Copy an archive's state into C{spool}, and rewind that."""
     from txconsul.storage.snapshot_archive import open_archive
 
     magic = file.read(len(_GZIP_MAGIC))
     if magic != _GZIP_MAGIC:
         reason = "gzip: invalid header" if len(magic) == len(_GZIP_MAGIC) else "unexpected EOF" if magic else "EOF"
-        raise Failed(f"{lead}failed to decompress snapshot: {reason}")
+        raise Failed(f"{error_prefix}failed to decompress snapshot: {reason}")
     file.seek(0)
     try:
         meta, _ = open_archive(file, spool)
     except Corrupt as error:
-        raise Failed(f"{lead}{error}") from None
+        raise Failed(f"{error_prefix}{error}") from None
     except OSError as error:  # the file cannot be read, or the disk is full
-        raise Failed(f"{lead}{system_error(error)}") from None
+        raise Failed(f"{error_prefix}{system_error(error)}") from None
     return meta
 
 
-def _open(name: str, lead: str) -> BinaryIO:
+def _open(name: str, error_prefix: str) -> BinaryIO:
     try:
         return open(os.fsencode(name), "rb")
     except OSError as error:
-        raise Failed(lead + file_error(error, name)) from None
+        raise Failed(error_prefix + file_error(error, name)) from None
 
 
-def _meta_beside(name: str) -> SnapshotMeta:
+def _read_meta_file(name: str) -> SnapshotMeta:
     from txconsul.storage.snapshots import decode_meta
 
-    beside = os.path.join(os.path.dirname(name), "meta.json")
-    with _open(beside, "Error reading meta.json from internal snapshot dir: ") as file:
+    path = os.path.join(os.path.dirname(name), "meta.json")
+    with _open(path, "Error reading meta.json from internal snapshot dir: ") as file:
         data = file.read()
     with failing("Error parsing meta.json from internal snapshot dir", TxconsulError):
         return decode_meta(data)

@@ -15,7 +15,7 @@ from types import SimpleNamespace
 import msgpack
 
 from txconsul.cli.command_call import Call, Failed, command, failing
-from txconsul.cli.commands.snapshot.file import named_file, open_snapshot
+from txconsul.cli.commands.snapshot.file import file_argument, open_snapshot
 from txconsul.cli.go_error_messages import to_bytes
 from txconsul.cli.tables import align
 from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage
@@ -93,7 +93,7 @@ class Survey:
 
 def survey(read: Callable[[int], bytes], groups: KeyGrouping | None) -> Survey:
     """
-    Read a state file from its beginning.
+    Count the records of a snapshot's state file, and their bytes, by type and by key prefix.
 
     @param read: returns up to so many bytes, none at the end.
     @param groups: None to count no keys.
@@ -111,8 +111,8 @@ def survey(read: Callable[[int], bytes], groups: KeyGrouping | None) -> Survey:
         if groups is not None and number == Command.KVS and isinstance(value, dict):
             key = value.get(b"Key")
             if isinstance(key, bytes) and key.startswith(groups.prefix):
-                beginning = b"/".join(key.split(b"/")[: groups.depth])
-                _add(statistics.keys, beginning.decode("utf-8", "surrogateescape"), size)
+                group_name = b"/".join(key.split(b"/")[: groups.depth])
+                _add(statistics.keys, group_name.decode("utf-8", "surrogateescape"), size)
     return statistics
 
 
@@ -142,8 +142,8 @@ class StateReader:
     @property
     def offset(self) -> int:
         """The number of bytes read."""
-        place: int = self._unpacker.tell()
-        return place
+        offset: int = self._unpacker.tell()
+        return offset
 
     def type_byte(self) -> int | None:
         """The next record's type, or None at the end."""
@@ -193,7 +193,7 @@ def run(call: Call) -> None:
       FILE may also be a state.bin in a server's data directory, with its meta.json
       in the same folder.
     """
-    name = named_file(call)
+    name = file_argument(call)
     depth = call.flags["kvdepth"]
     if depth < 0:
         raise Failed("-kvdepth must not be negative")
@@ -201,28 +201,28 @@ def run(call: Call) -> None:
     with open_snapshot(name) as (meta, state), failing("Error extracting snapshot data", BadMessage):
         statistics = survey(state.read, groups)
     with failing("Error outputting enhanced snapshot data", Failed):
-        call.print(_json(meta, statistics) if call.wants_json() else _pretty(meta, statistics))
+        call.print(_format_json(meta, statistics) if call.wants_json() else _format_pretty(meta, statistics))
 
 
 def _sort_by_size(groups: Iterable[Group]) -> list[Group]:
     return sorted(groups, key=lambda group: (-group.size, group.name))
 
 
-def _json(meta: SnapshotMeta, found: Survey) -> str:
+def _format_json(meta: SnapshotMeta, statistics: Survey) -> str:
     def rows(groups: Iterable[Group]) -> list[dict[str, str | int]]:
         return [{"Name": group.name, "Sum": group.size, "Count": group.count} for group in _sort_by_size(groups)]
 
-    shown = {
+    output = {
         "Meta": {"ID": meta.id, "Size": meta.size, "Index": meta.index, "Term": meta.term, "Version": meta.version},
-        "Stats": rows(found.types.values()),
-        "StatsKV": rows(found.keys.values()) or None,
-        "TotalSize": found.size,
-        "TotalSizeKV": found.keys_size,
+        "Stats": rows(statistics.types.values()),
+        "StatsKV": rows(statistics.keys.values()) or None,
+        "TotalSize": statistics.size,
+        "TotalSizeKV": statistics.keys_size,
     }
-    return json.dumps(shown, indent=3, ensure_ascii=False)
+    return json.dumps(output, indent=3, ensure_ascii=False)
 
 
-def _pretty(meta: SnapshotMeta, found: Survey) -> bytes:
+def _format_pretty(meta: SnapshotMeta, statistics: Survey) -> bytes:
     lines = [
         f" ID\t{meta.id}",
         f" Size\t{meta.size}",
@@ -230,24 +230,24 @@ def _pretty(meta: SnapshotMeta, found: Survey) -> bytes:
         f" Term\t{meta.term}",
         f" Version\t{meta.version}",
         "",
-        *_table("Type", found.types.values(), found.size),
+        *_table("Type", statistics.types.values(), statistics.size),
     ]
-    if found.keys:
-        lines += ["", *_table("Key Name", found.keys.values(), found.keys_size)]
+    if statistics.keys:
+        lines += ["", *_table("Key Name", statistics.keys.values(), statistics.keys_size)]
     return align(to_bytes("\n".join(lines)), width_min=_WIDTH_MIN, padding=_PADDING)
 
 
 def _table(title: str, groups: Iterable[Group], total: int) -> list[str]:
     rule = f" {_RULE}\t{_RULE}\t{_RULE}"
-    rows = [f" {group.name}\t{group.count}\t{_size(group.size)}" for group in _sort_by_size(groups)]
-    return [f" {title}\tCount\tSize", rule, *rows, rule, f" Total\t\t{_size(total)}"]
+    rows = [f" {group.name}\t{group.count}\t{_format_size(group.size)}" for group in _sort_by_size(groups)]
+    return [f" {title}\tCount\tSize", rule, *rows, rule, f" Total\t\t{_format_size(total)}"]
 
 
-def _size(count: int) -> str:
+def _format_size(count: int) -> str:
     """
     A number of bytes in the largest unit that it fills.
 
-    >>> _size(0), _size(1023), _size(1536), _size(1 << 20)
+    >>> _format_size(0), _format_size(1023), _format_size(1536), _format_size(1 << 20)
     ('0', '1023B', '1.5KB', '1MB')
     """
     if not count:

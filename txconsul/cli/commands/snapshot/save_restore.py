@@ -9,7 +9,7 @@ from typing import BinaryIO
 
 from txconsul.cli.api_client import Client, Response
 from txconsul.cli.command_call import Call, Failed, command
-from txconsul.cli.commands.snapshot.file import named_file, verify_snapshot
+from txconsul.cli.commands.snapshot.file import file_argument, verify_snapshot
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.language.go.flags import OPTIONAL_STRING, Flag
@@ -44,12 +44,12 @@ def save(call: Call) -> None:
 
           $ txconsul snapshot save -stale monday.snap
     """
-    file = named_file(call)
+    file = file_argument(call)
     client = call.client()
     name = _file_name(client, file, (call.flags["append-filename"] or "").split(","))
     unverified = name + ".unverified"
     try:
-        response = client.call("GET", "/v1/snapshot", call.stale, lead="Error saving snapshot")
+        response = client.call("GET", "/v1/snapshot", call.stale, error_prefix="Error saving snapshot")
         _write(response, unverified)
         expiring = verify_snapshot(unverified)
         _rename(unverified, name)
@@ -102,31 +102,33 @@ def _file_name(client: Client, name: str, words: list[str]) -> str:
     """
     stem, extension = os.path.splitext(name)
     if "version" in words:
-        lead = "Error fetching version of Consul agent Leader"
-        health = client.call("GET", "/v1/operator/autopilot/health", allowed=(200, 429), lead=lead).json()
-        versions = [server.get("Version", "") for server in _list(health, "Servers") if server.get("Leader")]
+        error_prefix = "Error fetching version of Consul agent Leader"
+        health = client.call(
+            "GET", "/v1/operator/autopilot/health", allowed=(200, 429), error_prefix=error_prefix
+        ).json()
+        versions = [server.get("Version", "") for server in _list_field(health, "Servers") if server.get("Leader")]
         stem += f"-{versions[0] if versions else ''}"
     if not {"dc", "node", "status"}.intersection(words):
         return stem + extension
-    lead = "Error connecting to Consul agent and fetching datacenter/version"
-    agent = client.call("GET", "/v1/agent/self", lead=lead).json()
-    leads = _map(_map(agent, "Stats"), "consul").get("leader") == "true"
+    error_prefix = "Error connecting to Consul agent and fetching datacenter/version"
+    agent = client.call("GET", "/v1/agent/self", error_prefix=error_prefix).json()
+    is_leader = _object_field(_object_field(agent, "Stats"), "consul").get("leader") == "true"
     values = {
-        "dc": _map(agent, "Config").get("Datacenter", ""),
-        "node": _map(agent, "Config").get("NodeName", ""),
-        "status": "leader" if leads else "follower",
+        "dc": _object_field(agent, "Config").get("Datacenter", ""),
+        "node": _object_field(agent, "Config").get("NodeName", ""),
+        "status": "leader" if is_leader else "follower",
     }
     return "-".join([stem, *(str(values[word]) for word in values if word in words)]) + extension
 
 
-def _map(value: object, key: str) -> dict[str, object]:
+def _object_field(value: object, key: str) -> dict[str, object]:
     item = value.get(key) if isinstance(value, dict) else None
     return item if isinstance(item, dict) else {}
 
 
-def _list(value: object, key: str) -> list[dict[str, object]]:
-    found = value.get(key) if isinstance(value, dict) else None
-    return [item for item in found if isinstance(item, dict)] if isinstance(found, list) else []
+def _list_field(value: object, key: str) -> list[dict[str, object]]:
+    items = value.get(key) if isinstance(value, dict) else None
+    return [item for item in items if isinstance(item, dict)] if isinstance(items, list) else []
 
 
 @command(*CLIENT_FLAGS, *SERVER_FLAGS)
@@ -142,7 +144,7 @@ def restore(call: Call) -> None:
 
           $ txconsul snapshot restore monday.snap
     """
-    name = named_file(call)
+    name = file_argument(call)
     client = call.client()
     try:
         with open(os.fsencode(name), "rb") as file:
@@ -150,8 +152,8 @@ def restore(call: Call) -> None:
             status = os.fstat(file.fileno())
             if stat.S_ISREG(status.st_mode):  # a pipe is sent in chunks
                 headers["Content-Length"] = str(status.st_size)
-            lead = "Error restoring snapshot"
-            client.call("PUT", "/v1/snapshot", body=_pieces(file), headers=headers, lead=lead).read()
+            error_prefix = "Error restoring snapshot"
+            client.call("PUT", "/v1/snapshot", body=_pieces(file), headers=headers, error_prefix=error_prefix).read()
     except OSError as error:
         raise Failed(f"Error opening snapshot file: {file_error(error, name)}") from None
     call.print("Restored snapshot")

@@ -100,8 +100,8 @@ def new_authority(common_name: str, days: int, domains: Sequence[str], uri: str)
         names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(uri)])
         builder = builder.add_extension(names, critical=False)
     if domains:
-        permitted = [x509.DNSName(domain) for domain in domains]
-        builder = builder.add_extension(x509.NameConstraints(permitted, None), critical=True)
+        subtrees = [x509.DNSName(domain) for domain in domains]
+        builder = builder.add_extension(x509.NameConstraints(subtrees, None), critical=True)
     return Pair(builder.sign(key, hashes.SHA256()), key)
 
 
@@ -147,10 +147,10 @@ class Authority:
 
     def _identifier(self) -> x509.AuthorityKeyIdentifier:
         try:
-            own = self._certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier)
+            extension = self._certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier)
         except x509.ExtensionNotFound:
             return x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
-        return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(own.value)
+        return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(extension.value)
 
     def _verify(self, certificate: x509.Certificate) -> None:
         """Verify a certificate as a peer does."""
@@ -171,23 +171,23 @@ def read_authority(ca: str, key: str) -> Authority:
     with failing(f"{ca} holds no certificate", ValueError):
         certificate = x509.load_pem_x509_certificate(pem)
     try:
-        signing = load_pem_private_key(key_pem, None)
+        signing_key = load_pem_private_key(key_pem, None)
     except (ValueError, TypeError) as error:  # TypeError: the key is encrypted
         raise Failed(f"{key} holds no usable key: {error}") from None
-    if not isinstance(signing, SigningKey):
+    if not isinstance(signing_key, SigningKey):
         raise Failed(f"{key}: a CA's key is one of elliptic curves or RSA")
-    written = Encoding.DER, PublicFormat.SubjectPublicKeyInfo
-    if signing.public_key().public_bytes(*written) != certificate.public_key().public_bytes(*written):
+    key_format = Encoding.DER, PublicFormat.SubjectPublicKeyInfo
+    if signing_key.public_key().public_bytes(*key_format) != certificate.public_key().public_bytes(*key_format):
         raise Failed(f"{key} is not the key of {ca}")
-    return Authority(certificate, signing)
+    return Authority(certificate, signing_key)
 
 
-def _read(name: str, lead: str) -> bytes:
+def _read(name: str, error_prefix: str) -> bytes:
     try:
         with open(os.fsencode(name), "rb") as file:
             return file.read()
     except OSError as error:
-        raise Failed(f"{lead}: {file_error(error, name)}") from None
+        raise Failed(f"{error_prefix}: {file_error(error, name)}") from None
 
 
 def save(pair: Pair, certificate: str, key: str) -> None:

@@ -27,7 +27,7 @@ _DAYS_OF_ZERO = 365
         "Allow only certificates for localhost, for names in -domain, and for those in -additional-name-constraint.",
     ),
     repeats_errors=True,
-    lead="Failed to parse args: ",
+    error_prefix="Failed to parse args: ",
 )
 def create_ca(call: Call) -> None:
     """
@@ -83,7 +83,7 @@ _WARNING = """\
     Flag("node", STRING, "With -server: add the name NODE.server.DC.DOMAIN."),
     Flag("server", BOOL, "Make a certificate for a server agent."),
     repeats_errors=True,
-    lead="Failed to parse args: ",
+    error_prefix="Failed to parse args: ",
 )
 def create_certificate(call: Call) -> None:
     """
@@ -105,7 +105,7 @@ def create_certificate(call: Call) -> None:
 
     flags = call.flags
     for name in ("ca", "key"):
-        call.required(name, f"Please provide the {name}")
+        call.required_flag(name, f"Please provide the {name}")
     kinds = [kind for kind in ("server", "client", "cli") if flags[kind]]
     if len(kinds) != 1:
         raise Failed("Please provide either -server, -client, or -cli")
