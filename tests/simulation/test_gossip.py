@@ -65,14 +65,14 @@ class GossipWorldTests(SynchronousTestCase):
 
     def test_pruning(self) -> None:
         """Dead members that are pruned immediately are removed everywhere, and none returns."""
-        report = experiments.pruning(NODES, 1, seconds=300.0)
+        report = experiments.measure_pruning(NODES, 1, seconds=300.0)
         self.assertIn("known to one after", report)
         self.assertIn("forgotten by all after", report)
         self.assertIn("0 came back, at the end 0 nodes hold any", report)
 
     def test_replacing(self) -> None:
         """When half of the members are replaced, queues stay short, and all nodes agree a minute later."""
-        report = experiments.replacing(NODES, 1, seconds=NODES)
+        report = experiments.measure_replacement(NODES, 1, seconds=NODES)
         self.assertLess(int(report.split("queue had ")[1].split()[0]), 200)
         self.assertIn(f"{NODES} nodes hold {NODES} alive, 0 of them differ", report)
 

@@ -114,7 +114,7 @@ class Call:
 
     @property
     def stale(self) -> dict[str, str]:
-        """The query parameter of the flag C{-stale}."""
+        """The query parameter C{stale} if the flag C{-stale} is set; otherwise empty."""
         return {"stale": ""} if self.flags["stale"] else {}
 
     def required_flag(self, flag: str, missing: str = "") -> str:

@@ -36,31 +36,31 @@ def _keys(client: Client, prefix: str) -> Iterable[str]:
     return keys(client, prefix, "/", False)
 
 
-def _services(client: Client, prefix: str) -> Iterable[str]:
+def _service_names(client: Client, prefix: str) -> Iterable[str]:
     return client.call("GET", "/v1/catalog/services").fields()
 
 
-def _nodes(client: Client, prefix: str) -> Iterable[str]:
+def _node_names(client: Client, prefix: str) -> Iterable[str]:
     return [str(node["Node"]) for node in client.call("GET", "/v1/catalog/nodes").objects()]
 
 
 #: What the arguments of a command are.
 _ARGUMENTS: dict[tuple[str, ...], Fetch] = {
-    ("force-leave",): _nodes,
-    ("intention", "check"): _services,
-    ("intention", "create"): _services,
-    ("intention", "delete"): _services,
-    ("intention", "get"): _services,
-    ("intention", "match"): _services,
+    ("force-leave",): _node_names,
+    ("intention", "check"): _service_names,
+    ("intention", "create"): _service_names,
+    ("intention", "delete"): _service_names,
+    ("intention", "get"): _service_names,
+    ("intention", "match"): _service_names,
     ("kv", "delete"): _keys,
     ("kv", "export"): _keys,
     ("kv", "get"): _keys,
     ("kv", "put"): _keys,
     ("lock",): _keys,
-    ("rtt",): _nodes,
+    ("rtt",): _node_names,
 }
 #: What the values of a flag are, in any command.
-_VALUES: dict[str, Fetch] = {"near": _nodes, "node": _nodes, "service": _services}
+_VALUES: dict[str, Fetch] = {"near": _node_names, "node": _node_names, "service": _service_names}
 
 
 #: Words that shells take as they are. Others are not offered, because bash does not quote them.

@@ -48,7 +48,7 @@ def configure(action: str, environment: Mapping[str, str], stdout: BinaryIO, std
     status = 0
     for path, text in scripts.items():
         try:
-            outcome = _add(path, text) if action == INSTALL else _remove(path)
+            outcome = _install(path, text) if action == INSTALL else _uninstall(path)
         except OSError as error:
             write_line(stderr, f"{path}: {system_error(error)}")
             status = 1
@@ -75,8 +75,8 @@ def _scripts_by_file(home: str) -> dict[str, str]:
     return files
 
 
-def _add(path: str, text: str) -> str:
-    old = _read(path)
+def _install(path: str, text: str) -> str:
+    old = _read_file(path)
     if _MARK in old:
         return "completion is installed already"
     if old and path.endswith(".fish"):
@@ -87,8 +87,8 @@ def _add(path: str, text: str) -> str:
     return "completion installed; it works in new shells"
 
 
-def _remove(path: str) -> str:
-    old = _read(path)
+def _uninstall(path: str) -> str:
+    old = _read_file(path)
     if _MARK not in old:
         return "completion is not installed"
     new = b"".join(line for line in old.splitlines(keepends=True) if not line.rstrip().endswith(_MARK))
@@ -99,7 +99,7 @@ def _remove(path: str) -> str:
     return "completion removed"
 
 
-def _read(path: str) -> bytes:
+def _read_file(path: str) -> bytes:
     try:
         with open(path, "rb") as file:
             return file.read()

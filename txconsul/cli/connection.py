@@ -161,7 +161,7 @@ def _load_certificate(context: ssl.SSLContext, settings: Settings) -> None:
     if not certificate or not key:
         raise BadSettings("both client cert and client key must be provided")
     for name in (certificate, key):
-        _read(name, "")
+        _read_file(name, "")
     try:
         # refuse an encrypted key instead of asking for its pass phrase
         context.load_cert_chain(certificate, key, password=lambda: b"")
@@ -171,7 +171,7 @@ def _load_certificate(context: ssl.SSLContext, settings: Settings) -> None:
 
 
 def _trust_file(context: ssl.SSLContext, name: str, what: str) -> None:
-    text = _read(name, what).decode("ascii", "replace")
+    text = _read_file(name, what).decode("ascii", "replace")
     try:
         context.load_verify_locations(cadata=text)
     except (ssl.SSLError, ValueError):
@@ -184,7 +184,7 @@ def _files_below(folder: str) -> list[str]:
     return sorted(os.path.join(where, name) for where, _, names in os.walk(folder) for name in names)
 
 
-def _read(name: str, what: str) -> bytes:
+def _read_file(name: str, what: str) -> bytes:
     try:
         with open(os.fsencode(name), "rb") as file:
             return file.read()

@@ -65,11 +65,11 @@ def dispatch(
         (stdout if only_help else stderr).write(to_bytes(program_help(_subcommands((), table))))
         return 0 if only_help else UNKNOWN_COMMAND
     if wants_help:
-        stdout.write(_help(name, table))
+        stdout.write(_help_text(name, table))
         return 0
     if before:
         write_line(stderr, "Flags of a command belong behind its name: txconsul <command> [options] [args]\n")
-        stderr.write(_help(name, table))
+        stderr.write(_help_text(name, table))
         return 1
     arguments = list(words[at + len(name) :])
     row = table[name]
@@ -79,7 +79,7 @@ def dispatch(
     if status == SHOW_HELP:
         if arguments and not arguments[0].startswith("-") and _subcommands(name, table):
             write_line(stderr, f"{_unknown_command_message(arguments[0], name, table)}\n")
-        stderr.write(_help(name, table))
+        stderr.write(_help_text(name, table))
         return 1
     return status
 
@@ -120,7 +120,7 @@ def command_function(row: Command) -> CommandFunction:
     return function
 
 
-def _help(name: tuple[str, ...], table: Table) -> bytes:
+def _help_text(name: tuple[str, ...], table: Table) -> bytes:
     from txconsul.cli.help import command_help, group_help
 
     row, rows = table[name], _subcommands(name, table)

@@ -40,7 +40,7 @@ def command_help(text: str, flags: Iterable[Flag], subcommands: Iterable[Row]) -
         )
         for title, members in sections:
             if members:
-                parts += [title, *(_flag(flag) for flag in members)]
+                parts += [title, *(_flag_help(flag) for flag in members)]
     rows = list(subcommands)
     if rows:
         parts.append("\n".join(["Subcommands:", *_align_rows(rows)]))
@@ -59,7 +59,7 @@ def _align_rows(rows: Iterable[Row]) -> list[str]:
     return [f"    {name.ljust(width)}    {synopsis}" for name, synopsis in rows]
 
 
-def _flag(flag: Flag) -> str:
+def _flag_help(flag: Flag) -> str:
     word, usage = unquoted(flag)
     head = f"  -{flag.name}" + (f"=<{word}>" if word else "")
     return "\n".join([head, *(" " * _INDENT + line for line in _wrap(usage))])

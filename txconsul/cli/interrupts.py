@@ -35,7 +35,7 @@ class Interruptions:
         self._deferred = False
 
     def receive(self, number: int, frame: FrameType | None) -> None:
-        """Handle a signal. Only the first one counts."""
+        """Raise L{Interrupted} for the first signal, unless it is deferred. Later signals are ignored."""
         if self._received is None:
             if _is_destructor(frame):  # Python ignores exceptions there
                 signal.signal(signal.SIGALRM, lambda _, later: self.receive(number, later))

@@ -39,13 +39,13 @@ def strip_slash(key: str) -> str:
 
 def fetch(client: Client, key: str, stale: bool) -> Entry | None:
     """One key, or None where there is none."""
-    entries = list(_entries(_read(client, key, {}, stale)))
+    entries = list(_decode_entries(_read(client, key, {}, stale)))
     return entries[0] if entries else None
 
 
 def list_entries(client: Client, prefix: str, stale: bool) -> Iterator[Entry]:
     """All keys with a prefix, as they arrive."""
-    return _entries(_read(client, prefix, {"recurse": ""}, stale))
+    return _decode_entries(_read(client, prefix, {"recurse": ""}, stale))
 
 
 def poll(client: Client, key: str, params: Mapping[str, str]) -> tuple[list[Entry], int]:
@@ -55,7 +55,7 @@ def poll(client: Client, key: str, params: Mapping[str, str]) -> tuple[list[Entr
     @return: the keys, and the index of the response.
     """
     response = client.call("GET", key_path(key), params, allowed=(200, 404))
-    return list(_entries(response)), response.index
+    return list(_decode_entries(response)), response.index
 
 
 def keys(client: Client, prefix: str, separator: str, stale: bool) -> Iterator[str]:
@@ -99,14 +99,14 @@ def delete(client: Client, key: str, params: Mapping[str, str]) -> bool:
     return b"true" in client.call("DELETE", key_path(key), params).read()
 
 
-def _entries(response: Response) -> Iterator[Entry]:
+def _decode_entries(response: Response) -> Iterator[Entry]:
     try:
-        yield from map(_entry, _response_items(response))
+        yield from map(_decode_entry, _response_items(response))
     except (KeyError, TypeError, ValueError, OverflowError) as error:
         raise ApiError(f"the agent's answer is no list of keys: {error}") from None
 
 
-def _entry(fields: Mapping[str, Any]) -> Entry:
+def _decode_entry(fields: Mapping[str, Any]) -> Entry:
     key = fields["Key"]
     if not isinstance(key, str):
         raise TypeError(f"a key is {type(key).__name__}")

@@ -70,7 +70,7 @@ class KV:
         @param cas: write only if this is the key's C{modify_index}; with 0, only if the key does not exist.
         @return: whether it was written.
         """
-        params = {**({"flags": str(flags)} if flags else {}), **_cas(cas)}
+        params = {**({"flags": str(flags)} if flags else {}), **_cas_params(cas)}
         return await self._write("PUT", key, params, value.encode() if isinstance(value, str) else value)
 
     @starts
@@ -81,7 +81,7 @@ class KV:
         @param cas: delete only if this is the key's C{modify_index}.
         @return: False if the index was another one.
         """
-        return await self._write("DELETE", key, _cas(cas))
+        return await self._write("DELETE", key, _cas_params(cas))
 
     @starts
     async def delete_all(self, prefix: str) -> None:
@@ -172,7 +172,7 @@ def _convert(name: str, kind: object, convert: Callable[[T, object], object], da
         raise InvalidValue(f"configuration {name!r}: {cause}") from None
 
 
-def _cas(index: int | None) -> dict[str, str]:
+def _cas_params(index: int | None) -> dict[str, str]:
     return {} if index is None else {"cas": str(index)}
 
 

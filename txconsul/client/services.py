@@ -62,7 +62,7 @@ class Services:
         @param address: by default that of the node.
         @param check: a health check as in Consul's API, such as C{{"HTTP": "http://127.0.0.1/", "Interval": "10s"}}.
         """
-        service = _definition(name, port, id or name, address, tags, meta)
+        service = _service_definition(name, port, id or name, address, tags, meta)
         if check is not None:
             service["Check"] = dict(check)
         await self._connection.request("PUT", "/v1/agent/service/register", body=json.dumps(service).encode())
@@ -86,7 +86,7 @@ class Services:
         @param id: by default name and port, so that several instances of a node differ.
         @param drain: seconds to wait after the deregistration, so that clients notice while the listener still accepts.
         """
-        definition = _definition(name, port, id or (f"{name}-{port}" if port else name), address, tags, meta)
+        definition = _service_definition(name, port, id or (f"{name}-{port}" if port else name), address, tags, meta)
         return Registration(self._connection, definition, drain)
 
     @starts
@@ -102,31 +102,31 @@ class Services:
         @param tag: only those with this tag.
         @param near: the nearest ones first, as seen from this node; C{_agent} is the agent's own.
         """
-        path, params = _query(name, tag, datacenter, near)
+        path, params = _health_query(name, tag, datacenter, near)
         response = await self._connection.request("GET", path, params)
         try:
-            return _instances(_instance_fields(json.loads(response.body)))
+            return _to_instances(_instance_fields(json.loads(response.body)))
         except (ValueError, TypeError, KeyError, AttributeError) as error:
             raise ClientError(f"the agent's response is not a list of instances: {error!r}") from None
 
     def watch(self, name: str, *, tag: str = "", datacenter: str = "") -> Watch[list[Instance]]:
         """@return: the healthy instances, and then whenever one appears, changes or fails; see L{healthy}."""
-        path, params = _query(name, tag, datacenter, "")
+        path, params = _health_query(name, tag, datacenter, "")
 
         async def verify(response: Response) -> None:
             if is_filtered(response) and response.body.strip() == b"[]":
                 raise Refused(403, f"GET {path}: Permission denied: the token may not read the service or its nodes")
 
-        return Watch(self._connection, Plan("service", path, params, _instance_fields), _instances, verify)
+        return Watch(self._connection, Plan("service", path, params, _instance_fields), _to_instances, verify)
 
 
-def _definition(
+def _service_definition(
     name: str, port: int, id: str, address: str, tags: Sequence[str], meta: Mapping[str, str] | None
 ) -> dict[str, object]:
     return {"Name": name, "ID": id, "Port": port, "Address": address, "Tags": list(tags), "Meta": dict(meta or {})}
 
 
-def _query(name: str, tag: str, datacenter: str, near: str) -> tuple[str, dict[str, str]]:
+def _health_query(name: str, tag: str, datacenter: str, near: str) -> tuple[str, dict[str, str]]:
     filters = {"tag": tag, "dc": datacenter, "near": near}
     return api_path("/v1/health/service", name), {
         "passing": "1",
@@ -158,5 +158,5 @@ def _port(service: Mapping[str, Any]) -> object:
     return service.get("Port") or next(iter(defaults), 0)
 
 
-def _instances(fields: list[dict[str, object]]) -> list[Instance]:
+def _to_instances(fields: list[dict[str, object]]) -> list[Instance]:
     return msgspec.convert(fields, list[Instance])

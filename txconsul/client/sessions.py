@@ -63,8 +63,8 @@ async def create(
     """
     session: dict[str, object] = {
         "Name": name,
-        "TTL": _duration(ttl),
-        "LockDelay": _duration(lock_delay),
+        "TTL": _format_duration(ttl),
+        "LockDelay": _format_duration(lock_delay),
         "Behavior": behavior,
     }
     if not ends_with_node:
@@ -85,7 +85,7 @@ async def destroy(connection: Connection, id: str) -> None:
     await connection.request("PUT", api_path("/v1/session/destroy", id))
 
 
-def _duration(seconds: float) -> str:
+def _format_duration(seconds: float) -> str:
     return f"{round(seconds * 1000)}ms"
 
 

@@ -138,10 +138,10 @@ class Following(Client):
                 text = f"{self.client} got index {index} after {self._index}"
                 raise InvariantViolated("events_come_in_order", text, (self.client,))
             self._index = index
-            self.followed[-1].messages.append((index, [_event(row) for row in message.get("Events", ())]))
+            self.followed[-1].messages.append((index, [_decode_event(row) for row in message.get("Events", ())]))
 
 
-def _event(row: dict[str, Any]) -> Event:
+def _decode_event(row: dict[str, Any]) -> Event:
     old, new = (value and b64decode(value).decode() for value in (row["OldValue"], row["Value"]))
     return row["Type"], row["Key"], old, new, row["Session"]
 

@@ -74,7 +74,7 @@ class Client:
         self._number += 1
         self._busy = self._number
         key = self._rng.choice(KEYS)
-        with self._world.checking():
+        with self._world.catch_violation():
             how = self._rng.random()
             if how < 0.55:
                 self._write(server, key)
@@ -97,7 +97,7 @@ class Client:
         Send a read of each kind, in addition to the regular requests, when a server may wrongly believe that it leads.
         """
         if server.leads and server.awake:
-            with self._world.checking():
+            with self._world.catch_violation():
                 for key in KEYS:
                     self._verified_read(server, key, 0)
                     self._read_by_lease(server, key)
@@ -113,13 +113,13 @@ class Client:
             self._end_request(number)
             self.written += 1
             world.trace(f"{server.id}> client wrote {key}={value} at {place[0]}:{place[1]}")
-            with world.checking():
+            with world.catch_violation():
                 invariants.writes_are_ordered(server.id, key, floor, place)
             world.facts.record_response(key, place)
 
         def failed(failure: Failure) -> None:
             self._end_request(number)
-            with world.checking():
+            with world.catch_violation():
                 if failure.check(NoLeader, DiskFull) is not None:
                     world.facts.refused.add(value)
                     invariants.refused_means_refused(world.facts, value)
@@ -139,7 +139,7 @@ class Client:
 
         def done(_: object) -> None:
             self._end_request(number)
-            with world.checking():
+            with world.catch_violation():
                 self._check_read(server, "verified", key, floor, machine.place(key))
 
         def failed(failure: Failure) -> None:

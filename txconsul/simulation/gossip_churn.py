@@ -23,7 +23,7 @@ _DETECTION_SECONDS = 120.0
 _SETTLE_SECONDS = 60.0
 
 
-def pruning(nodes: int, seed: int, share: float = 0.3, seconds: float = 3600.0) -> str:
+def measure_pruning(nodes: int, seed: int, share: float = 0.3, seconds: float = 3600.0) -> str:
     """Some nodes fail, and one node removes them all at once with C{force-leave -prune}: do they reappear anywhere?"""
     world = GossipWorld(nodes, seed, serf=_SETTINGS)
     died = Random(seed).sample(range(1, nodes), round(nodes * share))
@@ -61,7 +61,7 @@ def _count_holders(world: GossipWorld, names: set[str]) -> int:
     return sum(1 for node in world.nodes if node is not None and any(map(node.members.get, names)))
 
 
-def replacing(
+def measure_replacement(
     nodes: int,
     seed: int,
     share: float = 0.5,

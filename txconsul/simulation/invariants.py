@@ -233,7 +233,7 @@ def committed_is_on_a_majority(
     """What a leader applies is durable on a majority (Raft 5.3)."""
     if term is None:
         return
-    holders = [voter for voter in voters if _holds(disks[voter], index, term)]
+    holders = [voter for voter in voters if _disk_has_entry(disks[voter], index, term)]
     if len(holders) <= len(voters) // 2:
         raise InvariantViolated(
             "committed_is_on_a_majority",
@@ -242,7 +242,7 @@ def committed_is_on_a_majority(
         )
 
 
-def _holds(disk: MemoryDisk, index: int, term: int) -> bool:
+def _disk_has_entry(disk: MemoryDisk, index: int, term: int) -> bool:
     place = index - disk.log.base - 1
     if 0 <= place < len(disk.log.entries):
         return disk.log.entries[place].term == term

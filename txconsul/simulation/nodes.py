@@ -114,7 +114,7 @@ class NodesWorld:
                 token = self._request("PUT", "/v1/acl/token", {"Policies": [{"ID": policy.json()["ID"]}]})
                 self._tokens[name] = token.json()["SecretID"]
 
-    def _end(self, agent: MemoryAgent, *, may_leave: bool) -> None:
+    def _stop_agent(self, agent: MemoryAgent, *, may_leave: bool) -> None:
         if may_leave and self._rng.random() < 0.3 and agent.agent is not None:
             self._trace(f"{agent.node_name} leaves")
             agent.agent.leaving.leave()
@@ -124,7 +124,7 @@ class NodesWorld:
             agent.kill(silent=self._rng.random() < 0.5)
 
     def _start(self, agent: MemoryAgent, name: str) -> None:
-        """Start an agent with this name, and other services."""
+        """Start an agent under this node name, with a new random set of services."""
         services = [{"name": self._rng.choice(pair)} for pair in SERVICES if self._rng.random() < 0.7]
         agent.configuration |= {"node_name": name, "services": services}
         if name in self._tokens:
@@ -146,7 +146,7 @@ class NodesWorld:
 
     def _replace_client(self) -> None:
         agent = self._rng.choice(self.cluster.clients)
-        self._end(agent, may_leave=True)
+        self._stop_agent(agent, may_leave=True)
         if self._rng.random() < 0.3:
             self._restart_servers()
         self._pause()
@@ -159,7 +159,7 @@ class NodesWorld:
         """Two agents exchange their IDs. To the catalog, each node is renamed to the other one's name."""
         first, second = self.cluster.clients
         for agent in (first, second):
-            self._end(agent, may_leave=True)
+            self._stop_agent(agent, may_leave=True)
         self._pause()
         first.node_id, second.node_id = second.node_id, first.node_id
         for agent in (first, second):
@@ -171,7 +171,7 @@ class NodesWorld:
         server = self._rng.choice(self.cluster.servers)
         is_rebuilt = self._rng.random() < 0.6
         archive = self._request("GET", "/v1/snapshot").body
-        self._end(server, may_leave=self.size > 1)
+        self._stop_agent(server, may_leave=self.size > 1)
         self._pause()
         if is_rebuilt:
             self._rebuild(server)

@@ -98,7 +98,7 @@ class World:
             self._violation = violation
 
     @contextmanager
-    def checking(self) -> Iterator[None]:
+    def catch_violation(self) -> Iterator[None]:
         """Report a violation that the block raises, with L{report_violation}."""
         try:
             yield

@@ -49,10 +49,10 @@ class Faults(FaultInjection[SimulatedServer]):
             self._slow_disk,
             self._full_disk,
             self._failing_disk,
-            self._transfer,
-            self._remove,
-            self._add,
-            self._snapshot,
+            self._transfer_leadership,
+            self._remove_server,
+            self._add_server,
+            self._take_snapshot,
             self._restore,
         ]
         self.start(faults, (0.2, 1.5), (0.001, 0.003, 0.01))
@@ -160,14 +160,14 @@ class Faults(FaultInjection[SimulatedServer]):
 
         request.addCallbacks(lambda _: None, failed)
 
-    def _transfer(self) -> None:
+    def _transfer_leadership(self) -> None:
         leader = self._leader()
         if leader is not None and leader.consensus is not None:
             to = self._rng.choice([None, *sorted(self._world.servers)])
             self._world.trace(f"*> {leader.id} hands over to {to}")
             self._check_outcome(leader.consensus.transfer_leadership(to))
 
-    def _remove(self) -> None:
+    def _remove_server(self) -> None:
         leader = self._leader()
         if leader is None or leader.consensus is None:
             return
@@ -179,7 +179,7 @@ class Faults(FaultInjection[SimulatedServer]):
                 leader.consensus.remove(id) if self._rng.random() < 0.8 else leader.consensus.demote(id)
             )
 
-    def _add(self) -> None:
+    def _add_server(self) -> None:
         leader = self._leader()
         if leader is None or leader.consensus is None:
             return
@@ -188,7 +188,7 @@ class Faults(FaultInjection[SimulatedServer]):
         add = leader.consensus.add_voter if self._rng.random() < 0.7 else leader.consensus.add_nonvoter
         self._check_outcome(add(id, self._world.address(id)))
 
-    def _snapshot(self) -> None:
+    def _take_snapshot(self) -> None:
         server = self._random_process()
         if server.consensus is not None and server.awake:
             self._world.trace(f"*> {server.id} writes a snapshot")

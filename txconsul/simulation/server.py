@@ -214,7 +214,7 @@ class SimulatedServer(Observer):
         consensus = self.consensus
         self.trace(f"is {role.name.lower()} in term {term}")
         if role is Role.LEADER and consensus is not None:
-            with self._world.checking():
+            with self._world.catch_violation():
                 self._check_election(term, consensus)
 
     def _check_election(self, term: int, consensus: Consensus) -> None:

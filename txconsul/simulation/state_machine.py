@@ -88,11 +88,11 @@ class ListMachine:
 
     def restore(self, stream: BinaryIO) -> Iterator[float]:
         """See L{IStateMachine.restore}."""
-        epoch, index, count = _HEADER.unpack(_read(stream, _HEADER.size))
+        epoch, index, count = _HEADER.unpack(_read_exactly(stream, _HEADER.size))
         lists: dict[str, tuple[int, int]] = {}
         for done in range(count):
-            size, length, checksum = _ROW.unpack(_read(stream, _ROW.size))
-            lists[_read(stream, size).decode()] = length, checksum
+            size, length, checksum = _ROW.unpack(_read_exactly(stream, _ROW.size))
+            lists[_read_exactly(stream, size).decode()] = length, checksum
             yield done / count
         if stream.read(1):
             raise Corrupt("bytes after the last list")
@@ -100,7 +100,7 @@ class ListMachine:
         self.epoch, self.index, self.lists = epoch, index, lists
 
 
-def _read(stream: BinaryIO, size: int) -> bytes:
+def _read_exactly(stream: BinaryIO, size: int) -> bytes:
     data = stream.read(size)
     if len(data) != size:
         raise Corrupt("truncated snapshot")

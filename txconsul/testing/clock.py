@@ -49,7 +49,7 @@ class _Call:
 
     def cancel(self) -> None:
         """See L{IDelayedCall.cancel}."""
-        self._check()
+        self._check_active()
         self.cancelled = True
         self.function = _nothing
         self.arguments = ()
@@ -57,17 +57,17 @@ class _Call:
 
     def reset(self, secondsFromNow: float) -> None:
         """See L{IDelayedCall.reset}."""
-        self._check()
+        self._check_active()
         self.time = self.clock.now + secondsFromNow
         self.clock._push(self)
 
     def delay(self, secondsLater: float) -> None:
         """See L{IDelayedCall.delay}."""
-        self._check()
+        self._check_active()
         self.time += secondsLater
         self.clock._push(self)
 
-    def _check(self) -> None:
+    def _check_active(self) -> None:
         if self.called:
             raise AlreadyCalled()
         if self.cancelled:

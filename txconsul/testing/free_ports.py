@@ -65,7 +65,7 @@ class FreePorts(DirectNetwork):
             reservation.close()
         self._reserved.clear()
 
-    def listening(self, number: int) -> Deferred[int]:
+    def when_listening(self, number: int) -> Deferred[int]:
         """@return: a Deferred firing with the actual port for the requested one, when TCP listens on it."""
         waiting: Deferred[int] = Deferred()
         self._waiting.setdefault(number, []).append(waiting)

@@ -129,8 +129,8 @@ class TestServer:
         self._disk.crash()  # the stores of an earlier start must not write any more
         stores = volatile(self._reactor, self._node_id, kv_events=configuration.kv_events.enabled, disk=self._disk)
         self._agent = agent = Agent(configuration, stores, self._network, environment, on_failure, ended=self.stop)
-        dns = self._network.listening(_DNS) if configuration.dns_addresses else succeed(0)
-        parts: list[Deferred[Any]] = [self._network.listening(_HTTP), dns, agent.delegate.ready]
+        dns = self._network.when_listening(_DNS) if configuration.dns_addresses else succeed(0)
+        parts: list[Deferred[Any]] = [self._network.when_listening(_HTTP), dns, agent.delegate.ready]
         gatherResults(parts).addCallbacks(on_ready, on_failure)
         agent.startService()
         return started

@@ -262,7 +262,7 @@ def capture_streams(call: Call, recording: Recording, wait: Callable[[float], ob
         streams.append(
             _Stream(call.client(), recording.path("profile.prof"), "/debug/pprof/profile", {"seconds": cpu_seconds})
         )
-    call.print(f"==> Beginning capture interval {_now()} (0)")
+    call.print(f"==> Beginning capture interval {_timestamp()} (0)")
     error_message = ""
     try:
         for stream in streams:
@@ -270,7 +270,7 @@ def capture_streams(call: Call, recording: Recording, wait: Callable[[float], ob
         for count, seconds in enumerate(_intervals(recording)):
             if profiled:
                 streams += _start_profiles(call, recording)
-            call.print(f"==> Capture successful {_now()} ({count})")
+            call.print(f"==> Capture successful {_timestamp()} ({count})")
             wait(seconds)
     except Interrupted:
         error_message = "stopping collection due to shutdown signal"
@@ -303,7 +303,7 @@ def _intervals(recording: Recording) -> Iterator[float]:
         remaining -= recording.interval
 
 
-def _now() -> str:
+def _timestamp() -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S +0000 UTC", time.gmtime())
 
 

@@ -75,7 +75,7 @@ def run(call: Call) -> int | None:
                 renewal = Renewal(call.client(), session, requested_at)
                 renewal.start()
             call.print_verbose(f"Created remote execution session: {session}")
-            return _run(call, client, session, spec, filters)
+            return _run_job(call, client, session, spec, filters)
         except Interrupted:
             return 1
         finally:
@@ -139,7 +139,7 @@ def _find_server(client: Client) -> str:
     return str(node["Node"])
 
 
-def _run(call: Call, client: Client, session: str, spec: CommandSpec, filters: dict[str, str]) -> int:
+def _run_job(call: Call, client: Client, session: str, spec: CommandSpec, filters: dict[str, str]) -> int:
     prefix = call.flags["prefix"]
     job = f"{prefix}/{session}/{JOB}"
     with failing("Failed to create job file", ApiError):
@@ -210,10 +210,10 @@ class Results:
         new = [key for key in keys or () if isinstance(key, str) and key not in self._seen]
         self._seen.update(new)
         for key in new:
-            self._show(key)
+            self._show_key(key)
         return any(key != self._directory + JOB for key in new)
 
-    def _show(self, key: str) -> None:
+    def _show_key(self, key: str) -> None:
         name = key.removeprefix(self._directory)
         node, _, kind = name.rpartition("/")
         if name == JOB:

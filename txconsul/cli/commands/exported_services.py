@@ -46,7 +46,7 @@ def export(call: Call) -> None:
     entry = _read_entry(client, call.flags["partition"] or "default")
     new = [{"Peer": peer} for peer in peers] + [{"Partition": partition} for partition in partitions]
     _add_consumers(entry, name, call.flags["namespace"] or "", new)
-    _write(client, entry)
+    _write_entry(client, entry)
     consumers = [f"cluster peers {go_quoted(call.flags['consumer-peers'])}"] if peers else []
     if partitions:
         consumers.append(f"{'to ' if peers else ''}partitions {go_quoted(call.flags['consumer-partitions'])}")
@@ -86,7 +86,7 @@ def _add_consumers(entry: dict[str, Any], name: str, namespace: str, new: list[d
                 consumers.append(consumer)
 
 
-def _write(client: Client, entry: Mapping[str, object]) -> None:
+def _write_entry(client: Client, entry: Mapping[str, object]) -> None:
     params = {"cas": str(entry.get("ModifyIndex", 0))}
     written = client.call("PUT", "/v1/config", params, body=entry, error_prefix="Error writing config entry").json()
     if written is not True:

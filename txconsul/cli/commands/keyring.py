@@ -56,22 +56,22 @@ def run(call: Call) -> int | None:
         raise Failed("Error validating local-only: local-only can only be set for list requests")
     params = {"relay-factor": str(call.flags["relay-factor"])} if call.flags["relay-factor"] else {}
     if actions[0] in _CHANGES:
-        _change(call, actions[0], params)
+        _change_keyring(call, actions[0], params)
     elif actions[0] == "list":
-        _list(call, "Gathering installed encryption keys...", "Keys", params)
+        _list_keys(call, "Gathering installed encryption keys...", "Keys", params)
     else:
-        _list(call, "Gathering installed primary encryption keys...", "PrimaryKeys", params)
+        _list_keys(call, "Gathering installed primary encryption keys...", "PrimaryKeys", params)
     return None
 
 
-def _change(call: Call, flag: str, params: Mapping[str, str]) -> None:
+def _change_keyring(call: Call, flag: str, params: Mapping[str, str]) -> None:
     method, text = _CHANGES[flag]
     client = call.client()
     call.print(f"==> {text}")
     client.call(method, "/v1/operator/keyring", params, body={"Key": call.flags[flag]}, error_prefix="error").read()
 
 
-def _list(call: Call, text: str, column: str, params: Mapping[str, str]) -> None:
+def _list_keys(call: Call, text: str, column: str, params: Mapping[str, str]) -> None:
     client = call.client()
     call.print(f"==> {text}")
     local = {"local-only": "true"} if call.flags["local-only"] else {}

@@ -66,7 +66,7 @@ def members(call: Call) -> int | None:
     detailed = call.flags["detailed"]
     header = ["Node", "Address", "Status"]
     header += ["Tags"] if detailed else ["Type", "Build", "Protocol", "DC", "Partition", "Segment"]
-    call.print(table([header, *(_row(member, detailed) for member in member_list)]))
+    call.print(table([header, *(_table_row(member, detailed) for member in member_list)]))
     return None
 
 
@@ -114,7 +114,7 @@ def _sort_key(member: _Member) -> tuple[bool, bool, str, str, str]:
     return not is_server, not is_default, tags["segment"], tags["ap"], member.name
 
 
-def _row(member: _Member, detailed: bool) -> list[str]:
+def _table_row(member: _Member, detailed: bool) -> list[str]:
     tags = member.tags
     row = [member.name, member.address, member.status]
     if detailed:

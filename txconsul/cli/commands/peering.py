@@ -54,7 +54,7 @@ def _request_body(call: Call, **fields: object) -> dict[str, object]:
     return {name: value for name, value in body.items() if value}
 
 
-def _find(call: Call, name: str) -> dict[str, object]:
+def _read_peering(call: Call, name: str) -> dict[str, object]:
     """
     The peering with a name.
 
@@ -120,11 +120,11 @@ def read(call: Call) -> None:
           $ txconsul peering read -name=east
     """
     name, as_json = _peer_name(call), _wants_json(call)
-    peering = _find(call, name)
-    call.print(_as_json(peering) if as_json else "".join(f"{line}\n" for line in _lines(peering)))
+    peering = _read_peering(call, name)
+    call.print(_as_json(peering) if as_json else "".join(f"{line}\n" for line in _peering_lines(peering)))
 
 
-def _lines(peering: dict[str, Any]) -> Iterator[str]:
+def _peering_lines(peering: dict[str, Any]) -> Iterator[str]:
     yield f"Name:         {peering.get('Name')}"
     yield f"ID:           {peering.get('ID')}"
     if peering.get("Partition"):
@@ -251,7 +251,7 @@ def exported_services(call: Call) -> None:
           $ txconsul peering exported-services -name=east
     """
     name, as_json = _peer_name(call), _wants_json(call)
-    exported = _services(_find(call, name), "Exported")
+    exported = _services(_read_peering(call, name), "Exported")
     call.print(
         _as_json([{"ID": service} for service in exported]) if as_json else table([service] for service in exported)
     )

@@ -18,10 +18,10 @@ def run(call: Call) -> None:
       Shows the version of Consul that this program is compatible with, its own
       version, and its protocol versions.
     """
-    call.print(_json() if call.wants_json() else _pretty())
+    call.print(_version_json() if call.wants_json() else _version_text())
 
 
-def _pretty() -> str:
+def _version_text() -> str:
     return (
         f"Consul v{CONSUL_VERSION}\n"
         f"Revision txconsul-{__version__}\n"
@@ -30,7 +30,7 @@ def _pretty() -> str:
     )
 
 
-def _json() -> str:
+def _version_json() -> str:
     import json
 
     fields = {

@@ -87,7 +87,7 @@ def run(call: Call) -> int:
         return bool(call.rest)
 
     def failed(error: Exception, seconds: float) -> None:
-        details = f"type={plan.type} error={go_quoted(str(error))} retry={_duration(seconds)}"
+        details = f"type={plan.type} error={go_quoted(str(error))} retry={_format_seconds(seconds)}"
         call.log("ERROR", "watch", f"Watch errored: {details}")
 
     with interruptible() as interruptions, suppress(Interrupted):
@@ -146,7 +146,7 @@ def _run_program(call: Call, change: Change, interruptions: Interruptions) -> No
         raise Failed(f"Error executing handler: {problem}")
 
 
-def _duration(seconds: float) -> str:
+def _format_seconds(seconds: float) -> str:
     from txconsul.language.duration import SECOND, format_duration
 
     return format_duration(int(seconds * SECOND))

@@ -45,7 +45,7 @@ class LogStoreContract(_TestCase):
         raise NotImplementedError
 
     def reopen(self, store: ILogStore) -> ILogStore:
-        """The same log, opened by a new process."""
+        """Open the log again, as a new process would."""
         raise NotImplementedError
 
     def settle(self) -> None:
@@ -243,7 +243,7 @@ class StableStoreContract(_TestCase):
         raise NotImplementedError
 
     def reopen(self, store: IStableStore) -> IStableStore:
-        """The same store, opened by a new process."""
+        """Open the store again, as a new process would."""
         raise NotImplementedError
 
     def test_interface(self) -> None:
@@ -272,7 +272,7 @@ class SnapshotStoreContract(_TestCase):
         raise NotImplementedError
 
     def reopen(self, store: ISnapshotStore) -> ISnapshotStore:
-        """The same store, opened by a new process."""
+        """Open the store again, as a new process would."""
         raise NotImplementedError
 
     def result(self, deferred: Deferred[T]) -> T:

@@ -145,13 +145,13 @@ def templated_policies(call: Call, prefix: str = "") -> list[Item]:
     if file and call.flags["var"] and not name:
         raise Failed("-var has no effect on a templated policy from a file: set the variables in the file")
     if name:
-        policies.append({"TemplateName": name, "TemplateVariables": _variables(call.flags["var"])})
+        policies.append({"TemplateName": name, "TemplateVariables": _parse_variables(call.flags["var"])})
     if file:
         policies += _templates_in_file(file)
     return policies
 
 
-def _variables(arguments: Iterable[str]) -> dict[str, str] | None:
+def _parse_variables(arguments: Iterable[str]) -> dict[str, str] | None:
     variables = {}
     for text in arguments:
         name, *value = text.split(":")

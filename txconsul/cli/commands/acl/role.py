@@ -28,7 +28,7 @@ _ID = Flag("id", STRING, "ID of the role; its beginning is enough.")
 _NAME = Flag("name", STRING, "Name of the role.")
 
 
-def _by_name(client: Client, name: str, error_prefix: str) -> Item | None:
+def _get_role_by_name(client: Client, name: str, error_prefix: str) -> Item | None:
     return get_optional(client, api_path("/v1/acl/role/name", name), error_prefix)
 
 
@@ -56,7 +56,7 @@ def read(call: Call) -> None:
     if id:
         role = ROLE.read(client, ROLE.full_id(client, id))
     else:
-        named = _by_name(client, name, f"Error reading role {go_quoted(name)}")
+        named = _get_role_by_name(client, name, f"Error reading role {go_quoted(name)}")
         if named is None:
             raise Failed(f"Role not found with name {go_quoted(name)}")
         role = named
@@ -156,7 +156,7 @@ def delete(call: Call) -> None:
     if id:
         id = ROLE.full_id(client, id)
     else:
-        role = _by_name(client, name, "Error determining role ID")
+        role = _get_role_by_name(client, name, "Error determining role ID")
         if role is None:
             raise Failed(f"Error determining role ID: No such role with name {name}")
         id = role["ID"]

@@ -260,19 +260,19 @@ def _json_lines(entries: Iterable[Entry]) -> Iterator[str]:
     for entry in entries:
         yield previous + "," if previous else "["
         fields: dict[str, str] = {
-            "key": _quote(entry.key),
+            "key": _json_string(entry.key),
             "flags": str(entry.flags),
             "value": f'"{b64encode(entry.value).decode("ascii")}"',
         }
         if entry.namespace:
-            fields["namespace"] = _quote(entry.namespace)
+            fields["namespace"] = _json_string(entry.namespace)
         if entry.partition:
-            fields["partition"] = _quote(entry.partition)
+            fields["partition"] = _json_string(entry.partition)
         body = ",\n".join(f'\t\t"{name}": {value}' for name, value in fields.items())
         previous = f"\t{{\n{body}\n\t}}"
     yield f"{previous}\n]" if previous else "[]"
 
 
-def _quote(text: str) -> str:
+def _json_string(text: str) -> str:
     quoted: str = _encode(text)
     return quoted.translate(_ESCAPED) if _search_special(quoted) else quoted

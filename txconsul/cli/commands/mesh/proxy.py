@@ -62,7 +62,7 @@ def run(call: Call) -> int:
     if call.flags["register"] and (settings is None or settings.public is None):
         raise Failed("-register may only be specified with -service and -listen")
     call.client()  # reports a wrong address of the agent before the proxy starts
-    _serve(call, id, settings)
+    _run_proxy(call, id, settings)
     return 0
 
 
@@ -95,7 +95,7 @@ def _public_listener(call: Call) -> Public | None:
         raise InvalidRequest(str(error)) from None
 
 
-def _serve(call: Call, id: str, settings: Settings | None) -> None:
+def _run_proxy(call: Call, id: str, settings: Settings | None) -> None:
     import time
     from random import Random
 

@@ -42,19 +42,19 @@ def run(call: Call) -> int:
     findings: list[dict[str, object]] = diagnosis.get("Findings") or []
     reports = diagnosis.get("Examination", {}).get("Reports") or []
     if not findings:
-        call.print(_paragraph("", f"Nothing is wrong. Examined: {_names(reports)}"))
+        call.print(_paragraph("", f"Nothing is wrong. Examined: {_node_names(reports)}"))
     for number, finding in enumerate(findings, 1):
         call.print(_paragraph(f"{number}. ", str(finding.get("Cause"))))
         call.print(_paragraph(" " * len(f"{number}. "), str(finding.get("Action"))))
     if partial := [report for report in reports if report.get("Partial")]:
         text = "Not examined: disk, clock, certificate files, connections and permissions of"
         call.print(
-            _paragraph("", f"{text} {_names(partial)}. Only servers of txconsul report them, not those of Consul.")
+            _paragraph("", f"{text} {_node_names(partial)}. Only servers of txconsul report them, not those of Consul.")
         )
     return TROUBLE if findings else 0
 
 
-def _names(reports: list[dict[str, object]]) -> str:
+def _node_names(reports: list[dict[str, object]]) -> str:
     return ", ".join(str(report.get("Node")) for report in reports)
 
 

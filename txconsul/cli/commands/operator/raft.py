@@ -29,7 +29,7 @@ def peers_table(configuration: Mapping[str, object]) -> str:
     rows = configuration.get("Servers")
     servers = [server for server in rows if isinstance(server, dict)] if isinstance(rows, list) else []
     last = next((_last_index(server) for server in servers if server.get("Leader")), 0)
-    return table([_COLUMNS, *(_row(server, last) for server in servers)])
+    return table([_COLUMNS, *(_server_row(server, last) for server in servers)])
 
 
 def _last_index(server: Mapping[str, object]) -> int:
@@ -37,7 +37,7 @@ def _last_index(server: Mapping[str, object]) -> int:
     return index if isinstance(index, int) else 0
 
 
-def _row(server: Mapping[str, object], last: int) -> list[str]:
+def _server_row(server: Mapping[str, object], last: int) -> list[str]:
     behind = last - _last_index(server)
     return [
         *(str(server.get(name, "")) for name in ("Node", "ID", "Address")),

@@ -63,7 +63,7 @@ def run(call: Call) -> None:
     """
     name = file_argument(call)
     with open_snapshot(name) as (meta, state):
-        call.print(_line("SnapshotHeader", meta))
+        call.print(_json_line("SnapshotHeader", meta))
         reader = StateReader(state.read)
         readers = _readers()
         with failing("Error extracting snapshot data", BadMessage):
@@ -71,20 +71,20 @@ def run(call: Call) -> None:
             while (number := reader.type_byte()) is not None:
                 name = type_name(number)
                 value = reader.value(f"msg type {name}")
-                call.print(_line(name, readers.get(number, _to_json_value)(value)))
+                call.print(_json_line(name, readers.get(number, _to_json_value)(value)))
 
 
 def _readers() -> dict[int, Callable[[object], object]]:
     """By record type, the function from a decoded value to what is shown."""
     readers: dict[int, Callable[[object], object]] = {number: from_wire(record) for number, record in _RECORDS.items()}
-    readers[Command.COORDINATE_BATCH_UPDATE] = _coordinates
+    readers[Command.COORDINATE_BATCH_UPDATE] = _read_coordinates
     readers[Command.SERVICE_VIRTUAL_IP] = _virtual_ip_reader(ServiceVirtualIP)
     readers[Command.FREE_VIRTUAL_IP] = _virtual_ip_reader(FreeVirtualIP)
-    readers[Command.CONFIG_ENTRY] = _config_entry
+    readers[Command.CONFIG_ENTRY] = _read_config_entry
     return readers
 
 
-def _coordinates(value: object) -> list[Coordinate]:
+def _read_coordinates(value: object) -> list[Coordinate]:
     if type(value) is not list:
         raise BadMessage("coordinates that are no list")
     return list(map(from_wire(Coordinate), value))
@@ -102,14 +102,14 @@ def _virtual_ip_reader(record: type[ServiceVirtualIP | FreeVirtualIP]) -> Callab
     return convert
 
 
-def _config_entry(value: object) -> object:
+def _read_config_entry(value: object) -> object:
     """Decode a request that is packed into bytes, after the name of its kind."""
     if type(value) is not bytes:
         raise BadMessage("a config entry that is no bytes")
     return _to_json_value(unpack(unpack_first(value)[1]))
 
 
-def _line(name: str, data: object) -> bytes:
+def _json_line(name: str, data: object) -> bytes:
     return json.encode({"Data": data, "Type": name})
 
 

@@ -107,12 +107,12 @@ def survey(read: Callable[[int], bytes], groups: KeyGrouping | None) -> Survey:
         value = reader.value(f"msg type {name}")
         size = reader.offset - statistics.size
         statistics.size = reader.offset
-        _add(statistics.types, name, size)
+        _count_record(statistics.types, name, size)
         if groups is not None and number == Command.KVS and isinstance(value, dict):
             key = value.get(b"Key")
             if isinstance(key, bytes) and key.startswith(groups.prefix):
                 group_name = b"/".join(key.split(b"/")[: groups.depth])
-                _add(statistics.keys, group_name.decode("utf-8", "surrogateescape"), size)
+                _count_record(statistics.keys, group_name.decode("utf-8", "surrogateescape"), size)
     return statistics
 
 
@@ -121,7 +121,7 @@ def type_name(number: int) -> str:
     return _NAMES.get(number, f"Unknown({number})")
 
 
-def _add(groups: dict[str, Group], name: str, size: int) -> None:
+def _count_record(groups: dict[str, Group], name: str, size: int) -> None:
     group = groups.setdefault(name, Group(name))
     group.size += size
     group.count += 1
@@ -230,14 +230,14 @@ def _format_pretty(meta: SnapshotMeta, statistics: Survey) -> bytes:
         f" Term\t{meta.term}",
         f" Version\t{meta.version}",
         "",
-        *_table("Type", statistics.types.values(), statistics.size),
+        *_table_lines("Type", statistics.types.values(), statistics.size),
     ]
     if statistics.keys:
-        lines += ["", *_table("Key Name", statistics.keys.values(), statistics.keys_size)]
+        lines += ["", *_table_lines("Key Name", statistics.keys.values(), statistics.keys_size)]
     return align(to_bytes("\n".join(lines)), width_min=_WIDTH_MIN, padding=_PADDING)
 
 
-def _table(title: str, groups: Iterable[Group], total: int) -> list[str]:
+def _table_lines(title: str, groups: Iterable[Group], total: int) -> list[str]:
     rule = f" {_RULE}\t{_RULE}\t{_RULE}"
     rows = [f" {group.name}\t{group.count}\t{_format_size(group.size)}" for group in _sort_by_size(groups)]
     return [f" {title}\tCount\tSize", rule, *rows, rule, f" Total\t\t{_format_size(total)}"]

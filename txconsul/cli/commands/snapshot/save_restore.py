@@ -52,9 +52,9 @@ def save(call: Call) -> None:
         response = client.call("GET", "/v1/snapshot", call.stale, error_prefix="Error saving snapshot")
         _write(response, unverified)
         expiring = verify_snapshot(unverified)
-        _rename(unverified, name)
+        _rename_durably(unverified, name)
     finally:
-        _remove(unverified)
+        _remove_file(unverified)
     call.print(f"Saved and verified snapshot to index {response.index}")
     if expiring:
         call.print_error(f"Warning: {expiring} keys in this snapshot expire. A server of Consul would keep them.")
@@ -73,7 +73,7 @@ def _write(response: Response, name: str) -> None:
         raise Failed(f"Error writing unverified snapshot file: {file_error(error, name)}") from None
 
 
-def _rename(old: str, new: str) -> None:
+def _rename_durably(old: str, new: str) -> None:
     try:
         os.replace(os.fsencode(old), os.fsencode(new))
         folder = os.open(os.path.dirname(os.fsencode(new)) or b".", os.O_RDONLY)
@@ -85,7 +85,7 @@ def _rename(old: str, new: str) -> None:
         raise Failed(f"Error renaming {go_quoted(old)} to {go_quoted(new)}: {system_error(error)}") from None
 
 
-def _remove(name: str) -> None:
+def _remove_file(name: str) -> None:
     try:
         os.remove(os.fsencode(name))
     except OSError as error:
@@ -153,12 +153,12 @@ def restore(call: Call) -> None:
             if stat.S_ISREG(status.st_mode):  # a pipe is sent in chunks
                 headers["Content-Length"] = str(status.st_size)
             error_prefix = "Error restoring snapshot"
-            client.call("PUT", "/v1/snapshot", body=_pieces(file), headers=headers, error_prefix=error_prefix).read()
+            client.call("PUT", "/v1/snapshot", body=_chunks(file), headers=headers, error_prefix=error_prefix).read()
     except OSError as error:
         raise Failed(f"Error opening snapshot file: {file_error(error, name)}") from None
     call.print("Restored snapshot")
 
 
-def _pieces(file: BinaryIO) -> Iterator[bytes]:
+def _chunks(file: BinaryIO) -> Iterator[bytes]:
     while piece := file.read(_CHUNK_BYTES):
         yield piece

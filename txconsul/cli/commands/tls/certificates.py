@@ -46,7 +46,7 @@ class Pair:
         self.key = key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption())
 
 
-def _builder(subject: x509.Name, serial: int, days: int) -> x509.CertificateBuilder:
+def _certificate_builder(subject: x509.Name, serial: int, days: int) -> x509.CertificateBuilder:
     now = datetime.now(UTC)
     try:
         until = now + timedelta(days=days)
@@ -61,7 +61,7 @@ def _builder(subject: x509.Name, serial: int, days: int) -> x509.CertificateBuil
         raise Failed(f"-days={days}: no certificate can be valid for so long") from None
 
 
-def _usage(*, signs: bool) -> x509.KeyUsage:
+def _key_usage(*, signs: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
         digital_signature=True,
         key_encipherment=not signs,
@@ -88,10 +88,10 @@ def new_authority(common_name: str, days: int, domains: Sequence[str], uri: str)
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name or f"Consul Agent CA {serial}")])
     identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     builder = (
-        _builder(subject, serial, days)
+        _certificate_builder(subject, serial, days)
         .issuer_name(subject)
         .public_key(key.public_key())
-        .add_extension(_usage(signs=True), critical=True)
+        .add_extension(_key_usage(signs=True), critical=True)
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
         .add_extension(identifier, critical=False)
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier), critical=False)
@@ -130,13 +130,13 @@ class Authority:
         alternatives = [*(x509.DNSName(name) for name in names), *(x509.IPAddress(address) for address in addresses)]
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
         builder = (
-            _builder(subject, x509.random_serial_number(), days)
+            _certificate_builder(subject, x509.random_serial_number(), days)
             .issuer_name(self._certificate.subject)
             .public_key(key.public_key())
-            .add_extension(_usage(signs=False), critical=True)
+            .add_extension(_key_usage(signs=False), critical=True)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
-            .add_extension(self._identifier(), critical=False)
+            .add_extension(self._key_identifier(), critical=False)
             .add_extension(x509.SubjectAlternativeName(alternatives), critical=False)
         )
         if usages:
@@ -145,7 +145,7 @@ class Authority:
         self._verify(certificate)
         return Pair(certificate, key)
 
-    def _identifier(self) -> x509.AuthorityKeyIdentifier:
+    def _key_identifier(self) -> x509.AuthorityKeyIdentifier:
         try:
             extension = self._certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier)
         except x509.ExtensionNotFound:
@@ -167,7 +167,7 @@ def read_authority(ca: str, key: str) -> Authority:
 
     @raise Failed: a file cannot be read, or has no certificate or key.
     """
-    pem, key_pem = _read(ca, "Error reading CA"), _read(key, "Error reading CA key")
+    pem, key_pem = _read_file(ca, "Error reading CA"), _read_file(key, "Error reading CA key")
     with failing(f"{ca} holds no certificate", ValueError):
         certificate = x509.load_pem_x509_certificate(pem)
     try:
@@ -182,7 +182,7 @@ def read_authority(ca: str, key: str) -> Authority:
     return Authority(certificate, signing_key)
 
 
-def _read(name: str, error_prefix: str) -> bytes:
+def _read_file(name: str, error_prefix: str) -> bytes:
     try:
         with open(os.fsencode(name), "rb") as file:
             return file.read()

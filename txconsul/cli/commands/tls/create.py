@@ -118,7 +118,7 @@ def create_certificate(call: Call) -> None:
     names = [name.strip() for name in flags["additional-dnsname"] if name.strip()]
     if flags["node"]:
         names.append(f"{flags['node']}.{common_name}")
-    addresses = [_address(address.strip()) for address in flags["additional-ipaddress"] if address.strip()]
+    addresses = [_parse_ip_address(address.strip()) for address in flags["additional-ipaddress"] if address.strip()]
     if kind != "cli":
         addresses.append(ip_address("127.0.0.1"))
     ca, key = (flags[name].replace(_DOMAIN, domain, 1) for name in ("ca", "key"))
@@ -128,20 +128,20 @@ def create_certificate(call: Call) -> None:
     call.print(f"==> Using {ca} and {key}")
     usages = [] if kind == "cli" else [SERVER_AUTH, CLIENT_AUTH]
     pair = authority.sign([*names, common_name, "localhost"], addresses, usages, common_name, flags["days"])
-    files = _free_files(f"{datacenter}-{kind}-{domain}")
+    files = _unused_file_names(f"{datacenter}-{kind}-{domain}")
     save(pair, *files)
     for name in files:
         call.print(f"==> Saved {name}")
 
 
-def _address(text: str) -> IPv4Address | IPv6Address:
+def _parse_ip_address(text: str) -> IPv4Address | IPv6Address:
     try:
         return ip_address(text)
     except ValueError:
         raise Failed(f"-additional-ipaddress: {go_quoted(text)} is no IP address") from None
 
 
-def _free_files(prefix: str) -> tuple[str, str]:
+def _unused_file_names(prefix: str) -> tuple[str, str]:
     for number in range(_FILES_MAX + 1):
         files = f"{prefix}-{number}.pem", f"{prefix}-{number}-key.pem"
         if not any(os.path.lexists(os.fsencode(name)) for name in files):
