@@ -85,7 +85,7 @@ class MistakeTests(SynchronousTestCase):
             before, kept[key] = kept.get(key), rows
             return honest(client, before or rows)
 
-        with patch.object(Registers, "seen", late):
+        with patch.object(Registers, "model_state", late):
             self.assertIn("registers: r", self.found(range(40)))
 
     @long_search
