@@ -80,7 +80,7 @@ class _Text:
             if not self._more(1):
                 return ""
 
-    def element(self) -> Any:
+    def element(self) -> object:
         """Parse the value that starts here."""
         while True:
             try:

@@ -80,7 +80,7 @@ def json_kind(value: object) -> str:
     return _KINDS.get(type(value), "null")
 
 
-def _unique(warn: Callable[[str], object], pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _unique(warn: Callable[[str], object], pairs: list[tuple[str, object]]) -> dict[str, object]:
     """Make an object from keys and values, with a warning for repeated keys."""
     members = dict(pairs)
     if len(members) < len(pairs):

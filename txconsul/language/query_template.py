@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from math import inf, isfinite, nan
 from operator import attrgetter, eq, ge, gt, le, lt, ne
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.strconv import NumError, format_float, parse_bool, parse_float, parse_int
@@ -55,6 +55,7 @@ class Scope(NamedTuple):
     matches: Sequence[str] = ()
 
 
+T = TypeVar("T")
 _Evaluate = Callable[[Scope], Any]
 
 _VARIABLES: dict[str, _Evaluate] = {
@@ -181,8 +182,8 @@ def _convert(given: _Typed, wanted: type) -> _Typed | None:
     return _Typed(wanted, lambda scope: convert(inner(scope)))
 
 
-def _reading(name: str, read: Callable[[str], Any]) -> Callable[[str], Any]:
-    def convert(text: str) -> Any:
+def _reading(name: str, read: Callable[[str], object]) -> Callable[[str], object]:
+    def convert(text: str) -> object:
         try:
             return read(text)
         except NumError as error:
@@ -197,7 +198,7 @@ def _whole(value: float) -> int:
 
 
 _INT_END = 2**63
-_CONVERSIONS: dict[tuple[type, type], Callable[[Any], Any]] = {
+_CONVERSIONS: dict[tuple[type, type], Callable[[Any], object]] = {
     (float, int): _whole,
     (float, str): format_float,
     (int, float): float,
@@ -257,7 +258,7 @@ def _choice(node: Choice) -> _Typed:
         raise _bad(node.position, f"true and false expression types must match; have {both}")
     test, left, right = condition.evaluate, first.evaluate, second.evaluate
 
-    def choose(scope: Scope) -> Any:
+    def choose(scope: Scope) -> object:
         chosen, first, other = test(scope), left(scope), right(scope)  # both are evaluated, and may fail
         return first if chosen else other
 
@@ -296,7 +297,7 @@ def _operands(node: Operation, sides: tuple[_Typed, _Typed], wanted: type) -> li
     return operands
 
 
-def _binary_operation(result: type, apply: Callable[[Any, Any], Any], operands: list[_Typed]) -> _Typed:
+def _binary_operation(result: type, apply: Callable[[T, T], object], operands: list[_Typed]) -> _Typed:
     left, right = operands[0].evaluate, operands[1].evaluate
     return _Typed(result, lambda scope: apply(left(scope), right(scope)))
 
@@ -327,8 +328,8 @@ def _fraction(left: float, right: float) -> float:
     return inf if (left > 0) is (str(right)[0] != "-") else -inf
 
 
-_LOGICAL: dict[str, Callable[[Any, Any], Any]] = {"&&": lambda a, b: a and b, "||": lambda a, b: a or b}
-_COMPARED: dict[str, Callable[[Any, Any], Any]] = {"==": eq, "!=": ne, "<": lt, "<=": le, ">": gt, ">=": ge}
+_LOGICAL: dict[str, Callable[[bool, bool], bool]] = {"&&": lambda a, b: a and b, "||": lambda a, b: a or b}
+_COMPARED: dict[str, Callable[[Any, Any], object]] = {"==": eq, "!=": ne, "<": lt, "<=": le, ">": gt, ">=": ge}
 _WHOLES: dict[str, Callable[[int, int], int]] = {
     "+": lambda a, b: _wrap_int64(a + b),
     "-": lambda a, b: _wrap_int64(a - b),

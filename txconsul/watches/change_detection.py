@@ -14,7 +14,7 @@ import hashlib
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from txconsul.errors import TxconsulError
 from txconsul.watches.plan import Params, Plan
@@ -64,7 +64,7 @@ class Change:
     """
 
     index: int
-    data: Any
+    data: object
     cursor: Cursor
 
 
@@ -122,7 +122,7 @@ class Progress:
         self._failures += 1
         return min(RETRY_SECONDS * self._failures**2, RETRY_SECONDS_MAX)
 
-    def _read(self, status: int, body: bytes) -> Any:
+    def _read(self, status: int, body: bytes) -> object:
         if status == 404 and self._plan.absent:
             return None
         if status != 200:

@@ -7,8 +7,8 @@ Source: Consul's documentation "Watches", its types and their parameters.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import dataclass, replace
+from typing import TypeVar
 
 from txconsul.codec.apipath import api_path, key_path
 from txconsul.errors import TxconsulError
@@ -16,6 +16,7 @@ from txconsul.language.duration import SECOND, BadDuration, parse_duration
 from txconsul.watches import result_fields
 from txconsul.watches.result_fields import Shape
 
+T = TypeVar("T")
 Params = Mapping[str, str | tuple[str, ...]]
 
 #: Types whose data belongs to one agent, or is secret.
@@ -78,32 +79,32 @@ class Plan:
 class _Parameters:
     """Takes parameters one by one, so that unknown ones can be reported."""
 
-    def __init__(self, values: Mapping[str, Any]) -> None:
+    def __init__(self, values: Mapping[str, object]) -> None:
         self._left = dict(values)
 
     def text(self, name: str) -> str:
-        return str(self._take(name, "", lambda value: isinstance(value, str), "a string"))
+        return self._take(name, "", "a string")
 
     def truth(self, name: str) -> bool:
-        return bool(self._take(name, False, lambda value: isinstance(value, bool), "a boolean"))
+        return self._take(name, False, "a boolean")
 
     def texts(self, name: str) -> tuple[str, ...]:
-        strings = self._take(name, (), lambda value: isinstance(value, str | list | tuple), "a string or []string")
+        strings = self._left.pop(name, ())
         if isinstance(strings, str):
             return (strings,)
+        if not isinstance(strings, list | tuple):
+            raise BadWatch(f"Expecting {name} to be a string or []string")
         for place, item in enumerate(strings):
             if not isinstance(item, str):
                 raise BadWatch(f"Index {place} of {name} expected to be string")
         return tuple(strings)
 
-    def anything(self, name: str) -> Any:
+    def anything(self, name: str) -> object:
         return self._left.pop(name, None)
 
-    def _take(self, name: str, zero: object, is_valid: Callable[[Any], bool], what: str) -> Any:
-        if name not in self._left:
-            return zero
-        value = self._left.pop(name)
-        if not is_valid(value):
+    def _take(self, name: str, default: T, what: str) -> T:
+        value = self._left.pop(name, default)
+        if not isinstance(value, type(default)):
             raise BadWatch(f"Expecting {name} to be {what}")
         return value
 
@@ -112,7 +113,7 @@ class _Parameters:
             raise BadWatch(f"Invalid parameters: [{' '.join(sorted(self._left))}]")
 
 
-def parse(values: Mapping[str, Any]) -> Plan:
+def parse(values: Mapping[str, object]) -> Plan:
     """
     Create the plan of a watch.
 
@@ -121,17 +122,16 @@ def parse(values: Mapping[str, Any]) -> Plan:
     @raise BadWatch: they are invalid.
     """
     parameters = _Parameters(values)
-    common: dict[str, Any] = {name: parameters.text(name) for name in ("datacenter", "token", "type")}
-    if not common["type"]:
+    datacenter, token, type = (parameters.text(name) for name in ("datacenter", "token", "type"))
+    if not type:
         raise BadWatch("Watch type must be specified")
-    if parameters.text("handler_type") == "http":
-        common["http"] = _http_handler(parameters.anything("http_handler_config"))
-    kind = _TYPES.get(common["type"])
-    if kind is None:
-        raise BadWatch(f"Unsupported watch type: {common['type']}")
-    specific = kind(parameters)
+    is_http = parameters.text("handler_type") == "http"
+    http = _http_handler(parameters.anything("http_handler_config")) if is_http else None
+    if type not in _TYPES:
+        raise BadWatch(f"Unsupported watch type: {type}")
+    plan = _TYPES[type](parameters)
     parameters.finish()
-    return Plan(**common, **specific)
+    return replace(plan, datacenter=datacenter, token=token, http=http)
 
 
 # ---- types ----
@@ -147,32 +147,32 @@ def _filter_params(parameters: _Parameters) -> dict[str, str]:
     return {**params, "filter": expression} if expression else params
 
 
-def _key(parameters: _Parameters) -> dict[str, Any]:
+def _key(parameters: _Parameters) -> Plan:
     params, key = _stale(parameters), parameters.text("key")
     if not key:
         raise BadWatch("Must specify a single key to watch")
     path = key_path(key.removeprefix("/"))
-    return {"path": path, "params": params, "shape": result_fields.KEY, "absent": True, "single": True}
+    return Plan("key", path, params, result_fields.KEY, absent=True, single=True)
 
 
-def _key_prefix(parameters: _Parameters) -> dict[str, Any]:
+def _key_prefix(parameters: _Parameters) -> Plan:
     params, prefix = _stale(parameters), parameters.text("prefix")
     if not prefix:
         raise BadWatch("Must specify a single prefix to watch")
     path = key_path(prefix.removeprefix("/"))
-    return {"path": path, "params": {**params, "recurse": ""}, "shape": result_fields.KEYS, "absent": True}
+    return Plan("keyprefix", path, {**params, "recurse": ""}, result_fields.KEYS, absent=True)
 
 
-def _services(parameters: _Parameters) -> dict[str, Any]:
-    return {"path": "/v1/catalog/services", "params": _filter_params(parameters), "shape": result_fields.AS_IS}
+def _services(parameters: _Parameters) -> Plan:
+    return Plan("services", "/v1/catalog/services", _filter_params(parameters), result_fields.AS_IS)
 
 
-def _nodes(parameters: _Parameters) -> dict[str, Any]:
-    return {"path": "/v1/catalog/nodes", "params": _filter_params(parameters), "shape": result_fields.NODES}
+def _nodes(parameters: _Parameters) -> Plan:
+    return Plan("nodes", "/v1/catalog/nodes", _filter_params(parameters), result_fields.NODES)
 
 
-def _service(parameters: _Parameters) -> dict[str, Any]:
-    params: dict[str, Any] = dict(_filter_params(parameters))
+def _service(parameters: _Parameters) -> Plan:
+    params: dict[str, str | tuple[str, ...]] = dict(_filter_params(parameters))
     service = parameters.text("service")
     if not service:
         raise BadWatch("Must specify a single service to watch")
@@ -181,10 +181,10 @@ def _service(parameters: _Parameters) -> dict[str, Any]:
         params["tag"] = tags
     if parameters.truth("passingonly"):
         params["passing"] = "1"
-    return {"path": api_path("/v1/health/service", service), "params": params, "shape": result_fields.SERVICE}
+    return Plan("service", api_path("/v1/health/service", service), params, result_fields.SERVICE)
 
 
-def _checks(parameters: _Parameters) -> dict[str, Any]:
+def _checks(parameters: _Parameters) -> Plan:
     params = _filter_params(parameters)
     service, state = parameters.text("service"), parameters.text("state")
     if service and state:
@@ -192,29 +192,29 @@ def _checks(parameters: _Parameters) -> dict[str, Any]:
     if state and state not in _STATES:
         raise BadWatch(f"Unsupported state: {state}")
     path = api_path("/v1/health/checks", service) if service else api_path("/v1/health/state", state or "any")
-    return {"path": path, "params": params, "shape": result_fields.CHECKS}
+    return Plan("checks", path, params, result_fields.CHECKS)
 
 
-def _event(parameters: _Parameters) -> dict[str, Any]:
+def _event(parameters: _Parameters) -> Plan:
     name = parameters.text("name")
-    return {"path": "/v1/event/list", "params": {"name": name} if name else {}, "shape": result_fields.EVENTS}
+    return Plan("event", "/v1/event/list", {"name": name} if name else {}, result_fields.EVENTS)
 
 
-def _roots(parameters: _Parameters) -> dict[str, Any]:
-    return {"path": "/v1/agent/connect/ca/roots", "params": {}, "shape": result_fields.ROOTS}
+def _roots(parameters: _Parameters) -> Plan:
+    return Plan("connect_roots", "/v1/agent/connect/ca/roots", {}, result_fields.ROOTS)
 
 
-def _leaf(parameters: _Parameters) -> dict[str, Any]:
+def _leaf(parameters: _Parameters) -> Plan:
     path = api_path("/v1/agent/connect/ca/leaf", parameters.text("service"))
-    return {"path": path, "params": {}, "shape": result_fields.LEAF}
+    return Plan("connect_leaf", path, {}, result_fields.LEAF)
 
 
-def _agent_service(parameters: _Parameters) -> dict[str, Any]:
+def _agent_service(parameters: _Parameters) -> Plan:
     path = api_path("/v1/agent/service", parameters.text("service_id"))
-    return {"path": path, "params": {}, "shape": result_fields.AGENT_SERVICE, "by_hash": True}
+    return Plan("agent_service", path, {}, result_fields.AGENT_SERVICE, by_hash=True)
 
 
-_TYPES: dict[str, Callable[[_Parameters], dict[str, Any]]] = {
+_TYPES: dict[str, Callable[[_Parameters], Plan]] = {
     "key": _key,
     "keyprefix": _key_prefix,
     "services": _services,
@@ -240,7 +240,7 @@ def _http_handler(value: object) -> HTTPHandler:
         raise BadWatch(f"Failed to parse 'http_handler_config': {error}") from None
 
 
-def _unwrap_block(value: object) -> Any:
+def _unwrap_block(value: object) -> object:
     """HCL reads a block as a list with one object."""
     return value[0] if isinstance(value, list | tuple) and len(value) == 1 else value
 

@@ -14,10 +14,10 @@ from typing import Any, NamedTuple
 
 from txconsul.language.duration import format_duration, parse_duration
 
-Shape = Callable[[Any], Any]
+Shape = Callable[[Any], object]
 
 
-def as_is(value: object) -> Any:
+def as_is(value: object) -> object:
     """The form of maps in the library: names are sorted, at every level."""
     if isinstance(value, dict):
         return {name: as_is(item) for name, item in sorted(value.items())}
@@ -31,7 +31,7 @@ class Field(NamedTuple):
     """
 
     name: str
-    zero: Any = ""
+    zero: object = ""
     omitted: bool = False
     shape: Shape = as_is
 
@@ -80,7 +80,7 @@ def _objects(names: str) -> tuple[Field, ...]:
     return tuple(Field(name, None, omitted=True) for name in names.split())
 
 
-def _duration(value: Any) -> Any:
+def _duration(value: Any) -> object:
     """Format a duration, from text or nanoseconds."""
     try:
         return format_duration(parse_duration(value) if isinstance(value, str) and value else int(value or 0))

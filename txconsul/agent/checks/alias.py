@@ -10,15 +10,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
-from typing import Any
+from typing import Any, TypeVar
 
-from twisted.internet.defer import CancelledError, Deferred, DeferredList, FirstError, maybeDeferred
+from twisted.internet.defer import CancelledError, Deferred, DeferredList, FirstError
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
 from txconsul.agent.local_state import LocalState
 from txconsul.agent.timers import cancel
-from txconsul.door.method_registry import ReadResponse
+from txconsul.door.method_registry import Method, ReadResponse, call_method
+from txconsul.endpoints.catalog.reads import node_checks, node_services
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.records.catalog.requests import NodeSpecificRequest
@@ -30,8 +31,8 @@ RETRY_SECONDS = 15.0
 #: Wait time of the blocking queries for another node's checks and services.
 WAIT = 60 * SECOND
 
-_CHECKS, _SERVICES = "Health.NodeChecks", "Catalog.NodeServices"
 
+T = TypeVar("T")
 Notify = Callable[[str, str], object]
 
 
@@ -185,22 +186,21 @@ class NodeAlias:
         @return: the same, after the change.
         """
         if checks is None:
-            checks = await self._query(_CHECKS)
+            checks = await self._query(node_checks)
         if any(self._service_id in ("", check.service_id) for check in checks.value):
             self._report("", checks)
-            changed: ReadResponse = await self._query(_CHECKS, checks.index)
-            return changed
+            return await self._query(node_checks, checks.index)
         # The node or service has no checks, or does not exist. Only the node's services tell which.
-        services = await self._query(_SERVICES)
-        checks = await self._query(_CHECKS)  # the service may have been registered with a failing check just now
+        services = await self._query(node_services)
+        checks = await self._query(node_checks)  # the service may have been registered with a failing check just now
         self._report(self._missing_output(services), checks)
-        await _first_of(self._query(_CHECKS, checks.index), self._query(_SERVICES, services.index))
+        await _first_of(self._query(node_checks, checks.index), self._query(node_services, services.index))
         return None
 
-    def _query(self, method: str, index: int = 0) -> Deferred[Any]:
+    def _query(self, method: Method[NodeSpecificRequest, ReadResponse[T]], index: int = 0) -> Deferred[ReadResponse[T]]:
         options = QueryOptions(min_query_index=index, max_query_time=WAIT)
         request = NodeSpecificRequest(datacenter=self._datacenter, node=self._node, options=options)
-        return maybeDeferred(self._door.call, method, request, self._context)
+        return call_method(self._door.call, method, request, self._context)
 
     def _missing_output(self, services: ReadResponse) -> str:
         if not self._service_id:

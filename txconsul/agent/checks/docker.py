@@ -8,7 +8,7 @@ Source: Consul's documentation of Docker checks; Docker Engine API, "Exec".
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple, TypeVar
 from urllib.parse import quote, urlsplit
 
 import msgspec
@@ -28,6 +28,8 @@ from txconsul.language.host_port import split_address
 from txconsul.net.dialing import CannotDial, Target, as_go_error, dial
 from txconsul.net.http.http1 import HTTPClientProtocol, Response
 from txconsul.records.health import CRITICAL, CheckResult
+
+T = TypeVar("T")
 
 #: The daemon's address without DOCKER_HOST.
 DEFAULT_HOST = "unix:///var/run/docker.sock"
@@ -149,8 +151,7 @@ class DockerCheck:
         if response.status != 201:
             status, text = response.status, response.text
             raise _Failed(f"create exec failed for container {container} with status {status}: {text}")
-        created: _Created = self._decode("create", response, _Created)
-        return created.id
+        return self._decode("create", response, _Created).id
 
     async def _start(self, name: str) -> Response:
         # With a terminal, the output is plain; without one, Docker frames it.
@@ -167,7 +168,7 @@ class DockerCheck:
         while True:
             response = await self._request("inspect", "GET", f"/exec/{quote(name, safe='')}/json", None)
             self._require_ok("inspect", name, response)
-            inspected: _Inspected = self._decode("inspect", response, _Inspected)
+            inspected = self._decode("inspect", response, _Inspected)
             if not inspected.running:
                 return inspected.exit_code
             # The output may end before the program does.
@@ -180,7 +181,7 @@ class DockerCheck:
             status, text = response.status, response.text
             raise _Failed(f"{what} exec failed for container {self._container} with status {status}: {text}")
 
-    def _decode(self, what: str, response: Response, shape: Any) -> Any:
+    def _decode(self, what: str, response: Response, shape: type[T]) -> T:
         try:
             return msgspec.json.decode(response.body, type=shape)
         except msgspec.MsgspecError as error:

@@ -7,11 +7,11 @@ Source: Consul's documentation of TCP, UDP and H2ping checks; RFC 9113, section 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from typing import Any
 
 from twisted.internet.defer import Deferred
 from twisted.internet.defer import TimeoutError as DeferredTimeout
 from twisted.internet.error import CannotListenError, DNSLookupError
+from twisted.internet.interfaces import IUDPTransport
 from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 from twisted.python.failure import Failure
 from zope.interface import implementer
@@ -63,6 +63,7 @@ class TCPCheck(_PortCheck):
             return CheckResult(status=CRITICAL, output=f"dial tcp: {error}")
         target = Target(host or LOOPBACK, port, self._tls)
         protocol = await dial(self._network, target, Factory.forProtocol(Protocol), self._timeout)
+        assert protocol.transport is not None
         protocol.transport.loseConnection()
         kind = "TCP" if self._tls is None else "TCP+TLS"
         return CheckResult(status=PASSING, output=f"{kind} connect {self._address}: Success")
@@ -92,7 +93,7 @@ class UDPCheck(_PortCheck):
     """
     The host must not report that the port is closed.
 
-    An empty datagram is sent. Any response is passing, and so is a timeout, since many services do not respond to it.
+    An empty datagram is sent. A response is passing, and so is a timeout, since many services do not respond to it.
     An ICMP message that the port is unreachable is critical.
     """
 
@@ -131,7 +132,7 @@ class _Probe(DatagramProtocol):
     """Waits for a response."""
 
     noisy = False
-    transport: Any
+    transport: IUDPTransport
 
     def __init__(self, target: str) -> None:
         self._target = target

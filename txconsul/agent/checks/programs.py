@@ -23,6 +23,7 @@ from zope.interface import implementer
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.timers import cancel
 from txconsul.children import open_process, signal_group, start_program
+from txconsul.net.interfaces import IReactor
 
 #: Bytes of output that are read at once.
 READ_BYTES_MAX = 1 << 16
@@ -38,7 +39,7 @@ class _Exit:
     @raise OSError: the system has no such descriptors.
     """
 
-    def __init__(self, reactor: Any, pid: int, exited: Callable[[], object]) -> None:
+    def __init__(self, reactor: IReactor, pid: int, exited: Callable[[], object]) -> None:
         self._descriptor = open_process(pid)
         self._reactor = reactor
         self._exited = exited
@@ -72,7 +73,7 @@ class Program:
     @ivar ended: fires with the exit code when the program has ended and its output is closed; None after a signal.
     """
 
-    def __init__(self, reactor: Any, process: subprocess.Popen[bytes], output: OutputTail) -> None:
+    def __init__(self, reactor: IReactor, process: subprocess.Popen[bytes], output: OutputTail) -> None:
         assert process.stdout is not None
         self.output = output
         self.ended: Deferred[int | None] = Deferred()

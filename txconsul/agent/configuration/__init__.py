@@ -10,7 +10,6 @@ C{agent_flags} reads the command line, L{load} everything else::
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
 
 import msgspec
 
@@ -40,7 +39,7 @@ def load(
     flags: AgentFlags,
     *,
     host: HostInfo | None = None,
-    defaults: Mapping[str, Any] | None = None,
+    defaults: Mapping[str, object] | None = None,
     for_start: bool = False,
 ) -> Configuration:
     """

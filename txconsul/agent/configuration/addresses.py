@@ -115,7 +115,7 @@ class Expander:
         return found[0].host if found else ""
 
     def texts(self, key: str, texts: Sequence[str]) -> list[str]:
-        """Any texts. A template may result in several; other texts are not split."""
+        """Expand a list of strings. A template may result in several; other strings are not split."""
         found: list[str] = []
         for text in texts:
             if "{{" in text:

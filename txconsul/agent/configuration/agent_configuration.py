@@ -6,7 +6,7 @@ Durations are float seconds. A port of -1, and an empty list of addresses, mean 
 # Without "from __future__ import annotations" here and in the sections: the types of fields are read at import.
 
 from collections.abc import Mapping
-from typing import Annotated, Any
+from typing import Annotated
 
 import msgspec
 
@@ -36,7 +36,7 @@ from txconsul.agent.configuration.sections.cluster import (
     RaftSettings,
 )
 from txconsul.agent.configuration.sections.definitions import CHECK, LOCALITY, SERVICE
-from txconsul.agent.configuration.sections.kv_replication import ROWS
+from txconsul.agent.configuration.sections.kv_replication import ROWS, ReplicationBlock
 from txconsul.agent.configuration.sections.snapshot_agent import SnapshotAgent
 from txconsul.agent.configuration.setting_declaration import (
     Networks,
@@ -52,9 +52,9 @@ from txconsul.records.catalog.services import Locality
 
 _Spaced = Annotated[tuple[str, ...], Type(STRING)]
 _Locality = Annotated[Locality | None, Type(LOCALITY)]
-_Services = Annotated[tuple[Mapping[str, Any], ...], Type(BlockList(SERVICE))]
-_Checks = Annotated[tuple[Mapping[str, Any], ...], Type(BlockList(CHECK))]
-_KVReplication = Annotated[tuple[Mapping[str, Any], ...], Type(ROWS, Values.texts)]
+_Services = Annotated[tuple[Mapping[str, object], ...], Type(BlockList(SERVICE))]
+_Checks = Annotated[tuple[Mapping[str, object], ...], Type(BlockList(CHECK))]
+_KVReplication = Annotated[tuple[ReplicationBlock, ...], Type(ROWS, Values.texts)]
 
 
 class Configuration(msgspec.Struct, frozen=True, kw_only=True):
@@ -335,12 +335,12 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
 
     services: _Services = setting("Services of this node.", "Services", reload=True)
     checks: _Checks = setting("Checks of this node.", "Checks", reload=True)
-    config_entries: tuple[Mapping[str, Any], ...] = setting(
+    config_entries: tuple[Mapping[str, object], ...] = setting(
         "Configuration entries that a new cluster begins with.", "ConfigEntryBootstrap", key="config_entries.bootstrap"
     )
-    watches: tuple[Mapping[str, Any], ...] = setting("Watches that the agent runs.", "Watches", reload=True)
+    watches: tuple[Mapping[str, object], ...] = setting("Watches that the agent runs.", "Watches", reload=True)
 
-    raw: Mapping[str, Any]
+    raw: Mapping[str, object]
     origins: Mapping[str, str]
     files: tuple[str, ...]
     warnings: tuple[str, ...]

@@ -78,7 +78,7 @@ def build(collected: Collected, dev_mode: bool, host: HostInfo) -> tuple[Configu
     datacenter = values.text("datacenter").lower()
     expect = values.number("bootstrap_expect")
     locality = values.get("locality")
-    derived = {
+    derived: dict[str, object] = {
         "node_name": _node_name(values, host),
         "locality": Locality(**locality) if locality else None,
         "datacenter": datacenter,
@@ -106,7 +106,7 @@ def build(collected: Collected, dev_mode: bool, host: HostInfo) -> tuple[Configu
     return configuration, values
 
 
-def _read(section: str, values: Values, derived: dict[str, Any]) -> dict[str, Any]:
+def _read(section: str, values: Values, derived: dict[str, object]) -> dict[str, Any]:
     """The fields of a section, or of the configuration itself: C{derived} ones, and the values of the other keys."""
     settings = _SETTINGS[section].items()
     return {name: setting.type.read(values, setting.key) for name, setting in settings if name not in derived} | derived
@@ -128,7 +128,7 @@ def _ports(values: Values, server: bool) -> Ports:
     return ports
 
 
-def _network(values: Values, ports: Ports, expander: Expander, host: HostInfo) -> dict[str, Any]:
+def _network(values: Values, ports: Ports, expander: Expander, host: HostInfo) -> dict[str, object]:
     """All fields that are addresses."""
     bind = _bind_address(values, expander)
     for key, word in (("advertise_addr", "Advertise"), ("advertise_addr_wan", "Advertise WAN")):

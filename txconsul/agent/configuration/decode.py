@@ -10,7 +10,6 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any
 
 from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.configuration.schema import CONFIGURATION
@@ -44,12 +43,12 @@ class Decoded:
     @ivar unknown: dotted keys that the schema does not have, in their order.
     """
 
-    values: dict[str, Any]
+    values: dict[str, object]
     unknown: list[str] = field(default_factory=list)
 
 
 def decode(
-    raw: dict[str, Any], json: bool, block: Block = CONFIGURATION, place: Callable[[str], str] = lambda key: ""
+    raw: dict[str, object], json: bool, block: Block = CONFIGURATION, place: Callable[[str], str] = lambda key: ""
 ) -> Decoded:
     """
     Check and convert the values of one file.
@@ -60,7 +59,7 @@ def decode(
     @raise ConfigurationError: one or more values have a wrong type.
     """
     decoder = _Decoder("float64" if json else "int", place)
-    values = decoder.block(block, raw, "")
+    values = decoder.fields(block, raw, "")
     if decoder.errors:
         errors = sorted(decoder.errors)
         first_key = decoder.first_key
@@ -78,21 +77,24 @@ class _Decoder:
         self.errors: list[str] = []
         self.first_key = ""
 
-    def _wrong(self, name: str, message: str) -> Any:
+    def _wrong(self, name: str, message: str) -> object:
         self.first_key = self.first_key or name
         self.errors.append(message + self._place(name))
         return _NOTHING
 
-    def block(self, block: Block, raw: Any, name: str) -> Any:
+    def block(self, block: Block, raw: object, name: str) -> object:
         raw = _single(raw)
         if raw is None:
             return _NOTHING
         if not isinstance(raw, dict):
-            several = isinstance(raw, list) and raw and all(isinstance(item, dict) for item in raw)
-            hint = f": there are {len(raw)} blocks of this name" if several else ""
+            blocks = len(raw) if isinstance(raw, list) and all(isinstance(item, dict) for item in raw) else 0
+            hint = f": there are {blocks} blocks of this name" if blocks else ""
             return self._wrong(name, f"'{name}' expected a map, got '{self._go_kind(raw)}'{hint}")
+        return self.fields(block, raw, name)
+
+    def fields(self, block: Block, raw: dict[str, object], name: str) -> dict[str, object]:
         folded = {key.casefold(): key for key in block.fields}
-        values: dict[str, Any] = {}
+        values: dict[str, object] = {}
         raw = self._translated(block, raw)
         for key, value in raw.items():
             dotted = f"{name}.{key}" if name else key
@@ -105,18 +107,18 @@ class _Decoder:
                     values[known] = decoded
         return values
 
-    def _translated(self, block: Block, raw: dict[str, Any]) -> dict[str, Any]:
+    def _translated(self, block: Block, raw: dict[str, object]) -> dict[str, object]:
         """The block with aliases replaced by their keys. A key wins over its aliases."""
         if not block.aliases:
             return raw
-        found: dict[str, Any] = {}
+        found: dict[str, object] = {}
         for key, value in raw.items():
             known = block.aliases.get(key.lower(), key)
             if known == key or known not in raw:
                 found[known] = value
         return found
 
-    def value(self, kind: Kind, raw: Any, name: str) -> Any:
+    def value(self, kind: Kind, raw: object, name: str) -> object:
         if isinstance(kind, Scalar):
             return self._scalar(kind, _single(raw), name)
         if isinstance(kind, Block):
@@ -141,7 +143,7 @@ class _Decoder:
                 found[key] = decoded
         return found
 
-    def _list(self, kind: Strings | BlockList | Opaques, raw: Any, name: str) -> Any:
+    def _list(self, kind: Strings | BlockList | Opaques, raw: object, name: str) -> object:
         if not isinstance(raw, list):
             return self._wrong(name, f"'{name}': source data must be an array or slice, got {self._go_kind(raw)}")
         found = []
@@ -157,39 +159,40 @@ class _Decoder:
                 found.append(decoded)
         return found
 
-    def _scalar(self, kind: Scalar, raw: Any, name: str) -> Any:
+    def _scalar(self, kind: Scalar, raw: object, name: str) -> object:
         if raw is None:
             return _NOTHING
         wanted = kind.name
-        number = isinstance(raw, (int, float)) and not isinstance(raw, bool)
-        shown = float(raw) if number and self._whole_number == "float64" and abs(raw) < 1e300 else raw
+        number = raw if isinstance(raw, (int, float)) and not isinstance(raw, bool) else None
+        is_float = self._whole_number == "float64"
+        shown = float(number) if number is not None and is_float and abs(number) < 1e300 else raw
         if wanted == "bool" and isinstance(raw, bool):
             return raw
         if wanted == "string" and isinstance(raw, str):
             return raw
-        if wanted == "float64" and number:
-            return float(raw)
-        if wanted in _WHOLE_NUMBERS and number and math.isfinite(raw):
+        if wanted == "float64" and number is not None:
+            return float(number)
+        if wanted in _WHOLE_NUMBERS and number is not None and math.isfinite(number):
             low, high = _WHOLE_NUMBERS[wanted]
-            whole = int(raw)
+            whole = int(number)
             if low <= whole <= high:
                 return whole
             return self._wrong(name, f"cannot parse '{name}', {brief(shown)} overflows {wanted}")
-        hint = f': a duration needs a unit, such as "{brief(shown)}s"' if kind.duration and number else ""
+        hint = f': a duration needs a unit, such as "{brief(shown)}s"' if kind.duration and number is not None else ""
         return self._wrong(
             name,
             f"'{name}' expected type '{wanted}', got unconvertible type '{self._go_type(raw)}',"
             f" value: '{brief(shown)}'{hint}",
         )
 
-    def _go_type(self, value: Any) -> str:
+    def _go_type(self, value: object) -> str:
         if isinstance(value, dict):
             return "map[string]interface {}"
         if isinstance(value, list):
             return "[]interface {}"
         return self._go_kind(value)
 
-    def _go_kind(self, value: Any) -> str:
+    def _go_kind(self, value: object) -> str:
         if isinstance(value, bool):
             return "bool"
         if isinstance(value, int):
@@ -198,6 +201,6 @@ class _Decoder:
         return next(name for type_, name in names.items() if isinstance(value, type_))
 
 
-def _single(raw: Any) -> Any:
+def _single(raw: object) -> object:
     """The element of a list with one element; other values as they are."""
     return raw[0] if isinstance(raw, list) and len(raw) == 1 else raw

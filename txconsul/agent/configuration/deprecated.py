@@ -68,7 +68,7 @@ def move_deprecated(values: dict[str, Any]) -> list[str]:
         _set_default(values, "raft_logstore.boltdb.no_freelist_sync", bolt.get("NoFreelistSync", False))
         warnings.append(_warning("raft_boltdb", "raft_logstore.boltdb"))
     for old, new, value in _moved(values, _MOVED_TLS, warnings):
-        if old == "tls_min_version" and value in _TLS_VERSIONS:
+        if old == "tls_min_version" and isinstance(value, str) and value in _TLS_VERSIONS:
             version = _TLS_VERSIONS[value]
             warnings.append(f"'tls_min_version' value '{value}' is deprecated, please specify '{version}' instead")
             value = version
@@ -81,7 +81,7 @@ def move_deprecated(values: dict[str, Any]) -> list[str]:
     return warnings
 
 
-def move_user_interface(values: dict[str, Any]) -> list[str]:
+def move_user_interface(values: dict[str, object]) -> list[str]:
     """Move the old keys of the web interface, which flags may set too, in the merged configuration."""
     warnings: list[str] = []
     for _, new, value in _moved(values, _MOVED_UI, warnings):
@@ -89,7 +89,7 @@ def move_user_interface(values: dict[str, Any]) -> list[str]:
     return warnings
 
 
-def _moved(values: dict[str, Any], keys: Mapping[str, str], warnings: list[str]) -> Iterator[tuple[str, str, Any]]:
+def _moved(values: dict[str, Any], keys: Mapping[str, str], warnings: list[str]) -> Iterator[tuple[str, str, object]]:
     """Remove those old keys that are set. @return: the old key, the new one and the value."""
     for old, new in keys.items():
         *path, last = old.split(".")
@@ -106,12 +106,12 @@ def _warning(old: str, new: str) -> str:
     return f"The '{old}' field is deprecated. Use the '{new}' field instead."
 
 
-def _block(values: dict[str, Any], dotted: str) -> dict[str, Any]:
+def _block(values: dict[str, Any], dotted: str) -> dict[str, object]:
     for name in dotted.split("."):
         values = values.setdefault(name, {})
     return values
 
 
-def _set_default(values: dict[str, Any], dotted: str, value: Any) -> None:
+def _set_default(values: dict[str, object], dotted: str, value: object) -> None:
     path, _, last = dotted.rpartition(".")
     (_block(values, path) if path else values).setdefault(last, value)

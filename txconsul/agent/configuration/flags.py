@@ -43,7 +43,7 @@ class AgentFlags:
     @ivar rest: arguments after the flags.
     """
 
-    values: dict[str, Any] = field(default_factory=dict)
+    values: dict[str, object] = field(default_factory=dict)
     origins: dict[str, str] = field(default_factory=dict)
     config_files: tuple[str, ...] = ()
     config_format: str = ""

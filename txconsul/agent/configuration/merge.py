@@ -13,7 +13,7 @@ from txconsul.agent.configuration.schema import CONFIGURATION
 from txconsul.agent.configuration.value_types import Block, BlockList, BlockMap, Map, Opaque, Opaques, Strings
 
 
-def merge(first: dict[str, Any], second: dict[str, Any], block: Block = CONFIGURATION) -> dict[str, Any]:
+def merge(first: dict[str, Any], second: dict[str, Any], block: Block = CONFIGURATION) -> dict[str, object]:
     """Both merged; C{second} wins. Neither is changed."""
     merged = dict(first)
     for key, value in second.items():
@@ -32,7 +32,7 @@ def merge(first: dict[str, Any], second: dict[str, Any], block: Block = CONFIGUR
     return merged
 
 
-def fold_single(values: Mapping[str, Any]) -> dict[str, Any]:
+def fold_single(values: Mapping[str, Any]) -> dict[str, object]:
     """C{check} and C{service} appended to C{checks} and C{services}, so that each file can have one."""
     folded = dict(values)
     for singular, plural in (("check", "checks"), ("service", "services")):
@@ -41,13 +41,13 @@ def fold_single(values: Mapping[str, Any]) -> dict[str, Any]:
     return folded
 
 
-def split_lists(values: dict[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
+def split_lists(values: dict[str, object]) -> tuple[dict[str, object], dict[str, object]]:
     """
     Separate the lists that flags give from their other values.
 
     Other values of flags are merged last, so that they win over files; but their lists come before those of files.
     """
-    lists = {key: value for key, value in values.items() if isinstance(value, list)}
+    lists: dict[str, object] = {key: value for key, value in values.items() if isinstance(value, list)}
     return lists, {key: value for key, value in values.items() if key not in lists}
 
 

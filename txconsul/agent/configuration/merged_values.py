@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import os
+from collections.abc import Sequence
 from typing import Any
 
 from txconsul.agent.configuration.errors import ConfigurationError
@@ -33,7 +34,7 @@ class Values:
     @ivar errors: C{(key, message)}.
     """
 
-    def __init__(self, values: dict[str, Any], origins: dict[str, str]) -> None:
+    def __init__(self, values: dict[str, object], origins: dict[str, str]) -> None:
         self._values = values
         self._origins = origins
         self._files: dict[str, KeyLines] = {}
@@ -154,7 +155,7 @@ class Values:
                 self._origin(keys),
             )
 
-    def _origin(self, keys: Any) -> str:
+    def _origin(self, keys: Sequence[str]) -> str:
         return next((self._origins[key] for key in keys if key in self._origins), "")
 
     def _line(self, file: str, key: str) -> str:
@@ -165,7 +166,7 @@ class Values:
         line = self._files[file].line(key)
         return f", line {line}" if line else ""
 
-    def _places(self, message: str, keys: Any) -> str:
+    def _places(self, message: str, keys: Sequence[str]) -> str:
         """The end of an error: which file or flag set which key."""
         places: dict[str, None] = {}
         for key in dict.fromkeys(keys):

@@ -7,14 +7,13 @@ Source: "Connect CA configuration" and "Configuration entries" of Consul's docum
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
 
 from txconsul.codec.config_entry import entry_from
 from txconsul.connect.ca_settings import PROVIDERS, BadSettings, settings_for
 from txconsul.records.config_entry.base import ConfigEntry
 
 
-def ca_problem(provider: str, settings: Mapping[str, Any], primary: bool = True) -> str:
+def ca_problem(provider: str, settings: Mapping[str, object], primary: bool = True) -> str:
     """
     The error in a certificate authority's settings, or an empty string.
 
@@ -30,7 +29,7 @@ def ca_problem(provider: str, settings: Mapping[str, Any], primary: bool = True)
     return ""
 
 
-def entry_of(raw: Mapping[str, Any]) -> ConfigEntry:
+def entry_of(raw: Mapping[str, object]) -> ConfigEntry:
     """
     Make a configuration entry of its form in files.
 

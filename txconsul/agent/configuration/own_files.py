@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Mapping
-from typing import Any
 
 from txconsul.agent.logs.file import log_path
 
@@ -25,7 +24,7 @@ DATA_FILES = frozenset(
 )
 
 
-def is_own_file(path: str, values: Mapping[str, Any]) -> bool:
+def is_own_file(path: str, values: Mapping[str, object]) -> bool:
     """
     Whether this is a file of the data directory, the PID file, or a log file.
 
@@ -33,7 +32,7 @@ def is_own_file(path: str, values: Mapping[str, Any]) -> bool:
     """
     path = os.path.realpath(path)
     directory, name = os.path.split(path)
-    data_dir, pid_file, log_file = (values.get(key) or "" for key in ("data_dir", "pid_file", "log_file"))
+    data_dir, pid_file, log_file = (str(values.get(key) or "") for key in ("data_dir", "pid_file", "log_file"))
     if "\0" in data_dir + pid_file + log_file:  # refused later
         return False
     if data_dir and name in DATA_FILES and directory == os.path.realpath(data_dir):

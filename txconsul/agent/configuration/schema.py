@@ -6,8 +6,8 @@ Source: Consul's "Agent configuration file reference".
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator, Mapping
+from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -16,6 +16,8 @@ from txconsul.agent.configuration.deprecated import OLD_KEYS
 from txconsul.agent.configuration.sections.other import OTHER_SETTINGS
 from txconsul.agent.configuration.setting_declaration import Setting, declared
 from txconsul.agent.configuration.value_types import BOOL, Block, Kind
+
+T = TypeVar("T")
 
 _DECLARED = tuple(declared(Configuration))
 #: Settings that are computed from others.
@@ -26,17 +28,24 @@ SETTINGS: Mapping[str, Setting] = {
 }
 
 
-def _nested(values: Mapping[str, Any], block: Callable[[dict[str, Any]], Any] = dict) -> Any:
-    """Values by dotted key as blocks within blocks."""
-    blocks: dict[str, dict[str, Any]] = {}
-    found = {}
+def _split(values: Mapping[str, T]) -> tuple[dict[str, T], dict[str, dict[str, T]]]:
+    """Return the values whose keys have no dot, and the others grouped by the part before the first dot."""
+    blocks: dict[str, dict[str, T]] = {}
     for key, value in values.items():
         name, dot, rest = key.partition(".")
         if dot:
             blocks.setdefault(name, {})[rest] = value
-        else:
-            found[name] = value
-    return block(found | {name: _nested(inner, block) for name, inner in blocks.items()})
+    return {key: value for key, value in values.items() if "." not in key}, blocks
+
+
+def _nest_values(values: Mapping[str, object]) -> dict[str, object]:
+    plain, blocks = _split(values)
+    return plain | {name: _nest_values(inner) for name, inner in blocks.items()}
+
+
+def _nest_kinds(kinds: Mapping[str, Kind]) -> Block:
+    plain, blocks = _split(kinds)
+    return Block(plain | {name: _nest_kinds(inner) for name, inner in blocks.items()})
 
 
 #: Keys of older versions.
@@ -45,14 +54,12 @@ DEPRECATED: dict[str, Kind] = {old: SETTINGS[new].type.kind for old, new in OLD_
     "tls_prefer_server_cipher_suites": BOOL,
 }
 
-CONFIGURATION: Block = replace(
-    _nested({key: setting.type.kind for key, setting in SETTINGS.items()} | DEPRECATED, Block),
-    aliases={"non_voting_server": "read_replica"},
-)
+_KINDS = {key: setting.type.kind for key, setting in SETTINGS.items()} | DEPRECATED
+CONFIGURATION = replace(_nest_kinds(_KINDS), aliases={"non_voting_server": "read_replica"})
 
 #: What holds when nothing is configured, in the format of a file; with C{-dev}; and whatever is configured.
 DEFAULTS, DEV, FIXED, FIXED_DEV = (
-    _nested(
+    _nest_values(
         {
             key: getattr(setting, name)
             for key, setting in SETTINGS.items()

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
-from typing import Annotated, Any, NamedTuple, get_args, get_origin
+from typing import Annotated, Any, NamedTuple, NoReturn, TypedDict, Unpack, get_args, get_origin
 
 import msgspec
 
@@ -43,7 +43,7 @@ class Type(NamedTuple):
     """
 
     kind: Kind
-    read: Callable[[Values, str], Any] = Values.get
+    read: Callable[[Values, str], object] = Values.get
     durations: bool = False
 
 
@@ -66,19 +66,19 @@ SixHoursOrMore = Annotated[float, Type(DURATION, partial(Values.duration, low="6
 ShortlyNamedSeconds = Annotated[float, Type(DURATION, _duration_by_last_name)]
 
 #: What plain annotations stand for. Others are computed from a text.
-_TYPES: Mapping[Any, Type] = {
+_TYPES: Mapping[object, Type] = {
     bool: Type(BOOL, Values.flag),
     int: Type(INT, Values.number),
     float: Type(DURATION, Values.duration),
     str: Type(STRING, Values.text),
     tuple[str, ...]: Type(STRINGS, Values.texts),
-    tuple[Mapping[str, Any], ...]: Type(OPAQUES, Values.texts),
+    tuple[Mapping[str, object], ...]: Type(OPAQUES, Values.texts),
     Mapping[str, str]: Type(STRING_MAP, Values.mapping),
     Mapping[str, Any]: Type(OPAQUE, Values.mapping),
 }
 
 
-def _type_of(annotation: Any) -> Type:
+def _type_of(annotation: object) -> Type:
     if get_origin(annotation) is Annotated:
         found: Type = get_args(annotation)[1]
         return found
@@ -104,19 +104,19 @@ class Setting(msgspec.Struct, frozen=True):
 
     help: str = ""
     debug: str = ""
-    default: Any = None
+    default: object = None
     key: str = ""
     computed: bool = False
     type: Type = Type(STRING)
-    dev: Any = None
+    dev: object = None
     otherwise: str = ""
     fixed: bool = False
-    neutral: Any = None
+    neutral: object = None
     flag: str = ""
     reload: bool = False
     path: str = ""
 
-    def __call__(self) -> Any:
+    def __call__(self) -> NoReturn:
         """msgspec calls this for a field that was not given."""
         raise TypeError(f"missing value: {self.debug or self.help}")
 
@@ -135,10 +135,10 @@ class Group(msgspec.Struct, frozen=True):
     prefix: str = ""
     debug: str = ""
     reload: bool = False
-    defaults: Mapping[str, Any] = {}
+    defaults: Mapping[str, object] = {}
     unused: Collection[str] = ()
 
-    def __call__(self) -> Any:
+    def __call__(self) -> NoReturn:
         """msgspec calls this for a field that was not given."""
         raise TypeError(f"missing section: {self.prefix}")
 
@@ -147,12 +147,22 @@ class Section(msgspec.Struct, frozen=True, kw_only=True):
     """A group of settings."""
 
     @staticmethod
-    def derived(values: Values) -> dict[str, Any]:
+    def derived(values: Values) -> dict[str, object]:
         """Fields whose values are not simply those of their keys."""
         return {}
 
 
-def setting(help: str, debug: str = "", default: Any = None, **options: Any) -> Any:
+class _Options(TypedDict, total=False):
+    key: str
+    dev: object
+    otherwise: str
+    fixed: bool
+    neutral: object
+    flag: str
+    reload: bool
+
+
+def setting(help: str, debug: str = "", default: object = None, **options: Unpack[_Options]) -> Any:
     """Declare the setting of a field; see L{Setting}."""
     return msgspec.field(default_factory=Setting(help, debug, default, **options))
 
@@ -162,9 +172,16 @@ def computed(debug: str) -> Any:
     return msgspec.field(default_factory=Setting(debug=debug, computed=True))
 
 
-def section(prefix: str = "", debug: str = "", **options: Any) -> Any:
+def section(
+    prefix: str = "",
+    debug: str = "",
+    *,
+    reload: bool = False,
+    defaults: Mapping[str, object] = {},
+    unused: Collection[str] = (),
+) -> Any:
     """Declare a field with a section; see L{Group}."""
-    return msgspec.field(default_factory=Group(prefix, debug, **options))
+    return msgspec.field(default_factory=Group(prefix, debug, reload, defaults, unused))
 
 
 def declared(owner: type[msgspec.Struct], group: Group | None = None, path: str = "") -> Iterator[Setting]:

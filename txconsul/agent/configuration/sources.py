@@ -13,7 +13,6 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any
 
 from txconsul.agent.configuration.decode import decode
 from txconsul.agent.configuration.deprecated import move_deprecated
@@ -66,19 +65,19 @@ class Collected:
     @ivar files: the files that were read, and the directories that were given.
     """
 
-    values: dict[str, Any] = field(default_factory=dict)
+    values: dict[str, object] = field(default_factory=dict)
     origins: dict[str, str] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
     files: list[str] = field(default_factory=list)
 
-    def add(self, values: dict[str, Any], name: str = "") -> None:
+    def add(self, values: dict[str, object], name: str = "") -> None:
         """Merge one more source."""
         self.values = merge(self.values, values)
         if name:
             self.origins.update(dict.fromkeys(leaves(values), name))
 
 
-def collect(flags: AgentFlags, own_defaults: Mapping[str, Any]) -> Collected:
+def collect(flags: AgentFlags, own_defaults: Mapping[str, object]) -> Collected:
     """
     Read and merge all sources.
 
@@ -96,7 +95,7 @@ def collect(flags: AgentFlags, own_defaults: Mapping[str, Any]) -> Collected:
     collected.add(fold_single(_checked(own_defaults)))
     collected.files = [path for path in flags.config_files if os.path.isdir(path)]
     # Which files of a directory are the agent's own is known only when all sources are merged.
-    listed: dict[str, ConfigurationError | dict[str, Any] | None] = {}
+    listed: dict[str, ConfigurationError | dict[str, object] | None] = {}
     for path in flags.config_files:
         if not os.path.isdir(path):
             _check_file(path, flags.config_format)
@@ -120,7 +119,9 @@ def collect(flags: AgentFlags, own_defaults: Mapping[str, Any]) -> Collected:
     return collected
 
 
-def _check_listed_files(collected: Collected, listed: Mapping[str, ConfigurationError | dict[str, Any] | None]) -> None:
+def _check_listed_files(
+    collected: Collected, listed: Mapping[str, ConfigurationError | dict[str, object] | None]
+) -> None:
     """
     Report the problems with the files of configuration directories, except with those that the agent has written.
 
@@ -146,7 +147,7 @@ def _check_listed_files(collected: Collected, listed: Mapping[str, Configuration
             )
 
 
-def _checked(own_defaults: Mapping[str, Any]) -> dict[str, Any]:
+def _checked(own_defaults: Mapping[str, object]) -> dict[str, object]:
     decoded = decode(dict(own_defaults), json=False)
     if decoded.unknown:
         problem = several([f"invalid config key {key}" for key in decoded.unknown])
@@ -154,7 +155,7 @@ def _checked(own_defaults: Mapping[str, Any]) -> dict[str, Any]:
     return decoded.values
 
 
-def _add_text(collected: Collected, text: _Text) -> dict[str, Any]:
+def _add_text(collected: Collected, text: _Text) -> dict[str, object]:
     """@return: the values of the text."""
     if not text.text:
         return {}
@@ -198,9 +199,9 @@ def _add_text(collected: Collected, text: _Text) -> dict[str, Any]:
     return values
 
 
-def _warn_enterprise(values: dict[str, Any], warnings: list[str]) -> None:
+def _warn_enterprise(values: dict[str, object], warnings: list[str]) -> None:
     for key, shown in _ENTERPRISE:
-        value: Any = values
+        value: object = values
         for step in key.split("."):
             value = value.get(step) if isinstance(value, dict) else None
         if value not in (None, "", []):
@@ -216,7 +217,7 @@ def _format_of(path: str, forced: str) -> str:
     return next((name for name in ("json", "hcl") if path.lower().endswith("." + name)), "")
 
 
-def _add_file(collected: Collected, path: str, forced: str) -> dict[str, Any]:
+def _add_file(collected: Collected, path: str, forced: str) -> dict[str, object]:
     """@return: the values of the file."""
     values = _add_text(collected, _read_file(path, forced, collected.warnings))
     collected.files.append(path)

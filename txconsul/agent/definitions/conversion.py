@@ -29,7 +29,7 @@ _KEYS: dict[type[Record], dict[str, str]] = {
 }
 
 
-def from_configuration(record: type[R], values: Mapping[str, Any]) -> R:
+def from_configuration(record: type[R], values: Mapping[str, object]) -> R:
     """Convert the definition of a file, which passed the checks of the configuration parser."""
     keys = _KEYS.get(record, {})
     fields = {}
@@ -47,7 +47,7 @@ def from_configuration(record: type[R], values: Mapping[str, Any]) -> R:
     return record(**fields)
 
 
-def _in(shape: Shape, value: Any) -> Any:
+def _in(shape: Shape, value: Any) -> object:
     if shape.kind is Kind.RECORD:
         return from_configuration(shape.of, value)
     if shape.kind is Kind.LIST:
@@ -57,7 +57,7 @@ def _in(shape: Shape, value: Any) -> Any:
     return value
 
 
-def as_configured(record: Record) -> dict[str, Any]:
+def as_configured(record: Record) -> dict[str, object]:
     """Convert a record to the format of a file, without empty values."""
     keys = _KEYS.get(type(record), {})
     values = {}
@@ -69,7 +69,7 @@ def as_configured(record: Record) -> dict[str, Any]:
     return values
 
 
-def _out(value: Any) -> Any:
+def _out(value: object) -> object:
     if isinstance(value, Record):
         return as_configured(value)
     if isinstance(value, tuple):

@@ -11,7 +11,6 @@ import platform
 import threading
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any
 
 import msgspec
 from twisted.internet.defer import Deferred
@@ -48,9 +47,9 @@ class AgentInfo(msgspec.Struct, frozen=True, kw_only=True):
     @ivar xds: the ports of the xDS server; None without one.
     """
 
-    outline: dict[str, Any]
+    outline: dict[str, object]
     node_meta: dict[str, str]
-    xds: dict[str, Any] | None = None
+    xds: dict[str, object] | None = None
 
 
 class Introspection:
@@ -70,7 +69,7 @@ class Introspection:
     def __init__(
         self,
         info: AgentInfo,
-        debug: Callable[[], dict[str, Any]],
+        debug: Callable[[], dict[str, object]],
         coordinate: Callable[[], Position | None],
         stats: Callable[[], dict[str, dict[str, str]]],
         telemetry: Telemetry,
@@ -92,9 +91,9 @@ class Introspection:
         self.exposed_metrics = telemetry.metrics.exposed
         self.host = partial(LimitedWorker(worker).run, machine)
 
-    def document(self) -> dict[str, Any]:
+    def document(self) -> dict[str, object]:
         """Return the configuration and the current state of the agent."""
-        document = {
+        document: dict[str, object] = {
             "Config": self.info.outline,
             "DebugConfig": self._debug(),
             "Coord": self._coordinate(),
@@ -112,7 +111,7 @@ class Introspection:
             raise NotFound("Profiles need enable_debug = true in this agent's configuration")
         return profiles.make(name, seconds, as_text)
 
-    def members(self, wan: bool = False) -> Iterable[dict[str, Any]] | None:
+    def members(self, wan: bool = False) -> Iterable[dict[str, object]] | None:
         pool = self._pools.wan if wan else self._pools.lan
         return None if pool is None else members_of(pool)
 
@@ -126,7 +125,7 @@ class Introspection:
         self._telemetry.end()
 
 
-def xds(configuration: Configuration) -> dict[str, Any] | None:
+def xds(configuration: Configuration) -> dict[str, object] | None:
     """Return the ports of the xDS server; None without one."""
     port = configuration.ports.grpc
     tls_port = configuration.ports.grpc_tls if serves_envoys(configuration) else -1

@@ -10,7 +10,7 @@ import os
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import TypedDict
 
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IReactorTime
@@ -56,10 +56,10 @@ _MEMORY = {
 }
 
 
-def machine(data_path: str = "/") -> dict[str, Any]:
+def machine(data_path: str = "/") -> dict[str, object]:
     """Return all facts. C{Errors} lists what could not be read."""
     errors: list[str] = []
-    document: dict[str, Any] = {
+    document: dict[str, object] = {
         "Memory": _read_or_note(errors, memory),
         "CPU": _read_or_note(errors, processors),
         "Host": _read_or_note(errors, system),
@@ -70,7 +70,7 @@ def machine(data_path: str = "/") -> dict[str, Any]:
     return document
 
 
-def _read_or_note(errors: list[str], ask: Callable[[], Any]) -> Any:
+def _read_or_note(errors: list[str], ask: Callable[[], object]) -> object:
     try:
         return ask()
     except (OSError, ValueError, KeyError, IndexError) as error:
@@ -78,7 +78,7 @@ def _read_or_note(errors: list[str], ask: Callable[[], Any]) -> Any:
         return None
 
 
-def memory(text: str | None = None) -> dict[str, Any]:
+def memory(text: str | None = None) -> dict[str, float]:
     """
     Return the bytes of each kind of memory; 0 for those that this kernel does not report.
 
@@ -90,7 +90,7 @@ def memory(text: str | None = None) -> dict[str, Any]:
         number, *unit = rest.split()
         lines[name] = int(number) * (_KIB if unit else 1)
     lines["MemTotal"]  # otherwise the file has another format
-    sizes: dict[str, Any] = {name: lines.get(theirs, 0) for name, theirs in _MEMORY.items()}
+    sizes: dict[str, float] = {name: lines.get(theirs, 0) for name, theirs in _MEMORY.items()}
     sizes["used"] = sizes["total"] - sizes["free"] - sizes["buffers"] - sizes["cached"]
     sizes["usedPercent"] = 100 * sizes["used"] / sizes["total"]
     sizes |= {"wired": 0, "laundry": 0}
@@ -98,9 +98,9 @@ def memory(text: str | None = None) -> dict[str, Any]:
     return sizes
 
 
-def processors(text: str | None = None) -> list[dict[str, Any]]:
+def processors(text: str | None = None) -> list[dict[str, object]]:
     """@param text: the content of /proc/cpuinfo, which is read by default."""
-    cpus = []
+    cpus: list[dict[str, object]] = []
     for block in (Path("/proc/cpuinfo").read_text() if text is None else text).split("\n\n"):
         fields = {
             name.strip(): value.strip() for name, _, value in (line.partition(":") for line in block.splitlines())
@@ -127,7 +127,7 @@ def processors(text: str | None = None) -> list[dict[str, Any]]:
     return cpus
 
 
-def system() -> dict[str, Any]:
+def system() -> dict[str, object]:
     """Return facts about the operating system, and its start time."""
     up = float(Path("/proc/uptime").read_text().split()[0])
     names = os.uname()
@@ -184,14 +184,28 @@ def file_system(path: str, mounts: str) -> str:
     mount_point, kind = "", ""
     for line in mounts.splitlines():
         _, place, its_kind, *_ = line.split(" ")
-        if len(place) >= len(mount_point) and Path(path).is_relative_to(
-            place
-        ):  # of the longest matching mount points, the last one hides the others
+        # Of the longest matching mount points, the last one hides the others.
+        if len(place) >= len(mount_point) and Path(path).is_relative_to(place):
             mount_point, kind = place, its_kind
     return "ext2/ext3" if kind in ("ext2", "ext3", "ext4") else kind
 
 
-def disk(path: str) -> dict[str, Any]:
+class DiskFacts(TypedDict):
+    """The size and use of a file system in bytes and inodes, as in C{/v1/agent/host}."""
+
+    path: str
+    fstype: str
+    total: int
+    free: int
+    used: int
+    usedPercent: float
+    inodesTotal: int
+    inodesUsed: int
+    inodesFree: int
+    inodesUsedPercent: float
+
+
+def disk(path: str) -> DiskFacts:
     """Return facts about the file system that contains C{path}."""
     usage = os.statvfs(path)
     total, free, available = (
@@ -227,7 +241,7 @@ class DiskUsage:
         self._worker = worker
         self._clock = clock
         self._busy = False
-        self.latest: dict[str, Any] | None = None
+        self.latest: DiskFacts | None = None
 
     def refresh(self) -> Deferred[None]:
         """
@@ -240,10 +254,10 @@ class DiskUsage:
         self._busy = True
         return self._worker.run(disk, self._path).addErrback(lambda failure: None).addCallback(self._finished)
 
-    def _finished(self, usage: dict[str, Any] | None) -> None:
+    def _finished(self, usage: DiskFacts | None) -> None:
         self._busy, self.latest = False, usage
 
-    def measure(self) -> Deferred[dict[str, Any] | None]:
+    def measure(self) -> Deferred[DiskFacts | None]:
         """Return a new result, or the last one if the disk is slow or another update is running."""
         done: Deferred[None] = Deferred()
         self.refresh().addCallback(done.callback)
@@ -291,16 +305,16 @@ def host_gauges(times: CPUTimes, disk_usage: DiskUsage) -> Iterator[Gauge]:
     disk_usage.refresh()
     try:
         kinds = memory()
-        for name, key in (("total", "total"), ("available", "available"), ("used", "used"), ("free", "free")):
-            yield Gauge(f"host.memory.{name}", kinds[key])
+        for name in ("total", "available", "used", "free"):
+            yield Gauge(f"host.memory.{name}", kinds[name])
         yield Gauge("host.memory.used_percent", kinds["usedPercent"])
         for cpu, shares in times.look().items():
             for name, share in shares.items():
                 yield Gauge(f"host.cpu.{name}", share, (("cpu", cpu),))
         if (usage := disk_usage.latest) is not None:
             labels = (("path", usage["path"]),)
-            for name, key in (("size", "total"), ("used", "used"), ("available", "free")):
-                yield Gauge(f"host.disk.{name}", usage[key], labels)
+            for name, size in (("size", usage["total"]), ("used", usage["used"]), ("available", usage["free"])):
+                yield Gauge(f"host.disk.{name}", size, labels)
             yield Gauge("host.disk.used_percent", usage["usedPercent"], labels)
             yield Gauge("host.disk.inodes_percent", usage["inodesUsedPercent"], labels)
         yield Gauge("host.uptime", int(float(Path("/proc/uptime").read_text().split()[0])))

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
 from statistics import median_high
-from typing import Any
+from typing import TypeVar
 
 from cryptography.x509 import Certificate
 from twisted.internet.defer import Deferred, DeferredList
@@ -45,6 +45,8 @@ from txconsul.serf.messages import Status
 from txconsul.serf.server_members import ServerParts, server_of
 from txconsul.swim.messages import State
 
+T = TypeVar("T")
+
 #: Seconds for a connection to a port.
 CONNECT_SECONDS = 3.0
 #: Seconds for a server's report. It tries connections of its own meanwhile.
@@ -64,8 +66,8 @@ class _Closing(Protocol):
     """Closes a connection as soon as it is made."""
 
     def connectionMade(self) -> None:
-        transport: Any = self.transport
-        transport.loseConnection()
+        assert self.transport is not None
+        self.transport.loseConnection()
 
 
 class Examiner:
@@ -114,7 +116,7 @@ class Examiner:
 
     async def _report(self) -> AgentReport:
         closed = await self._closed_ports()
-        space = await self._disk_usage.measure() or {"free": 0, "total": 0}
+        space = await self._disk_usage.measure()
         consensus, configuration = self._consensus, self._configuration
         group = () if consensus is None else consensus.configuration.servers
         syncs = self._syncs(_SYNC_AGE_SECONDS)
@@ -128,8 +130,8 @@ class Examiner:
             syncs=len(syncs),
             sync_time=int(median_high(syncs) * SECOND) if syncs else 0,
             disk_full=consensus is not None and consensus.obstacle == NO_SPACE,
-            disk_free=space["free"],
-            disk_total=space["total"],
+            disk_free=space["free"] if space else 0,
+            disk_total=space["total"] if space else 0,
             certificates=tuple([_life(name, one) for name, one in self._certificates()] + self._authority()),
             closed=tuple(closed),
             unanswered=self._silent_members(),
@@ -172,7 +174,9 @@ class Examiner:
             ]
         return [port for _, port in await DeferredList(tried) if port is not None]
 
-    def _try(self, server: ServerParts, address: str, purpose: str, connecting: Deferred[Any]) -> Deferred[Any]:
+    def _try(
+        self, server: ServerParts, address: str, purpose: str, connecting: Deferred[T]
+    ) -> Deferred[ClosedPort | None]:
         """@return: fires with a L{ClosedPort}, or with None if the port is open."""
 
         def failed(reason: Failure) -> ClosedPort | None:
@@ -211,7 +215,7 @@ class Examiner:
             clocks=clocks,
         )
 
-    def _ask(self, server: ServerParts, token: str, clocks: dict[str, int]) -> Deferred[Any]:
+    def _ask(self, server: ServerParts, token: str, clocks: dict[str, int]) -> Deferred[AgentReport | SilentServer]:
         """@return: fires with the server's report, or with a L{SilentServer}."""
         clock, forwarder = self._network.clock, self._routing.forwarder
         request = DCSpecificRequest(datacenter=server.datacenter)

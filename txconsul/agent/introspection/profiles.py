@@ -12,16 +12,18 @@ import threading
 import time
 import tracemalloc
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from types import CodeType, FrameType
-from typing import Any
+from typing import Any, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
-from txconsul.codec.pprof import Frame, Measure, encode_profile, profile_text
+from txconsul.codec.pprof import Frame, Measure, Samples, encode_profile, profile_text
 from txconsul.errors import BadRequest, NotFound, TxconsulError
+
+T = TypeVar("T")
 
 #: The default duration in seconds: Go's for CPU time. For memory, one second is enough for an overview.
 CPU_SECONDS = 30
@@ -163,18 +165,17 @@ class Profiles:
                 )
         raise NotFound(f"Unknown profile: {name}; there are {', '.join(_NAMES)}")
 
-    def _alone(self, name: str, making: Any) -> Deferred[bytes]:
+    def _alone(self, name: str, making: Coroutine[Deferred[object], object, bytes]) -> Deferred[bytes]:
         if name in self._busy:
             making.close()
             raise TxconsulError(f"{name}: such a profile is being made already")
         self._busy.add(name)
 
-        def done(result: Any) -> Any:
+        def done(result: T) -> T:
             self._busy.discard(name)
             return result
 
-        made: Deferred[bytes] = Deferred.fromCoroutine(making)
-        return made.addBoth(done)
+        return Deferred.fromCoroutine(making).addBoth(done)
 
     async def _cpu(self, seconds: int, as_text: bool) -> bytes:
         started, times = self._now_ns(), _CPUTimes()
@@ -227,8 +228,16 @@ class Profiles:
         return _encode("goroutine", _THREADS, samples, as_text, began_ns=self._now_ns())
 
 
-def _encode(name: str, measures: Sequence[Measure], samples: Any, as_text: bool, **options: Any) -> bytes:
-    """The profile as text, or with the C{options} of L{encode_profile}."""
+def _encode(
+    name: str,
+    measures: Sequence[Measure],
+    samples: Samples,
+    as_text: bool,
+    began_ns: int,
+    duration_ns: int = 0,
+    period: tuple[Measure, int] | None = None,
+) -> bytes:
+    """Encode a profile as text, or in the format of C{go tool pprof}."""
     if as_text:
         return profile_text(name, measures, samples).encode("utf-8", "backslashreplace")
-    return encode_profile(measures, samples, **options)
+    return encode_profile(measures, samples, began_ns=began_ns, duration_ns=duration_ns, period=period)

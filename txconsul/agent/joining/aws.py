@@ -15,7 +15,7 @@ import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from twisted.logger import Logger
 from twisted.plugin import IPlugin
@@ -26,6 +26,8 @@ from txconsul.interfaces import IAddressProvider, INetwork
 from txconsul.language.go.strconv import parse_bool
 
 if TYPE_CHECKING:
+    from botocore.client import BaseClient
+    from botocore.session import Session
     from twisted.internet.defer import Deferred
 
 #: Timeouts of a request in seconds, and the number of attempts.
@@ -83,7 +85,7 @@ def _find(service: str, address_type: str, settings: Mapping[str, str]) -> list[
         client.close()
 
 
-def _client(service: str, settings: Mapping[str, str]) -> Any:
+def _client(service: str, settings: Mapping[str, str]) -> BaseClient:
     """Return botocore's client. Nothing is sent yet, unless the credentials need a request."""
     try:
         from botocore.config import Config
@@ -128,7 +130,7 @@ def _client(service: str, settings: Mapping[str, str]) -> Any:
     )
 
 
-def _own_region(session: Any) -> str:
+def _own_region(session: Session) -> str:
     """The region of this task of ECS or instance of EC2, from its metadata; empty if it has none."""
     from botocore.awsrequest import AWSRequest
     from botocore.httpsession import URLLib3Session
@@ -154,7 +156,7 @@ def _asks_for_role(settings: Mapping[str, str]) -> bool:
         raise ValueError(f"instance_role must be true or false, not {text}") from None
 
 
-def _of_instances(client: Any, address_type: str, settings: Mapping[str, str]) -> Iterator[str]:
+def _of_instances(client: BaseClient, address_type: str, settings: Mapping[str, str]) -> Iterator[str]:
     """The addresses of running instances of EC2 that have the tag."""
     filters = [
         {"Name": f"tag:{settings['tag_key']}", "Values": [settings.get("tag_value", "")]},
@@ -169,7 +171,7 @@ def _of_instances(client: Any, address_type: str, settings: Mapping[str, str]) -
                 yield address
 
 
-def _of_tasks(client: Any, settings: Mapping[str, str]) -> Iterator[str]:
+def _of_tasks(client: BaseClient, settings: Mapping[str, str]) -> Iterator[str]:
     """The private addresses of running tasks of ECS that have the tag."""
     tag = {"key": settings["tag_key"], "value": settings.get("tag_value", "")}
     family = {"family": settings["ecs_family"]} if settings.get("ecs_family") else {}
@@ -187,7 +189,7 @@ def _of_tasks(client: Any, settings: Mapping[str, str]) -> Iterator[str]:
                     yield from [*filter(None, addresses)][:1]
 
 
-def _listed(client: Any, operation: str, **parameters: str) -> list[str]:
+def _listed(client: BaseClient, operation: str, **parameters: str) -> list[str]:
     """All names that a list operation returns, of all pages."""
     pages = client.get_paginator(operation).paginate(**parameters)
     return [name for page in pages for name in page["clusterArns" if operation == "list_clusters" else "taskArns"]]

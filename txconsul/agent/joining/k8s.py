@@ -20,6 +20,7 @@ from txconsul.interfaces import IAddressProvider, INetwork
 from txconsul.language.go.strconv import parse_bool
 
 if TYPE_CHECKING:
+    from kubernetes.client import ApiException, Configuration
     from twisted.internet.defer import Deferred
 
 #: Timeouts to connect and to read, in seconds.
@@ -44,7 +45,7 @@ class KubernetesProvider:
         return in_thread(network, lambda: addresses_of(_pods(settings), host_network))
 
 
-def _pods(settings: Mapping[str, str]) -> list[dict[str, Any]]:
+def _pods(settings: Mapping[str, str]) -> list[dict[str, object]]:
     """Ask the API server for the pods that match the selectors."""
     try:
         from kubernetes import client
@@ -68,11 +69,11 @@ def _pods(settings: Mapping[str, str]) -> list[dict[str, Any]]:
             raise ValueError(f"error listing pods: {_reason(error)}") from None
         except HTTPError as error:
             raise ValueError(f"error listing pods: {error}") from None
-        pods: list[dict[str, Any]] = json.loads(answer.data).get("items") or []
+        pods: list[dict[str, object]] = json.loads(answer.data).get("items") or []
         return pods
 
 
-def _tls_context(configuration: Any) -> ssl.SSLContext:
+def _tls_context(configuration: Configuration) -> ssl.SSLContext:
     """
     The context that the library would create, without the strict checks that it adds from Python 3.13 on. These refuse
     certificates without a key identifier, which many clusters have and kubectl accepts. The library adds its files.
@@ -86,15 +87,15 @@ def _tls_context(configuration: Any) -> ssl.SSLContext:
     return context
 
 
-def _reason(error: Any) -> str:
+def _reason(error: ApiException) -> str:
     """Return the API server's explanation, which names a missing right, or the status if there is none."""
     try:
-        return str(json.loads(error.body)["message"])
+        return str(json.loads(error.body or "")["message"])
     except (LookupError, TypeError, ValueError):  # not from the API server
         return f"{error.status or ''} {error.reason}"
 
 
-def _configure(configuration: Any, path: str) -> None:
+def _configure(configuration: Configuration, path: str) -> None:
     """Take the server and the credentials from a kubeconfig file, else from the pod that this agent runs in."""
     from kubernetes.config import ConfigException, load_incluster_config
     from kubernetes.config.kube_config import KubeConfigLoader, KubeConfigMerger

@@ -341,5 +341,5 @@ class AntiEntropy(Service):
         self._local.node_in_sync = node is not None and same_node(self._node, node)
         await self._slices.run(compare(self._local, services, checks))
 
-    def _ask(self, method: str, request: Any, token: str) -> Deferred[Any]:
+    def _ask(self, method: str, request: object, token: str) -> Deferred[Any]:
         return maybeDeferred(self._door.call, method, request, Context(token=token, source="anti-entropy"))

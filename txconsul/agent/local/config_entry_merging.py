@@ -7,19 +7,18 @@ Source: Consul's documentation of proxy defaults and service defaults, and of C{
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 from msgspec.structs import replace
 from twisted.application.service import Service
-from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.connect.service_config import resolve
-from txconsul.door.method_registry import ReadResponse
-from txconsul.endpoints.mesh.central_config import asked_for, is_merged, merged_proxy
+from txconsul.door.method_registry import call_method
+from txconsul.endpoints.mesh.central_config import asked_for, is_merged, merged_proxy, resolve_service_config
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
@@ -162,8 +161,8 @@ class ServiceEntries(Service):
             options = QueryOptions(min_query_index=index, max_query_time=_WAIT_SECONDS * SECOND)
             request = replace(registration.request, options=options)
             try:
-                response: ReadResponse = await maybeDeferred(
-                    self._door.call, "ConfigEntry.ResolveServiceConfig", request, Context(token=registration.token)
+                response = await call_method(
+                    self._door.call, resolve_service_config, request, Context(token=registration.token)
                 )
             except TxconsulError as error:
                 if str(error) != reported:
@@ -177,12 +176,11 @@ class ServiceEntries(Service):
                 await deferLater(self._clock, PAUSE_SECONDS)
                 continue
             reported = ""
-            resolved: Any = replace(response.value, index=0, last_contact=0, known_leader=False)
+            resolved = replace(response.value, index=0, last_contact=0, known_leader=False)
             if resolved != registration.resolved:
                 registration.resolved = resolved
-                if (
-                    registration.asking is not None
-                ):  # otherwise the caller that started this does not have the result yet
+                # Without a Deferred, the response came at once, and the caller of _ask() uses it.
+                if registration.asking is not None:
                     self.changed(registration.merged())
             self._response_received(registration)
             if response.index <= index:  # avoid a busy loop

@@ -28,7 +28,7 @@ class Out(Protocol):
 
 
 class LogThread:
-    """An L{Out} that passes its lines to another one, in order. Any thread may use it."""
+    """An L{Out} that passes its lines to another one, in order. It is thread-safe."""
 
     def __init__(self, out: Out, describe_loss: Callable[[int], str]) -> None:
         """@param describe_loss: returns a line that says how many lines were dropped."""

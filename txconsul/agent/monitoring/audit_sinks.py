@@ -12,8 +12,9 @@ import os
 import time
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import Any, Protocol
+from typing import Protocol
 
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import LogEvent, Logger
 
 from txconsul.agent.configuration.sections.audit import AuditSink
@@ -182,18 +183,15 @@ class AuditSinks:
 
     _log = Logger("txconsul.agent")
 
-    def __init__(self, clock: Any, worker: Worker | None = None) -> None:
-        """
-        @param clock: an L{IReactorTime<twisted.internet.interfaces.IReactorTime>}.
-        @param worker: writes the events; None to do that in the caller's thread.
-        """
+    def __init__(self, clock: IReactorTime, worker: Worker | None = None) -> None:
+        """@param worker: writes the events; None to do that in the caller's thread."""
         self._clock = clock
         self._worker = worker or Inline()
         self._sinks: list[_Sink] = []
         self._events: deque[bytes] = deque()
         self._bytes = self._lost = self._writes = 0
         self._reopen = False
-        self._call: Any = None
+        self._call: IDelayedCall | None = None
         #: What the sinks have logged in the worker. Log observers must run in the reactor's thread.
         self._logged: deque[LogEvent] = deque()
 

@@ -29,10 +29,10 @@ _HARMLESS = frozenset(
 )
 
 #: Values of settings that are not set.
-_ABSENT: dict[Kind, Any] = {BOOL: False, DURATION: "0s", FLOAT: 0, INT: 0, STRING: ""}
+_ABSENT: dict[Kind, object] = {BOOL: False, DURATION: "0s", FLOAT: 0, INT: 0, STRING: ""}
 
 
-def _duration(value: Any) -> Any:
+def _duration(value: object) -> object:
     """Format seconds, a text, or a map of seconds as Go formats durations."""
     if isinstance(value, Mapping):
         return {name: _duration(item) for name, item in value.items()}
@@ -41,10 +41,11 @@ def _duration(value: Any) -> Any:
             return format_duration(parse_duration(value))
         except BadDuration:
             return value
+    assert isinstance(value, int | float)
     return format_duration(round(value * SECOND))
 
 
-def _shown(value: Any) -> Any:
+def _shown(value: object) -> object:
     if value is None:
         return ""
     if isinstance(value, Address):
@@ -56,7 +57,7 @@ def _shown(value: Any) -> Any:
     return -1 if isinstance(value, float) and math.isinf(value) else value  # JSON has no infinity
 
 
-def without_secrets(value: Any, name: str = "") -> Any:
+def without_secrets(value: object, name: str = "") -> Any:
     """
     Return a value with all possible secrets replaced.
 
@@ -87,7 +88,7 @@ def _word(word: str) -> str:
     return f"{word.partition('=')[0]}={HIDDEN}" if _is_secret(word) else word
 
 
-def debug_config(configuration: Configuration, node_id: str) -> dict[str, Any]:
+def debug_config(configuration: Configuration, node_id: str) -> dict[str, object]:
     """Return all settings, nested as in Consul, sorted by name."""
     soa = configuration.dns.soa
     found: dict[str, Any] = {
@@ -129,5 +130,4 @@ def debug_config(configuration: Configuration, node_id: str) -> dict[str, Any]:
     found["DNSAddrs"] = [
         f"{scheme}://{address}" for address in configuration.dns_addresses for scheme in ("tcp", "udp")
     ]
-    shown: dict[str, Any] = without_secrets(dict(sorted(found.items())))
-    return shown
+    return {name: without_secrets(value, name) for name, value in sorted(found.items())}

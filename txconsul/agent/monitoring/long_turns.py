@@ -13,7 +13,7 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from types import FrameType
-from typing import Any
+from typing import Any, Protocol
 
 from twisted.application.service import Service
 from twisted.logger import Logger
@@ -32,12 +32,16 @@ FRAMES_MAX = 12
 _log = Logger("txconsul.agent")
 
 
+class _Poller(Protocol):
+    def poll(self, *arguments: float | None) -> object: ...
+
+
 class TurnTimer:
     """Replaces the reactor's C{epoll} or C{poll} object, and measures the time between two waits."""
 
     def __init__(
         self,
-        poller: Any,
+        poller: _Poller,
         metrics: Metrics,
         seconds: Callable[[], float] = time.monotonic,
         cpu_seconds: Callable[[], float] = time.thread_time,
@@ -55,10 +59,10 @@ class TurnTimer:
         #: The start of the last sampled turn, and its stacks. The sampling thread replaces both at once.
         self._samples: tuple[float, Counter[str]] = (-1.0, Counter())
 
-    def __getattr__(self, name: str) -> Any:
+    def __getattr__(self, name: str) -> object:
         return getattr(self.poller, name)
 
-    def poll(self, *arguments: Any) -> Any:
+    def poll(self, *arguments: float | None) -> object:
         """End a turn, wait as C{select.epoll} does, and start the next turn."""
         started, self._started = self._started, None
         if started is not None and self._seconds() - started > LONG_SECONDS:

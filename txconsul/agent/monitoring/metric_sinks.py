@@ -14,9 +14,9 @@ import socket
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.interfaces import IListeningPort
 from twisted.internet.protocol import DatagramProtocol, Factory, Protocol, connectionDone
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
@@ -130,14 +130,14 @@ class MetricSink(ABC):
         self._address = address
         self._lines = lines
         self._error = ""
-        self._running: Deferred[Any] | None = None
+        self._running: Deferred[None] | None = None
 
-    def connect(self) -> Deferred[Any]:
+    def connect(self) -> Deferred[None]:
         """@return: a Deferred that fails with L{Unavailable} if the address is wrong or cannot be reached."""
         self._running = Deferred.fromCoroutine(self._open())
         return self._running.addBoth(self._connected)
 
-    def _connected(self, result: Any) -> None:
+    def _connected(self, result: Failure | None) -> None:
         self._running = None
         if isinstance(result, Failure) and not result.check(CancelledError):
             raise Unavailable(
@@ -203,7 +203,7 @@ class DatagramSink(MetricSink):
     ) -> None:
         super().__init__(network, address, lines)
         self.kind = kind
-        self._port: Any = None
+        self._port: IListeningPort | None = None
         self._sender = _Sender()
         self._to = ("", 0)
 

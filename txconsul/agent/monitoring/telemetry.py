@@ -7,7 +7,7 @@ Source: Consul's documentation of C{/v1/agent/metrics}, C{/v1/agent/metrics/stre
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Literal
 
 from twisted.application.service import Service
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
@@ -60,7 +60,7 @@ class Telemetry(Service):
         metrics: Metrics,
         clock: IReactorTime,
         now_utc: Callable[[], float],
-        collector_callbacks: list[Any] | None = None,
+        collector_callbacks: list[Callable[[Literal["start", "stop"], dict[str, int]], object]] | None = None,
         sinks: Sequence[MetricSink] = (),
     ) -> None:
         """

@@ -15,10 +15,13 @@ from base64 import b64encode
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import cached_property
-from typing import Any
+from typing import TYPE_CHECKING
 
 from txconsul.agent.configuration.sections.snapshot_agent import S3Storage
 from txconsul.agent.snapshots.storage import StorageFailed
+
+if TYPE_CHECKING:
+    from botocore.client import BaseClient
 
 #: Timeouts of a request in seconds, and the number of attempts.
 _CONNECT_SECONDS, _READ_SECONDS, _ATTEMPTS = 10, 60, 3
@@ -67,7 +70,7 @@ class Bucket:
             self._encryption["ServerSideEncryption"] = "AES256"
 
     @cached_property
-    def _client(self) -> Any:
+    def _client(self) -> BaseClient:
         from botocore.config import Config
 
         settings = self._settings
@@ -89,7 +92,7 @@ class Bucket:
         )
 
     @contextmanager
-    def _calling(self) -> Iterator[Any]:
+    def _calling(self) -> Iterator[BaseClient]:
         """The client. Its errors become L{StorageFailed}."""
         from botocore.exceptions import BotoCoreError, ClientError
 
@@ -162,7 +165,7 @@ class Bucket:
                     if locked == _LOCKED_MAX:
                         return
 
-    def _versions_of_deleted(self, client: Any) -> dict[str, list[str]]:
+    def _versions_of_deleted(self, client: BaseClient) -> dict[str, list[str]]:
         """The IDs of the versions of each deleted file. Its delete markers come last, so that it never reappears."""
         versions, markers = [], []
         for page in client.get_paginator("list_object_versions").paginate(
@@ -176,7 +179,7 @@ class Bucket:
                 ids[version["Key"]].append(version["VersionId"])
         return {key.removeprefix(self._prefix): of_key for key, of_key in ids.items()}
 
-    def _delete_version(self, client: Any, name: str, id: str) -> bool:
+    def _delete_version(self, client: BaseClient, name: str, id: str) -> bool:
         """@return: False if it is locked."""
         from botocore.exceptions import ClientError
 

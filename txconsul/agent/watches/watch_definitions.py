@@ -10,7 +10,6 @@ import hashlib
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import Any
 
 from txconsul.watches.plan import BadWatch, Plan, parse
 
@@ -32,7 +31,7 @@ class ConfiguredWatch:
     shell: bool = False
 
 
-def configured_watches(values: Iterable[Mapping[str, Any]]) -> list[ConfiguredWatch]:
+def configured_watches(values: Iterable[Mapping[str, object]]) -> list[ConfiguredWatch]:
     """
     Return the watches of the key C{watches}.
 
@@ -49,11 +48,11 @@ def configured_watches(values: Iterable[Mapping[str, Any]]) -> list[ConfiguredWa
     return watches
 
 
-def _key(values: Mapping[str, Any]) -> str:
+def _key(values: Mapping[str, object]) -> str:
     return hashlib.sha256(json.dumps(values, sort_keys=True, default=str).encode()).hexdigest()
 
 
-def _watch(key: str, values: Mapping[str, Any]) -> ConfiguredWatch:
+def _watch(key: str, values: Mapping[str, object]) -> ConfiguredWatch:
     kind, type = values.get("handler_type", "script"), values.get("type")
     if kind not in ("http", "script"):
         raise BadWatch(f"Handler type '{kind}' not recognized")
@@ -83,7 +82,7 @@ def _watch(key: str, values: Mapping[str, Any]) -> ConfiguredWatch:
     return ConfiguredWatch(key, plan, words or ())
 
 
-def _words(args: Any) -> tuple[str, ...]:
+def _words(args: object) -> tuple[str, ...]:
     """HCL returns a list with one element as that element."""
     words = (args,) if isinstance(args, str) else args
     if not isinstance(words, list | tuple) or not all(isinstance(word, str) for word in words):

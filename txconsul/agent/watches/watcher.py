@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Protocol
+from typing import Protocol
 from urllib.parse import urlencode
 
 from twisted.application.service import Service
@@ -75,8 +75,8 @@ class Watcher:
         query = urlencode(self._progress.question(), doseq=True)
         target = plan.path + (f"?{query}" if query else "")
         headers = {b"x-consul-token": plan.token.encode("latin-1", "replace")} if plan.token else {}
-        result: Any = self._ask(Request(b"GET", target.encode("ascii"), headers, "watch"))
-        response: Response = await result if isinstance(result, Deferred) else result
+        result = self._ask(Request(b"GET", target.encode("ascii"), headers, "watch"))
+        response = await result if isinstance(result, Deferred) else result
         body = response.body if isinstance(response.body, bytes) else b""
         return self._progress.answered(response.status, _index(response.head), body)
 

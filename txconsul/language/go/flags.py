@@ -40,10 +40,10 @@ class BadValue(ValueError):
     """The value of a flag is invalid. The message becomes the end of the user's error message."""
 
 
-def _standard(read: Callable[[str], Any]) -> Callable[[str], Any]:
+def _standard(read: Callable[[str], object]) -> Callable[[str], object]:
     """Return a parser with the errors of Go's own flag types, which do not give the cause."""
 
-    def value(text: str) -> Any:
+    def value(text: str) -> object:
         try:
             return read(text)
         except NumError as error:
@@ -65,19 +65,19 @@ class Kind:
         value so far, since a default may be shared.
     """
 
-    read: Callable[[str], Any]
+    read: Callable[[str], object]
     word: str
-    zero: Any = None
+    zero: object = None
     boolean: bool = False
-    gather: Callable[[Any, Any], Any] | None = None
+    gather: Callable[[Any, Any], object] | None = None
 
-    def show(self, value: Any) -> str:
+    def show(self, value: object) -> str:
         """Return a default as the list of flags shows it."""
         if isinstance(value, bool):
             return "true" if value else "false"
         if isinstance(value, str):
             return quote(value) if self.word == "string" else value
-        if self.word == "duration":
+        if self.word == "duration" and isinstance(value, int):
             return format_duration(value)
         if isinstance(value, list):
             return ",".join(map(str, value))
@@ -140,7 +140,7 @@ class Flag:
     name: str
     kind: Kind
     usage: str
-    default: Any = None
+    default: object = None
     into: str = ""
     hidden: bool = False
 
@@ -149,7 +149,7 @@ class Flag:
         return self.into or self.name
 
     @property
-    def initial(self) -> Any:
+    def initial(self) -> object:
         return self.kind.zero if self.default is None else self.default
 
 
@@ -179,7 +179,7 @@ def parse(flags: Iterable[Flag], arguments: Sequence[str]) -> Parsed:
     @raise HelpWanted: C{-h} or C{-help}, if no flag has that name.
     """
     known: dict[str, Flag] = {}
-    values: dict[str, Any] = {}
+    values: dict[str, object] = {}
     for flag in flags:
         if flag.name in known:
             raise ValueError(f"flag redefined: {flag.name}")

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import Any
 
 from txconsul.language.go.quote import quote
 from txconsul.language.go.strconv import format_float
@@ -33,7 +32,7 @@ def plain(value: object) -> str:
     return "<nil>" if value is None else str(value)
 
 
-def sprint(values: Sequence[Any]) -> str:
+def sprint(values: Sequence[object]) -> str:
     """Join values, with a space between two that are both not strings."""
     output = ""
     for at, value in enumerate(values):
@@ -43,7 +42,7 @@ def sprint(values: Sequence[Any]) -> str:
     return output
 
 
-def sprintf(form: str, values: Sequence[Any]) -> str:
+def sprintf(form: str, values: Sequence[object]) -> str:
     """
     Format values. As in Go, the result contains the errors.
 

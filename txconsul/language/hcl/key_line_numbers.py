@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import re
-from typing import Any
 
 from txconsul.language.hcl.scanner import HCLError
-from txconsul.language.hcl.tree import Body, Elements, Item, read
+from txconsul.language.hcl.tree import Body, Elements, Item, Node, read
 
 #: Maximum number of keys that are searched for in one text. In the longest text, each takes up to a second.
 KEYS_MAX = 10
@@ -48,15 +47,15 @@ def _hcl_line(items: list[Item], steps: list[tuple[str, int]]) -> int:
         named = [item for item in items if item.keys and item.keys[0].lower() == name]
         if not named:
             return line if line and not items else 0
-        values: list[tuple[int, Any]] = []
+        values: list[tuple[int, Node]] = []
         for item in named:
             inner = item.value
             if len(item.keys) > 1:
                 inner = Body([Item(item.keys[1:], item.value, item.places[1:])])
-            one_by_one = isinstance(inner, Elements) and inner.elements
-            values += [(item.line, element) for element in (inner.elements if one_by_one else [inner])]
+            elements = inner.elements if isinstance(inner, Elements) else []
+            values += [(item.line, element) for element in elements or [inner]]
         line, value = values[index if index < len(values) else 0]
-        line = getattr(value, "line", 0) or line
+        line = value.line or line
         items = value.items if isinstance(value, Body) else []
     return line
 

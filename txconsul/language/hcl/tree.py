@@ -11,9 +11,9 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Any
+from functools import partial
 
 from txconsul.language.go.quote import quote
 from txconsul.language.hcl.scanner import HCLError, ScanError, Scanner, Token
@@ -29,12 +29,11 @@ class Item:
     """
     One C{key label = value}.
 
-    @ivar value: a L{Body}, L{Elements} or a token.
     @ivar places: line and column of each key.
     """
 
     keys: tuple[str, ...]
-    value: Any
+    value: Node
     places: tuple[tuple[int, int], ...] = ()
 
     @property
@@ -61,9 +60,12 @@ class Body:
 class Elements:
     """A list."""
 
-    elements: list[Any]
+    elements: list[Node]
     line: int = 0
     column: int = 0
+
+
+Node = Body | Elements | Token
 
 
 def read(text: str, characters_max: int = TEXT_CHARACTERS_MAX, *, once: bool = False) -> list[Item]:
@@ -89,7 +91,7 @@ def text_of(token: Token) -> str | None:
     return token.text if token.kind in ("NUMBER", "PLAIN") else None
 
 
-def error_at(place: Any, message: str) -> HCLError:
+def error_at(place: Item | Node, message: str) -> HCLError:
     """Return an error with the position of an item, a body, a list or a token."""
     return HCLError(message, place.line, place.column)
 
@@ -165,7 +167,7 @@ class _Reader:
             else:
                 raise error_at(token, f"expected: IDENT | STRING | ASSIGN | LBRACE got: {token.kind}")
 
-    def _value(self, token: Token) -> Any:
+    def _value(self, token: Token) -> Node:
         if token.kind in ("NUMBER", "FLOAT", "BOOL", "STRING", "HEREDOC"):
             return token
         if token.kind == "LBRACE":
@@ -187,7 +189,7 @@ class _Reader:
 
     def _list(self, opening: Token) -> Elements:
         self._enter(opening)
-        elements: list[Any] = []
+        elements: list[Node] = []
         comma_needed = False
         while True:
             token = self._scanner.scan()
@@ -210,7 +212,7 @@ class _Reader:
             # In a list of lists, the comma between two lists is optional.
             comma_needed = token.kind != "LBRACK"
 
-    def _inner(self, token: Token, read: Any, what: str) -> Any:
+    def _inner(self, token: Token, read: Callable[[Token], Node], what: str) -> Node:
         try:
             return read(token)
         except ScanError:
@@ -286,11 +288,11 @@ def _heredoc(text: str) -> str:
 def _from_json(text: str) -> list[Item]:
     """Each object in an object is a block, and the keys between them are its labels."""
 
-    def body(pairs: list[tuple[str, Any]]) -> Body:
+    def body(pairs: list[tuple[str, object]]) -> Body:
         return Body([Item((key,), _node(value)) for key, value in pairs])
 
-    numbers: Any = {"parse_int": lambda text: _token("NUMBER", text), "parse_float": lambda text: _token("FLOAT", text)}
-    decoder = json.JSONDecoder(object_pairs_hook=body, parse_constant=lambda text: _token("FLOAT", text), **numbers)
+    integer, real = partial(_token, "NUMBER"), partial(_token, "FLOAT")
+    decoder = json.JSONDecoder(object_pairs_hook=body, parse_int=integer, parse_float=real, parse_constant=real)
     try:
         # Text after the object is ignored.
         root, _ = decoder.raw_decode(text.lstrip())
@@ -305,12 +307,12 @@ def _token(kind: str, text: str) -> Token:
     return Token(kind, text, 0, 0)
 
 
-def _node(value: object) -> Any:
+def _node(value: object) -> Node:
     if isinstance(value, list):
         return Elements([_node(element) for element in value])
     if isinstance(value, bool):
         return _token("BOOL", str(value).lower())
-    return _token("PLAIN", value or "") if value is None or type(value) is str else value
+    return value if isinstance(value, Body | Token) else _token("PLAIN", str(value or ""))
 
 
 def _labelled(items: list[Item], depth: int) -> list[Item]:
@@ -327,13 +329,13 @@ def _unfold(item: Item) -> Iterator[Item]:
     elif (
         isinstance(value, Elements) and value.elements and all(isinstance(element, Body) for element in value.elements)
     ):
-        for inner in value.elements:
-            yield from _unfold(Item(item.keys, inner))
+        for element in value.elements:
+            yield from _unfold(Item(item.keys, element))
     else:
         yield item
 
 
-def _within(value: object, depth: int) -> Any:
+def _within(value: Node, depth: int) -> Node:
     if depth > DEPTH_MAX and isinstance(value, Body | Elements):
         raise HCLError(TOO_DEEP)
     if isinstance(value, Body):

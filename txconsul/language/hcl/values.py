@@ -19,7 +19,7 @@ from typing import Any
 from txconsul.language.go.quote import quote
 from txconsul.language.go.strconv import NumError, parse_float, parse_int
 from txconsul.language.hcl.scanner import HCLError, Token
-from txconsul.language.hcl.tree import TEXT_CHARACTERS_MAX, Body, Elements, Item, error_at, read, text_of
+from txconsul.language.hcl.tree import TEXT_CHARACTERS_MAX, Body, Elements, Item, Node, error_at, read, text_of
 from txconsul.language.nesting import TOO_DEEP, is_deep
 
 
@@ -57,14 +57,14 @@ def _warn_repeated(items: list[Item], warn: Callable[[str], object]) -> None:
                 _warn_repeated(body.items, warn)
 
 
-class _Blocks(list[Any]):
+class _Blocks(list[object]):
     """A list of repeated blocks. Only more blocks can be added to it."""
 
 
 # ---- items to values ----
 
 
-def _as_dict(into: dict[str, Any], items: list[Item], where: str) -> dict[str, Any]:
+def _as_dict(into: dict[str, object], items: list[Item], where: str) -> dict[str, object]:
     """Add items to a dict. Repeated keys are merged with the values that are already there."""
     done = set()
     blocks_of: dict[str, list[Item]] = {}
@@ -95,7 +95,7 @@ def _as_dict(into: dict[str, Any], items: list[Item], where: str) -> dict[str, A
     return into
 
 
-def _merge(old: Any, node: Any, name: str) -> Any:
+def _merge(old: object, node: Node, name: str) -> object:
     """Return the value of a repeated key. C{old} is the earlier value, or None."""
     if isinstance(node, Token):
         value = _literal(node, name)
@@ -103,7 +103,7 @@ def _merge(old: Any, node: Any, name: str) -> Any:
             return value
         return _in_place_of(old, node, value, name)
     if isinstance(node, Body):
-        added: list[Any] = _Blocks([_as_dict({}, node.items, f"{name}[0]")])
+        added: list[object] = _Blocks([_as_dict({}, node.items, f"{name}[0]")])
     else:
         added = _elements(node, name)
     if old is None:
@@ -120,13 +120,13 @@ def _merge(old: Any, node: Any, name: str) -> Any:
     return old
 
 
-def _in_place_of(old: Any, node: Token, value: Any, name: str) -> Any:
+def _in_place_of(old: object, node: Token, value: object, name: str) -> object:
     """Convert the value of a repeated key to the type of its first value."""
     if isinstance(old, str) and node.kind == "NUMBER":
         return node.text
-    if isinstance(old, float) and node.kind == "NUMBER":
+    if isinstance(old, float) and isinstance(value, int) and node.kind == "NUMBER":
         return float(value)
-    if isinstance(old, int) and not isinstance(old, bool) and node.kind == "STRING":
+    if isinstance(old, int) and not isinstance(old, bool) and isinstance(value, str) and node.kind == "STRING":
         try:
             return parse_int(value)
         except NumError as error:
@@ -136,8 +136,8 @@ def _in_place_of(old: Any, node: Token, value: Any, name: str) -> Any:
     raise error_at(node, f"{what}*ast.LiteralType")
 
 
-def _elements(node: Elements, name: str) -> list[Any]:
-    elements: list[Any] = []
+def _elements(node: Elements, name: str) -> list[object]:
+    elements: list[object] = []
     for index, element in enumerate(node.elements):
         inner = f"{name}[{index}]"
         if isinstance(element, Body):
@@ -149,7 +149,7 @@ def _elements(node: Elements, name: str) -> list[Any]:
     return elements
 
 
-def _literal(token: Token, name: str) -> Any:
+def _literal(token: Token, name: str) -> object:
     if token.kind in ("STRING", "HEREDOC"):
         return text_of(token)
     if token.kind == "BOOL":
@@ -163,7 +163,7 @@ def _literal(token: Token, name: str) -> Any:
 # ---- JSON ----
 
 
-def _from_json(text: str) -> dict[str, Any]:
+def _from_json(text: str) -> dict[str, object]:
     try:
         value = json.loads(text)
     except json.JSONDecodeError as error:
@@ -175,12 +175,12 @@ def _from_json(text: str) -> dict[str, Any]:
     return _json_dict(value)
 
 
-def _json_dict(value: dict[str, Any]) -> dict[str, Any]:
+def _json_dict(value: dict[str, object]) -> dict[str, object]:
     elements = {key: _json_element(inner) for key, inner in value.items()}
     return {key: [element] if isinstance(element, dict) else element for key, element in elements.items()}
 
 
-def _json_element(value: object) -> Any:
+def _json_element(value: object) -> object:
     if isinstance(value, dict):
         return _json_dict(value)
     if isinstance(value, list):

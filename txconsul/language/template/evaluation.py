@@ -11,7 +11,7 @@ Source: the documentation of Go's package text/template.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from txconsul.language.go.quote import unquote
 from txconsul.language.nesting import DEPTH_MAX
@@ -29,9 +29,9 @@ class Caller(NamedTuple):
     @ivar show: formats a value as text.
     """
 
-    functions: Mapping[str, Callable[..., Any]]
-    field: Callable[[Any, str, list[Any]], Any]
-    show: Callable[[Any], str]
+    functions: Mapping[str, Callable[..., object]]
+    field: Callable[[object, str, list[object]], object]
+    show: Callable[[object], str]
 
 
 class _Scope:
@@ -43,13 +43,13 @@ class _Scope:
         self.caller = caller
         self.dot = dot
         self.out: list[str] = []
-        self.variables: list[list[Any]] = [["$", dot]]
+        self.variables: list[list[object]] = [["$", dot]]
 
-    def variable(self, name: str) -> list[Any]:
+    def variable(self, name: str) -> list[object]:
         """Return the name and value of a variable. The parser checked that it exists."""
         return next(variable for variable in reversed(self.variables) if variable[0] == name)
 
-    def bind(self, names: list[str], declared: bool, values: list[Any]) -> None:
+    def bind(self, names: list[str], declared: bool, values: list[object]) -> None:
         """Assign values to variables, or create them if they are C{declared} here."""
         for name, value in zip(names, values, strict=False):
             if declared:
@@ -58,7 +58,7 @@ class _Scope:
                 self.variable(name)[1] = value
 
 
-_Value = Callable[[_Scope], Any]
+_Value = Callable[[_Scope], object]
 _Run = Callable[[_Scope], None]
 
 
@@ -91,7 +91,7 @@ def render(text: str, caller: Caller, dot: object) -> str:
 class _Parser:
     """Compile a template to functions."""
 
-    def __init__(self, text: str, functions: Mapping[str, Any]) -> None:
+    def __init__(self, text: str, functions: Mapping[str, Callable[..., object]]) -> None:
         self._reader = Reader(text)
         self._functions = functions
         self._words: list[Word] = []
@@ -375,7 +375,7 @@ def _logic(name: str, arguments: tuple[_Value, ...]) -> _Value:
     if not arguments:
         raise BadTemplate(f"wrong number of args for {name}: want at least 1 got 0")
 
-    def value(scope: _Scope) -> Any:
+    def value(scope: _Scope) -> object:
         for argument in arguments:
             result = argument(scope)
             if is_true(result) == (name == "or"):

@@ -21,11 +21,11 @@ def is_true(value: object) -> bool:
     return bool(value) if value is None or isinstance(value, bool | int | float | str | list) else True
 
 
-def arguments(name: str, number: int, more: bool = False) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+def arguments(name: str, number: int, more: bool = False) -> Callable[[Callable[..., object]], Callable[..., object]]:
     """Decorate a template function: check that it gets this number of arguments, or C{more}."""
 
-    def checked(function: Callable[..., Any]) -> Callable[..., Any]:
-        def call(*given: Any) -> Any:
+    def checked(function: Callable[..., object]) -> Callable[..., object]:
+        def call(*given: object) -> object:
             if len(given) < number or (len(given) > number and not more):
                 least = "at least " if more else ""
                 raise BadTemplate(f"wrong number of args for {name}: want {least}{number} got {len(given)}")
@@ -36,7 +36,7 @@ def arguments(name: str, number: int, more: bool = False) -> Callable[[Callable[
     return checked
 
 
-def _equal(first: object, *others: Any) -> bool:
+def _equal(first: object, *others: object) -> bool:
     if not others:
         raise BadTemplate("missing argument for comparison")
     for other in others:
@@ -52,7 +52,7 @@ def _comparable(first: object, second: object) -> bool:
     return True
 
 
-def _less(first: Any, second: Any) -> bool:
+def _less(first: Any, second: object) -> bool:
     if isinstance(first, bool):
         raise BadTemplate("invalid type for comparison")
     return _comparable(first, second) and bool(first < second)
@@ -66,7 +66,7 @@ def _length(value: object) -> int:
     raise BadTemplate(f"len of {plain(value)}")
 
 
-def _index(value: object, *places: Any) -> Any:
+def _index(value: object, *places: object) -> object:
     for place in places:
         if not isinstance(value, list):
             raise BadTemplate("can't index item that is no list")
@@ -76,7 +76,7 @@ def _index(value: object, *places: Any) -> Any:
     return value
 
 
-def _slice(value: object, *places: Any) -> Any:
+def _slice(value: object, *places: object) -> object:
     if not isinstance(value, str | list) or len(places) > 2:
         raise BadTemplate("can't slice this")
     start = places[0] if places else 0
@@ -86,17 +86,17 @@ def _slice(value: object, *places: Any) -> Any:
     return value[start:end]
 
 
-def _printf(form: object, *values: Any) -> str:
+def _printf(form: object, *values: object) -> str:
     if not isinstance(form, str):
         raise BadTemplate("printf needs a format")
     return sprintf(form, values)
 
 
-def _println(*values: Any) -> str:
+def _println(*values: object) -> str:
     return " ".join(map(plain, values)) + "\n"
 
 
-BUILTINS: Mapping[str, Callable[..., Any]] = {
+BUILTINS: Mapping[str, Callable[..., object]] = {
     "eq": arguments("eq", 1, more=True)(_equal),
     "ne": arguments("ne", 2)(lambda first, second: not _equal(first, second)),
     "lt": arguments("lt", 2)(_less),

@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import groupby
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from txconsul.agent.configuration.host.network_interfaces import Interface
 from txconsul.agent.configuration.host.rfc_networks import is_forwardable, is_private, networks_of
@@ -29,6 +29,7 @@ from txconsul.language.template.evaluation import Caller, render
 from txconsul.language.template.functions import BadTemplate, arguments
 
 T = TypeVar("T")
+Key = TypeVar("Key", int, str)
 
 
 def expand(text: str, interfaces: Callable[[], Sequence[Interface]]) -> str:
@@ -44,13 +45,13 @@ def expand(text: str, interfaces: Callable[[], Sequence[Interface]]) -> str:
     return render(text, Caller(_FUNCTIONS | _sources(read), _field, _show), read)
 
 
-def _show(value: Any) -> str:
+def _show(value: object) -> str:
     if isinstance(value, list | Interface):
         raise BadTemplate('an action gives interfaces, not a text; end it with | attr "address"')
     return plain(value)
 
 
-def _field(holder: Any, name: str, given: list[Any]) -> Any:
+def _field(holder: object, name: str, given: list[object]) -> object:
     """C{.Name} and C{.Attr "address"} of an interface."""
     if isinstance(holder, Interface):
         if name == "Attr" and len(given) == 1:
@@ -63,10 +64,10 @@ def _field(holder: Any, name: str, given: list[Any]) -> Any:
 # ---- sources ----
 
 
-def _sources(interfaces: list[Interface]) -> dict[str, Callable[..., Any]]:
+def _sources(interfaces: list[Interface]) -> dict[str, Callable[..., object]]:
     usable = [interface for interface in interfaces if interface.up and is_forwardable(interface.address)]
 
-    def named(pattern: Any) -> list[Interface]:
+    def named(pattern: object) -> list[Interface]:
         return _sort("type,size", _include("name", pattern, interfaces))
 
     def private() -> list[Interface]:
@@ -82,7 +83,7 @@ def _sources(interfaces: list[Interface]) -> dict[str, Callable[..., Any]]:
             if is_private(interface.address) and is_forwardable(interface.address)
         ]
 
-    functions: dict[str, tuple[int, Callable[..., Any]]] = {
+    functions: dict[str, tuple[int, Callable[..., object]]] = {
         "GetAllInterfaces": (0, lambda: interfaces),
         "GetDefaultInterfaces": (0, lambda: [interface for interface in interfaces if interface.default]),
         "GetPrivateInterfaces": (0, private),
@@ -116,9 +117,9 @@ def _first(interfaces: list[Interface]) -> str:
 # ---- choosing ----
 
 
-def _include(by: Any, wanted: Any, interfaces: Any) -> list[Interface]:
+def _include(by: object, wanted: object, interfaces: object) -> list[Interface]:
     """Interfaces that match. For several networks or RFCs, those that match the first one come first."""
-    parts = [_selector(_text(by).lower(), part) for part in _parts(by, _text(wanted))]
+    parts = [_selector(_text(by).lower(), part) for part in _parts(_text(by), _text(wanted))]
     found: list[Interface] = []
     for selected in parts:
         found += [
@@ -129,9 +130,10 @@ def _include(by: Any, wanted: Any, interfaces: Any) -> list[Interface]:
     return found
 
 
-def _exclude(by: Any, wanted: Any, interfaces: Any) -> list[Interface]:
-    left_out = _include(by, wanted, _interfaces("exclude", interfaces))
-    return [interface for interface in interfaces if interface not in left_out]
+def _exclude(by: object, wanted: object, interfaces: object) -> list[Interface]:
+    candidates = _interfaces("exclude", interfaces)
+    left_out = _include(by, wanted, candidates)
+    return [interface for interface in candidates if interface not in left_out]
 
 
 def _parts(by: str, wanted: str) -> list[str]:
@@ -218,13 +220,13 @@ def _flags(wanted: list[str]) -> Callable[[Interface], bool]:
     )
 
 
-def _limit(number: Any, interfaces: Any) -> list[Interface]:
+def _limit(number: object, interfaces: object) -> list[Interface]:
     if type(number) is not int or number < 0:
         raise BadTemplate("limit needs a number from 0 on")
     return _interfaces("limit", interfaces)[:number]
 
 
-def _offset(number: Any, interfaces: Any) -> list[Interface]:
+def _offset(number: object, interfaces: object) -> list[Interface]:
     """Skip the first interfaces; a negative number counts from the end."""
     if type(number) is not int:
         raise BadTemplate("offset needs a number")
@@ -234,18 +236,18 @@ def _offset(number: Any, interfaces: Any) -> list[Interface]:
     return given[number:]
 
 
-def _unique(by: Any, interfaces: Any) -> list[Interface]:
+def _unique(by: object, interfaces: object) -> list[Interface]:
     """Leave out interfaces that equal their predecessor."""
     if _text(by).lower() not in ("address", "name"):
         raise BadTemplate(f'unsupported unique constraint "{by}"')
-    attribute = "name" if by.lower() == "name" else "string"
+    attribute = "name" if _text(by).lower() == "name" else "string"
     return [next(equal) for _, equal in groupby(_interfaces("unique", interfaces), partial(_attribute, attribute))]
 
 
 # ---- order ----
 
 
-def _sort(by: Any, interfaces: Any) -> list[Interface]:
+def _sort(by: object, interfaces: object) -> list[Interface]:
     """
     Sort interfaces by several keys.
 
@@ -269,11 +271,11 @@ def _sort(by: Any, interfaces: Any) -> list[Interface]:
     return found
 
 
-def _compared(key: Callable[[Interface], Any]) -> Callable[[Interface, Interface], int]:
+def _compared(key: Callable[[Interface], Key]) -> Callable[[Interface, Interface], int]:
     return lambda one, other: (key(one) > key(other)) - (key(one) < key(other))
 
 
-def _of_one_version(key: Callable[[Interface], Any]) -> Callable[[Interface, Interface], int]:
+def _of_one_version(key: Callable[[Interface], int]) -> Callable[[Interface, Interface], int]:
     compare = _compared(key)
     return lambda one, other: compare(one, other) if one.address.version == other.address.version else 0
 
@@ -285,7 +287,7 @@ def _by_privacy(one: Interface, other: Interface) -> int:
 
 
 _ORDERS: dict[str, Callable[[Interface, Interface], int]] = {
-    "address": _of_one_version(lambda interface: interface.address.ip),
+    "address": _of_one_version(lambda interface: int(interface.address.ip)),
     "default": _compared(lambda interface: not interface.default),
     "name": _compared(lambda interface: interface.name),
     "port": lambda interface, other: 0,
@@ -298,7 +300,7 @@ _ORDERS: dict[str, Callable[[Interface, Interface], int]] = {
 # ---- arithmetic ----
 
 
-def _math(operation: Any, value: Any, interfaces: Any) -> list[Interface]:
+def _math(operation: object, value: object, interfaces: object) -> list[Interface]:
     """Calculate other addresses from those of the interfaces."""
     return [
         _counted(_text(operation).lower(), _text(value), interface) for interface in _interfaces("math", interfaces)
@@ -329,14 +331,14 @@ def _counted(operation: str, value: str, interface: Interface) -> Interface:
 # ---- to texts ----
 
 
-def _attr(name: Any, holder: Any) -> str:
+def _attr(name: object, holder: object) -> str:
     if isinstance(holder, Interface):
         return _attribute(_text(name), holder)
     given = _interfaces("attr", holder)
     return _attribute(_text(name), given[0]) if given else ""
 
 
-def _join(name: Any, separator: Any, interfaces: Any) -> str:
+def _join(name: object, separator: object, interfaces: object) -> str:
     return _text(separator).join([_attribute(_text(name), interface) for interface in _interfaces("join", interfaces)])
 
 
@@ -344,7 +346,7 @@ def _attribute(name: str, interface: Interface) -> str:
     address, network = interface.address, interface.address.network
     beside = int(address.version == 4 and network.prefixlen < 31)  # the network's own address, and the broadcast's
     packed = address.ip.packed
-    values: dict[str, Callable[[], Any]] = {
+    values: dict[str, Callable[[], object]] = {
         "address": lambda: address.ip,
         "binary": lambda: "".join(f"{byte:08b}" for byte in packed),
         "first_usable": lambda: network.network_address + beside,
@@ -378,7 +380,7 @@ def _is_flagged(interface: Interface, word: str) -> bool:
 # ---- arguments ----
 
 
-def _interfaces(name: str, value: Any) -> list[Interface]:
+def _interfaces(name: str, value: object) -> list[Interface]:
     if not isinstance(value, list):
         raise BadTemplate(
             f"{name} needs interfaces, and was given {'one' if isinstance(value, Interface) else 'a text'}"
@@ -386,7 +388,7 @@ def _interfaces(name: str, value: Any) -> list[Interface]:
     return value
 
 
-def _text(value: Any) -> str:
+def _text(value: object) -> str:
     if not isinstance(value, str):
         raise BadTemplate(f"a text is needed, and {plain(value) if not isinstance(value, list) else 'a list'} given")
     return value
@@ -411,7 +413,7 @@ def _pattern(text: str) -> Pattern:
         raise BadTemplate(f'unable to compile regexp "{text}"') from None
 
 
-_FUNCTIONS: dict[str, Callable[..., Any]] = {
+_FUNCTIONS: dict[str, Callable[..., object]] = {
     name: arguments(name, number)(function)
     for name, number, function in (
         ("attr", 2, _attr),

@@ -6,7 +6,7 @@ Source: Consul's "Agent configuration file reference".
 
 import math
 from collections.abc import Mapping
-from typing import Annotated, Any
+from typing import Annotated
 
 from txconsul.agent.configuration.merged_values import Values
 from txconsul.agent.configuration.setting_declaration import (
@@ -130,7 +130,7 @@ class CacheLimits(Section, frozen=True, kw_only=True):
     )
 
     @staticmethod
-    def derived(values: Values) -> dict[str, Any]:
+    def derived(values: Values) -> dict[str, object]:
         return {"entry_fetch_rate": values.rate("cache.entry_fetch_rate") or math.inf}
 
 
@@ -181,7 +181,7 @@ class Limits(Section, frozen=True, kw_only=True):
     )
 
     @staticmethod
-    def derived(values: Values) -> dict[str, Any]:
+    def derived(values: Values) -> dict[str, object]:
         key = "limits.request_limits.mode"
         mode = values.text(key)
         values.wrong_if(mode not in ("disabled", "enforcing", "permissive"), key, f"{key}: invalid mode: {quote(mode)}")
@@ -218,7 +218,7 @@ class Telemetry(Section, frozen=True, kw_only=True):
     enable_host_metrics: bool = setting("Add metrics of the machine.", "EnableHostMetrics")
 
     @staticmethod
-    def derived(values: Values) -> dict[str, Any]:
+    def derived(values: Values) -> dict[str, object]:
         allowed: list[str] = []
         blocked: list[str] = []
         for rule in values.texts("telemetry.prefix_filter"):
@@ -282,7 +282,7 @@ class DNS(Section, frozen=True, kw_only=True):
     )
 
     @staticmethod
-    def derived(values: Values) -> dict[str, Any]:
+    def derived(values: Values) -> dict[str, object]:
         key = "dns_config.recursor_strategy"
         strategy = values.text(key) or "sequential"
         values.wrong_if(strategy not in ("sequential", "random"), key, f"{key}: invalid strategy: {quote(strategy)}")
@@ -319,9 +319,9 @@ class UI(Section, frozen=True, kw_only=True):
     metrics_headers: _Headers = setting("Headers of these requests.", key="ui_config.metrics_proxy.add_headers")
 
     @staticmethod
-    def derived(values: Values) -> dict[str, Any]:
+    def derived(values: Values) -> dict[str, object]:
         path = values.text("ui_config.content_path")
-        found: dict[str, Any] = {"content_path": f"/{path.strip('/')}/" if path else "/ui/"}
+        found: dict[str, object] = {"content_path": f"/{path.strip('/')}/" if path else "/ui/"}
         if values.text("ui_config.metrics_provider") == "prometheus":
             found["metrics_paths"] = values.texts("ui_config.metrics_proxy.path_allowlist") or _PROMETHEUS_PATHS
         return found

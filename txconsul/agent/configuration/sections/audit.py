@@ -60,7 +60,7 @@ class Audit(Section, frozen=True, kw_only=True):
     )
 
     @staticmethod
-    def derived(values: Values) -> dict[str, Any]:
+    def derived(values: Values) -> dict[str, object]:
         if not values.flag("audit.enabled"):
             return {"sinks": ()}
         sinks = values.mapping(_KEY)

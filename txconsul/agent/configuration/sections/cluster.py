@@ -74,7 +74,7 @@ class KVEvents(Section, frozen=True, kw_only=True):
     max_age: SecondOrMore = setting("How long the history goes back.", default="24h")
 
     @staticmethod
-    def derived(values: Values) -> dict[str, Any]:
+    def derived(values: Values) -> dict[str, object]:
         for key, least in (("kv_events.max_entries", 1), ("kv_events.max_bytes", _MIB)):
             values.wrong_if(
                 values.number(key) < least, key, f"{key} cannot be {values.number(key)}. Must be at least {least}"
@@ -115,11 +115,12 @@ class RaftSettings(Section, frozen=True, kw_only=True):
     )
 
     @staticmethod
-    def derived(values: Values) -> dict[str, Any]:
+    def derived(values: Values) -> dict[str, object]:
         multiplier = values.number("performance.raft_multiplier")
         timeouts = ("election_timeout", "heartbeat_timeout", "leader_lease_timeout")
-        return {name: values.duration(f"consul.raft.{name}") * multiplier for name in timeouts} | {
-            "segment_bytes": values.number("raft_logstore.wal.segment_size_mb") * _MIB
+        return {
+            **{name: values.duration(f"consul.raft.{name}") * multiplier for name in timeouts},
+            "segment_bytes": values.number("raft_logstore.wal.segment_size_mb") * _MIB,
         }
 
 
@@ -219,7 +220,7 @@ class ACL(Section, frozen=True, kw_only=True):
         return self.enabled or bool(self.tokens)
 
     @staticmethod
-    def derived(values: Values) -> dict[str, Any]:
+    def derived(values: Values) -> dict[str, object]:
         tokens = values.mapping("acl.tokens")
         tokens.pop("managed_service_provider", None)
         return {"tokens": {name: token for name, token in tokens.items() if token}}
@@ -238,7 +239,7 @@ class Connect(Section, frozen=True, kw_only=True):
     )
 
     @staticmethod
-    def derived(values: Values) -> dict[str, Any]:
+    def derived(values: Values) -> dict[str, object]:
         implied = values.flag("auto_encrypt.allow_tls") or values.flag("auto_config.enabled")
         settings = values.mapping("connect.ca_config").items()
         return {
@@ -256,7 +257,7 @@ class AutoEncrypt(Section, frozen=True, kw_only=True):
     ip_san: tuple[str, ...] = setting("Further addresses in the client's certificate.", "AutoEncryptIPSAN")
 
     @staticmethod
-    def derived(values: Values) -> dict[str, Any]:
+    def derived(values: Values) -> dict[str, object]:
         return {"ip_san": tuple([text for text in values.texts("auto_encrypt.ip_san") if _is_address(text)])}
 
 

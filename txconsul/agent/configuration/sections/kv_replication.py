@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
+from typing import TypedDict
 
 from txconsul.agent.configuration.value_types import STRING, STRINGS, Block, BlockList
 from txconsul.errors import InvalidRequest
@@ -17,7 +17,17 @@ ROWS = BlockList(
 _DATACENTER = re.compile(r"[a-z0-9_-]+")
 
 
-def replications_of(rows: Sequence[Mapping[str, Any]], datacenter: str) -> tuple[KeyReplication, ...]:
+class ReplicationBlock(TypedDict, total=False):
+    """One block of C{kv_replication}, as decoded by L{ROWS}."""
+
+    prefix: str
+    source_datacenter: str
+    destination: str
+    token: str
+    exclude: list[str]
+
+
+def replications_of(rows: Sequence[ReplicationBlock], datacenter: str) -> tuple[KeyReplication, ...]:
     """
     Make records of the blocks in files.
 
@@ -39,7 +49,7 @@ def replications_of(rows: Sequence[Mapping[str, Any]], datacenter: str) -> tuple
     return tuple(found)
 
 
-def _replication(row: Mapping[str, Any], datacenter: str, name: str) -> KeyReplication:
+def _replication(row: ReplicationBlock, datacenter: str, name: str) -> KeyReplication:
     prefix, source = row.get("prefix"), row.get("source_datacenter", "").lower()
     if prefix is None:
         raise InvalidRequest(f'{name}: prefix is missing. With "", all keys are copied')

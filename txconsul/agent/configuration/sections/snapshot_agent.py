@@ -77,14 +77,14 @@ class SnapshotAgent(Section, frozen=True, kw_only=True):
     secret_access_key: str = setting("The secret of this access key.", key=f"{_AWS}secret_access_key")
     session_token: str = setting("Its session token, if it is a temporary one.", key=f"{_AWS}session_token")
     local_destinations: Annotated[
-        tuple[Mapping[str, Any], ...], Type(BlockList(Block({"path": STRING})), Values.texts)
+        tuple[Mapping[str, str], ...], Type(BlockList(Block({"path": STRING})), Values.texts)
     ] = setting("Directories for scheduled snapshots: a list of blocks with a `path`.", key=_LOCAL_LIST)
     aws_destinations: Annotated[tuple[Mapping[str, Any], ...], Type(BlockList(_S3_BLOCK), Values.texts)] = setting(
         "Buckets for scheduled snapshots: a list of blocks with the keys of `aws_storage`.", key=_AWS_LIST
     )
 
     @staticmethod
-    def derived(values: Values) -> dict[str, Any]:
+    def derived(values: Values) -> dict[str, object]:
         key = f"{_SCHEDULE}interval"
         seconds = values.duration(key)
         values.wrong_if(
