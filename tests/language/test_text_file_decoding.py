@@ -44,11 +44,11 @@ class TextTests(SynchronousTestCase):
         """Invalid UTF-8 is refused with file, line and cause."""
         error = self.assertRaises(BadText, decode_text, ("# first\n" + TEXT).encode("latin-1"), "web.hcl")
         self.assertEqual(
-            str(error), "web.hcl: line 2: byte 0xe9 after 'name = \"Jos' is no UTF-8; save the file as UTF-8"
+            str(error), "web.hcl: line 2: byte 0xe9 after 'name = \"Jos' is not valid UTF-8; save the file as UTF-8"
         )
         self.assertEqual(error.line, 2)
         error = self.assertRaises(BadText, decode_text, codecs.BOM_UTF16_LE + b"a\0b", "a")
-        self.assertIn("is no UTF-16", str(error))
+        self.assertIn("is not valid UTF-16", str(error))
 
     @given(st.binary(max_size=20) | st.sampled_from([codecs.BOM_UTF16_LE + TEXT.encode("utf-16-le"), TEXT.encode()]))
     def test_pieces(self, data: bytes) -> None:

@@ -28,15 +28,15 @@ class ProgressTests(SynchronousTestCase):
 
     def change(self, progress: Progress, index: int, services: dict[str, Any]) -> Any:
         """Return the reported change for a response."""
-        change = progress.answered(200, index, json.dumps(services).encode())
+        change = progress.response_received(200, index, json.dumps(services).encode())
         return None if change is None else (change.index, change.data)
 
     def test_first(self) -> None:
         """The first query does not block, and its result is reported."""
         progress = Progress(SERVICES)
-        self.assertEqual(progress.question(), {})
+        self.assertEqual(progress.next_params(), {})
         self.assertEqual(self.change(progress, 7, {"b": [], "a": []}), (7, {"a": [], "b": []}))
-        self.assertEqual(progress.question(), {"index": "7"})
+        self.assertEqual(progress.next_params(), {"index": "7"})
 
     def test_changes(self) -> None:
         """An unchanged result is not reported, whatever its index."""
@@ -44,7 +44,7 @@ class ProgressTests(SynchronousTestCase):
         self.change(progress, 7, {"a": []})
         self.assertIsNone(self.change(progress, 7, {"a": []}))
         self.assertIsNone(self.change(progress, 9, {"a": []}))
-        self.assertEqual(progress.question(), {"index": "9"})
+        self.assertEqual(progress.next_params(), {"index": "9"})
         self.assertEqual(self.change(progress, 10, {}), (10, {}))
 
     def test_indexGoesBack(self) -> None:
@@ -52,15 +52,15 @@ class ProgressTests(SynchronousTestCase):
         progress = Progress(SERVICES)
         self.change(progress, 7, {"a": []})
         self.assertEqual(self.change(progress, 3, {"b": []}), (3, {"b": []}))
-        self.assertEqual(progress.question(), {})
+        self.assertEqual(progress.next_params(), {})
         self.assertIsNone(self.change(progress, 3, {"b": []}))
-        self.assertEqual(progress.question(), {"index": "3"})
+        self.assertEqual(progress.next_params(), {"index": "3"})
 
     def test_noIndex(self) -> None:
         """After a response without an index, the next query still blocks."""
         progress = Progress(SERVICES)
         self.change(progress, 0, {})
-        self.assertEqual(progress.question(), {"index": "1"})
+        self.assertEqual(progress.next_params(), {"index": "1"})
 
     def test_retries(self) -> None:
         """
@@ -70,18 +70,18 @@ class ProgressTests(SynchronousTestCase):
         progress = Progress(SERVICES)
         self.change(progress, 7, {"a": []})
         self.assertEqual([progress.failed() for _ in range(8)], [5, 20, 45, 80, 125, 180, 180, 180])
-        self.assertEqual(progress.question(), {})
+        self.assertEqual(progress.next_params(), {})
         self.assertIsNone(self.change(progress, 7, {"a": []}))
         self.assertEqual(progress.failed(), 5)
 
     def test_cursor(self) -> None:
         """After a restart, the watch continues from the last reported result."""
-        first = Progress(SERVICES).answered(200, 7, b'{"a": ["x"]}')
+        first = Progress(SERVICES).response_received(200, 7, b'{"a": ["x"]}')
         assert first is not None
         cursor = Cursor.read(json.loads(json.dumps(first.cursor.write())))
         again = Progress(SERVICES, cursor)
-        self.assertIsNone(again.answered(200, 9, b'{"a": ["x"]}'))
-        self.assertIsNotNone(again.answered(200, 10, b'{"a": ["y"]}'))
+        self.assertIsNone(again.response_received(200, 9, b'{"a": ["x"]}'))
+        self.assertIsNotNone(again.response_received(200, 10, b'{"a": ["y"]}'))
 
     def test_badCursor(self) -> None:
         """An invalid cursor is replaced by that of a new watch."""
@@ -93,10 +93,12 @@ class ProgressTests(SynchronousTestCase):
         """A missing key is null; an existing one is returned without its list."""
         plan = parse({"type": "key", "key": "a"})
         progress = Progress(plan)
-        change = progress.answered(404, 5, b"")
+        change = progress.response_received(404, 5, b"")
         assert change is not None
         self.assertIsNone(change.data)
-        change = progress.answered(200, 6, b'[{"Key": "a", "Value": "MQ==", "LockIndex": 0, "ModifyIndex": 6}]')
+        change = progress.response_received(
+            200, 6, b'[{"Key": "a", "Value": "MQ==", "LockIndex": 0, "ModifyIndex": 6}]'
+        )
         assert change is not None
         self.assertEqual(
             list(change.data), ["Key", "CreateIndex", "ModifyIndex", "LockIndex", "Flags", "Value", "Session"]
@@ -105,15 +107,15 @@ class ProgressTests(SynchronousTestCase):
 
     def test_datacenter(self) -> None:
         """The request has the plan's datacenter."""
-        self.assertEqual(Progress(KEYS).question(), {"recurse": "", "dc": "dc2"})
+        self.assertEqual(Progress(KEYS).next_params(), {"recurse": "", "dc": "dc2"})
 
     def test_hash(self) -> None:
         """A blocking query for an agent's service uses its hash, and the result has no index."""
         progress = Progress(parse({"type": "agent_service", "service_id": "w"}))
-        change = progress.answered(200, 0, b'{"ID": "w", "ContentHash": "abc"}')
+        change = progress.response_received(200, 0, b'{"ID": "w", "ContentHash": "abc"}')
         assert change is not None
-        self.assertEqual((change.index, progress.question()), (0, {"hash": "abc"}))
-        self.assertIsNone(progress.answered(200, 0, b'{"ID": "w", "ContentHash": "abc"}'))
+        self.assertEqual((change.index, progress.next_params()), (0, {"hash": "abc"}))
+        self.assertIsNone(progress.response_received(200, 0, b'{"ID": "w", "ContentHash": "abc"}'))
         self.assertRaises(BadAnswer, progress.answered, 200, 0, b'{"ID": "w"}')
 
     def test_statuses(self) -> None:
@@ -139,7 +141,7 @@ class ProgressTests(SynchronousTestCase):
         """Any body is a result or a L{BadAnswer}, and the result can be rendered."""
         for values in ({"type": "service", "service": "a"}, {"type": "nodes"}, {"type": "event"}, {"type": "checks"}):
             try:
-                change = Progress(parse(values)).answered(200, 5, body)
+                change = Progress(parse(values)).response_received(200, 5, body)
             except BadAnswer:
                 continue
             assert change is not None
@@ -151,7 +153,7 @@ class EventTests(SynchronousTestCase):
 
     def ids(self, progress: Progress, index: int, body: bytes) -> Any:
         """Return the IDs of the reported events."""
-        change = progress.answered(200, index, body)
+        change = progress.response_received(200, index, body)
         return None if change is None else [one["ID"] for one in change.data]
 
     def test_new(self) -> None:
@@ -160,7 +162,7 @@ class EventTests(SynchronousTestCase):
         self.assertEqual(self.ids(progress, 1, b"[]"), [])
         self.assertEqual(self.ids(progress, 900, events("a", "b")), ["a", "b"])
         self.assertEqual(self.ids(progress, 20, events("a", "b", "c")), ["c"])
-        self.assertEqual(progress.question(), {"index": "20"})
+        self.assertEqual(progress.next_params(), {"index": "20"})
         self.assertIsNone(self.ids(progress, 21, events("a", "b", "c")))
 
     def test_forgotten(self) -> None:

@@ -67,12 +67,12 @@ class LocalCheck(msgspec.Struct, eq=False):
 def with_servers_addresses(service: NodeService, known: NodeService) -> NodeService:
     """Return the service with the addresses that the servers have assigned to it, which C{known} has."""
     addresses = service.tagged_addresses or {}
-    theirs = {
+    assigned = {
         name: address
         for name, address in (known.tagged_addresses or {}).items()
         if name.startswith(SERVERS_ADDRESSES) and addresses.get(name) != address
     }
-    return msgspec.structs.replace(service, tagged_addresses={**addresses, **theirs}) if theirs else service
+    return msgspec.structs.replace(service, tagged_addresses={**addresses, **assigned}) if assigned else service
 
 
 E = TypeVar("E", LocalService, LocalCheck)
@@ -156,7 +156,7 @@ class LocalState:
         self.discard_output = discard_output
         self._rng = rng
         self._watchers: dict[str, set[Callable[[], object]]] = {}
-        self._held: dict[str, None] | None = None
+        self._deferred_ids: dict[str, None] | None = None
         self.services: Entries[LocalService] = Entries(lambda entry: "")
         self.checks: Entries[LocalCheck] = Entries(lambda entry: entry.check.service_id)
         self.node_in_sync = False
@@ -174,11 +174,11 @@ class LocalState:
         entry = self.checks.get(id)
         return None if entry is None or entry.deleted else entry.check
 
-    def living_services(self) -> dict[str, NodeService]:
+    def current_services(self) -> dict[str, NodeService]:
         """Return all services of this agent, by id."""
         return {id: entry.service for id, entry in self.services.items() if not entry.deleted}
 
-    def living_checks(self) -> dict[str, HealthCheck]:
+    def current_checks(self) -> dict[str, HealthCheck]:
         """Return all checks of this agent, by id."""
         return {id: entry.check for id, entry in self.checks.items() if not entry.deleted}
 
@@ -214,9 +214,8 @@ class LocalState:
         entry = self.checks[check.check_id] = LocalCheck(check, token, configured)
         if before is not None and not before.deleted and before.token == token and before.check == check:
             entry.in_sync, entry.deferred_until = before.in_sync, before.deferred_until
-        if (
-            self._sends_at_once and not entry.in_sync and check.type != "alias"
-        ):  # an alias of a local service has its result immediately
+        # An alias of a local service has its result immediately.
+        if self._sends_at_once and not entry.in_sync and check.type != "alias":
             entry.registered = check
         if check.status == CRITICAL:
             since = None if before is None or before.deleted else before.critical_since
@@ -247,18 +246,18 @@ class LocalState:
             entry.registered = None
         self._set_result(entry, status, output, now)
 
-    def _set_result(self, found: LocalCheck, status: str, output: str, now: float) -> None:
-        check = found.check
+    def _set_result(self, entry: LocalCheck, status: str, output: str, now: float) -> None:
+        check = entry.check
         if check.status == status and check.output == output:
             return
-        found.check = msgspec.structs.replace(check, status=status, output=output)
+        entry.check = msgspec.structs.replace(check, status=status, output=output)
         if check.status == status and self._output_interval > 0:
-            if found.deferred_until is None and found.in_sync:
+            if entry.deferred_until is None and entry.in_sync:
                 interval = self._output_interval
-                found.deferred_until = now + interval / 2 + self._rng.random() * interval
+                entry.deferred_until = now + interval / 2 + self._rng.random() * interval
             self._notify(check.service_id)
             return
-        found.in_sync, found.deferred_until = False, None
+        entry.in_sync, entry.deferred_until = False, None
         self._notify(check.service_id)
 
     # ---- synchronization ----
@@ -291,26 +290,26 @@ class LocalState:
         )
 
     def wake(self, now: float) -> None:
-        """Mark the delayed outputs that are due."""
+        """Mark the checks whose delayed output is due as out of sync."""
         for entry in self.checks.values():
             if entry.deferred_until is not None and entry.deferred_until <= now:
                 entry.deferred_until, entry.in_sync = None, False
 
     # ---- watching ----
 
-    def watch(self, service_id: str, woken: Callable[[], object]) -> Callable[[], None]:
+    def watch(self, service_id: str, callback: Callable[[], object]) -> Callable[[], None]:
         """
-        Call C{woken} for every change of a service and its checks; of the node's checks with C{""}, of everything with
-        L{EVERYTHING}.
+        Call C{callback} for every change of a service and its checks; of the node's checks with C{""}, of everything
+        with L{EVERYTHING}.
 
         @return: a function that ends the watch.
         """
-        self._watchers.setdefault(service_id, set()).add(woken)
+        self._watchers.setdefault(service_id, set()).add(callback)
 
         def stop() -> None:
             watching = self._watchers.get(service_id)
             if watching is not None:
-                watching.discard(woken)
+                watching.discard(callback)
                 if not watching:
                     del self._watchers[service_id]
 
@@ -325,20 +324,20 @@ class LocalState:
     @contextmanager
     def at_once(self) -> Iterator[None]:
         """Combine several changes, such as those of a reload, to one for watches."""
-        if self._held is not None:
+        if self._deferred_ids is not None:
             yield
             return
-        self._held = {}
+        self._deferred_ids = {}
         try:
             yield
         finally:
-            held, self._held = self._held, None
-            for service_id in held:
+            service_ids, self._deferred_ids = self._deferred_ids, None
+            for service_id in service_ids:
                 self._notify(service_id)
 
     def _notify(self, service_id: str) -> None:
-        if self._held is not None:
-            self._held[service_id] = None
+        if self._deferred_ids is not None:
+            self._deferred_ids[service_id] = None
             return
         for entry in (*self._watchers.get(service_id, ()), *self._watchers.get(EVERYTHING, ())):
             entry()

@@ -75,7 +75,7 @@ def parse(text: str) -> Expression:
     """
     Parse an expression.
 
-    @raise BadExpression: a syntax error. The text has the line, the column and, in brackets, the byte offset.
+    @raise BadExpression: a syntax error. The message has the line, the column and, in brackets, the byte offset.
     """
     return _Parser(text).parse()
 
@@ -83,7 +83,7 @@ def parse(text: str) -> Expression:
 class _Class(NamedTuple):
     """A class of characters, with the name that errors use."""
 
-    shown: str
+    name: str
     has: Callable[[str], bool]
 
 
@@ -126,24 +126,24 @@ class _Parser:
         self.furthest = 0
         self.expected: set[str] = set()
         self.errors: dict[str, None] = {}
-        self.kept: dict[int, tuple[Expression | None, int]] = {}
+        self.cache: dict[int, tuple[Expression | None, int]] = {}
 
     def parse(self) -> Expression:
         """Parse the whole text."""
         try:
             self.text.encode()
         except UnicodeEncodeError as error:
-            raise BadExpression(f"{self._place(error.start)}: invalid encoding") from None
+            raise BadExpression(f"{self._position(error.start)}: invalid encoding") from None
         expression = self._input()
         if self.errors:
             raise BadExpression("\n".join(self.errors))
         if expression is None:
-            raise BadExpression(f"{self._place(self.furthest)}: no match found, expected: {self._format_expected()}")
+            raise BadExpression(f"{self._position(self.furthest)}: no match found, expected: {self._format_expected()}")
         return expression
 
     # ---- errors ----
 
-    def _place(self, at: int) -> str:
+    def _position(self, at: int) -> str:
         """Return line, column and byte offset. The end of a line counts as column 0 of the next line."""
         line = self.text.count("\n", 0, at + 1) + 1
         column = at - self.text.rfind("\n", 0, at + 1)
@@ -156,17 +156,17 @@ class _Parser:
             words.append("EOF")
         return " or ".join([*([", ".join(words[:-1])] if words[1:] else []), *words[-1:]])
 
-    def _note(self, matched: bool, at: int, wanted: str) -> None:
+    def _note_expected(self, matched: bool, at: int, expected: str) -> None:
         if matched is not self.inverted or at < self.furthest:
             return
         if at > self.furthest:
             self.furthest = at
             self.expected.clear()
-        self.expected.add("!" + wanted if self.inverted else wanted)
+        self.expected.add("!" + expected if self.inverted else expected)
 
-    def _complain(self, rule: str, text: str, at: int) -> None:
+    def _add_error(self, rule: str, text: str, at: int) -> None:
         """Add an error of the grammar itself. Parsing continues, and may add more errors."""
-        self.errors[f'{self._place(at)}: rule "{rule}": {text}'] = None
+        self.errors[f'{self._position(at)}: rule "{rule}": {text}'] = None
 
     # ---- characters and words ----
 
@@ -175,32 +175,32 @@ class _Parser:
         matched = self.text.startswith(word, at)
         if matched:
             self.at = at + len(word)
-        self._note(matched, at, quote(word))
+        self._note_expected(matched, at, quote(word))
         return matched
 
-    def _one(self, kind: _Class) -> bool:
+    def _match_one(self, kind: _Class) -> bool:
         at = self.at
         matched = at < len(self.text) and kind.has(self.text[at])
         if matched:
             self.at = at + 1
-        self._note(matched, at, kind.shown)
+        self._note_expected(matched, at, kind.name)
         return matched
 
-    def _many(self, kind: _Class) -> bool:
+    def _match_many(self, kind: _Class) -> bool:
         """Match one or more. The character after them is noted as expected, too."""
-        if not self._one(kind):
+        if not self._match_one(kind):
             return False
-        while self._one(kind):
+        while self._match_one(kind):
             pass
         return True
 
     def _space(self) -> bool:
-        return self._many(_SPACE)
+        return self._match_many(_SPACE)
 
     def _end(self) -> bool:
-        return self._without(lambda: self._one(_ANY))
+        return self._not_followed_by(lambda: self._match_one(_ANY))
 
-    def _without(self, rule: Callable[[], object]) -> bool:
+    def _not_followed_by(self, rule: Callable[[], object]) -> bool:
         """Negative look-ahead: true where C{rule} does not match."""
         at = self.at
         self.inverted = not self.inverted
@@ -233,31 +233,31 @@ class _Parser:
         if self._literal("("):
             self._space()
             expression = self._or()
-            if expression is not None and self._closed() and self._finished():
+            if expression is not None and self._match_closing() and self._match_end():
                 return expression
         self.at = 0
         self._space()
         expression = self._or()
-        return expression if expression is not None and self._finished() else None
+        return expression if expression is not None and self._match_end() else None
 
-    def _closed(self) -> bool:
+    def _match_closing(self) -> bool:
         self._space()
         return self._literal(")")
 
-    def _finished(self) -> bool:
+    def _match_end(self) -> bool:
         self._space()
         return self._end()
 
     def _or(self) -> Expression | None:
         at = self.at
-        if at not in self.kept:
+        if at not in self.cache:
             self.depth += 1
             if self.depth > DEPTH_MAX:
-                raise BadExpression(f"{self._place(at)}: expression nests deeper than {DEPTH_MAX} parentheses")
+                raise BadExpression(f"{self._position(at)}: expression nests deeper than {DEPTH_MAX} parentheses")
             parts = self._chain(lambda: self._chain(self._not, "and", And), "or", Or)
             self.depth -= 1
-            self.kept[at] = parts, self.at
-        expression, self.at = self.kept[at]
+            self.cache[at] = parts, self.at
+        expression, self.at = self.cache[at]
         return expression
 
     def _chain(
@@ -295,7 +295,7 @@ class _Parser:
         if self._literal("("):
             self._space()
             expression = self._or()
-            if expression is not None and self._closed():
+            if expression is not None and self._match_closing():
                 return expression
         self.at = at
         match = self._match()
@@ -305,8 +305,8 @@ class _Parser:
             self._space()
             if self._or() is not None:
                 self._space()
-                if self._without(lambda: self._literal(")")):
-                    self._complain("grouping", "Unmatched parentheses", self.at)
+                if self._not_followed_by(lambda: self._literal(")")):
+                    self._add_error("grouping", "Unmatched parentheses", self.at)
         self.at = at
         return None
 
@@ -343,9 +343,9 @@ class _Parser:
         if (
             self._value() is not None
             and self._operator(_MEMBERSHIP, self._match_words)
-            and self._without(self._selector)
+            and self._not_followed_by(self._selector)
         ):
-            self._complain("match", "Invalid selector", self.at)
+            self._add_error("match", "Invalid selector", self.at)
         return None
 
     def _comparison(self) -> Operator | None:
@@ -359,9 +359,9 @@ class _Parser:
         return None
 
     def _operator(
-        self, among: tuple[tuple[Operator, tuple[str, ...]], ...], written: Callable[[tuple[str, ...]], bool]
+        self, among: tuple[tuple[Operator, tuple[str, ...]], ...], match_words: Callable[[tuple[str, ...]], bool]
     ) -> Operator | None:
-        return next((operator for operator, words in among if written(words)), None)
+        return next((operator for operator, words in among if match_words(words)), None)
 
     # ---- selectors and values ----
 
@@ -370,18 +370,18 @@ class _Parser:
         if name is None:
             return None
         path = [name]
-        while (part := self._dotted() or self._index()) is not None:
+        while (part := self._dot_name() or self._index()) is not None:
             path.append(part)
         return tuple(path)
 
     def _identifier(self) -> str | None:
         at = self.at
-        if not self._one(_LETTER):
+        if not self._match_one(_LETTER):
             return None
-        self._many(_WORD)
+        self._match_many(_WORD)
         return self.text[at : self.at]
 
-    def _dotted(self) -> str | None:
+    def _dot_name(self) -> str | None:
         at = self.at
         if self._literal("."):
             name = self._identifier()
@@ -402,12 +402,12 @@ class _Parser:
         self.at = at
         if self._literal("["):
             self._space()
-            if self._without(self._match_quoted):
-                self._complain("index", "Invalid index", self.at)
+            if self._not_followed_by(self._match_quoted):
+                self._add_error("index", "Invalid index", self.at)
             elif self._match_quoted():
                 self._space()
-                if self._without(lambda: self._literal("]")):
-                    self._complain("index", "Unclosed index expression", self.at)
+                if self._not_followed_by(lambda: self._literal("]")):
+                    self._add_error("index", "Unclosed index expression", self.at)
         self.at = at
         return None
 
@@ -425,19 +425,19 @@ class _Parser:
             if self._after_number():
                 return literal
         self.at = at
-        if self._digits() and self._without(self._after_number):
-            self._complain("number", "Invalid number literal", self.at)
+        if self._digits() and self._not_followed_by(self._after_number):
+            self._add_error("number", "Invalid number literal", self.at)
         self.at = at
         return None
 
     def _digits(self) -> bool:
         self._literal("-")
         if not self._literal("0"):
-            if not self._one(_FIRST_DIGIT):
+            if not self._match_one(_FIRST_DIGIT):
                 return False
-            self._many(_DIGIT)
+            self._match_many(_DIGIT)
         at = self.at
-        if not (self._literal(".") and self._many(_DIGIT)):
+        if not (self._literal(".") and self._match_many(_DIGIT)):
             self.at = at
         return True
 
@@ -454,7 +454,7 @@ class _Parser:
             return None
         string = unquote(self.text[at : self.at])
         if string is None:
-            self._complain("string", "invalid syntax", at)
+            self._add_error("string", "invalid syntax", at)
             return ""
         return string
 
@@ -466,7 +466,7 @@ class _Parser:
                 return True
             self.at = at
         if (self._open("`") or self._open('"')) and self._end():
-            self._complain("string", "Unterminated string literal", self.at)
+            self._add_error("string", "Unterminated string literal", self.at)
         self.at = at
         return False
 
@@ -474,6 +474,6 @@ class _Parser:
         """Match a quote and everything up to the next one or the end."""
         if not self._literal(sign):
             return False
-        while self._without(lambda: self._literal(sign)) and self._one(_ANY):
+        while self._not_followed_by(lambda: self._literal(sign)) and self._match_one(_ANY):
             pass
         return True

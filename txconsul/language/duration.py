@@ -25,7 +25,7 @@ _DIGITS_MAX = 19
 
 
 class BadDuration(ValueError):
-    """The text is not a duration."""
+    """The string is not a duration."""
 
 
 def parse_duration(text: str) -> int:
@@ -67,7 +67,7 @@ def parse_duration(text: str) -> int:
 
 def check_nanoseconds(number: float) -> None:
     """
-    Check a number without a unit. Consul's clients send nanoseconds, but a user who writes 5 means 5 seconds.
+    Validate a duration without a unit. Consul's clients send nanoseconds, but a user who writes 5 means 5 seconds.
 
     @raise BadDuration: it is less than a millisecond, and not 0.
     """

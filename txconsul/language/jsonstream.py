@@ -45,10 +45,10 @@ def elements(pieces: Iterable[str]) -> Iterator[Any]:
             text.peek()
             yield text.element()
     if text.peek() != "]":
-        raise text.wrong("after array element")
+        raise text.syntax_error("after array element")
     text.at += 1
     if text.peek():
-        raise text.wrong("after top-level value")
+        raise text.syntax_error("after top-level value")
 
 
 class _Text:
@@ -66,7 +66,7 @@ class _Text:
 
     def rest(self) -> str:
         """Return the next characters, as many as an error message needs."""
-        while len(self._text) - self.at < _NEAR_END and self._more(_NEAR_END):
+        while len(self._text) - self.at < _NEAR_END and self._read_more(_NEAR_END):
             pass
         return self._text[self.at :]
 
@@ -77,7 +77,7 @@ class _Text:
             self.at = match.end() if match else self.at
             if self.at < len(self._text):
                 return self._text[self.at]
-            if not self._more(1):
+            if not self._read_more(1):
                 return ""
 
     def element(self) -> object:
@@ -87,24 +87,24 @@ class _Text:
                 value, end = _DECODER.raw_decode(self._text, self.at)
             except json.JSONDecodeError as error:
                 unfinished = error.msg.startswith("Unterminated") or error.pos > len(self._text) - _NEAR_END
-                if unfinished and self._more(len(self._text) - self.at):
+                if unfinished and self._read_more(len(self._text) - self.at):
                     continue
                 raise BadJSONText(explain(self._text, error, self._line, self._column)) from None
             except RecursionError:
                 raise BadJSONText(TOO_DEEP) from None
             except ValueError as error:
                 raise BadJSONText(str(error)) from None
-            if isinstance(value, int | float) and end > len(self._text) - _NEAR_END and self._more(1):
+            if isinstance(value, int | float) and end > len(self._text) - _NEAR_END and self._read_more(1):
                 continue  # the next piece may continue the number
             self.at = end
             return value
 
-    def wrong(self, words: str) -> BadJSONText:
+    def syntax_error(self, words: str) -> BadJSONText:
         """Return the error for an unexpected character at this position."""
         error = json.JSONDecodeError(words, self._text, self.at)
         return BadJSONText(explain(self._text, error, self._line, self._column))
 
-    def _more(self, characters: int) -> bool:
+    def _read_more(self, characters: int) -> bool:
         """Read this many more characters, and drop the parsed ones. Return whether there were any."""
         parts: list[str] = []
         taken = 0

@@ -20,7 +20,7 @@ class BadJSONText(ValueError):
     """The text is not valid JSON, or not an object."""
 
 
-#: Python's error messages, and Go's text for the same error.
+#: Python's error messages, and Go's message for the same error.
 _WORDS = {
     "Expecting value": "looking for beginning of value",
     "Expecting property name enclosed in double quotes": "looking for beginning of object key string",
@@ -38,13 +38,13 @@ _SHIFTED = {"Invalid \\escape": 1}
 
 def parse_json(text: str, warn: Callable[[str], object] | None = None) -> Any:
     """
-    Parse a text.
+    Parse JSON, with Go's error messages.
 
     @param warn: called with a message for each key that an object has twice. As in Consul, the last value counts.
     @raise BadJSONText: the text is not valid JSON. The message has the position.
     """
 
-    hook = None if warn is None else partial(_unique, warn)
+    hook = None if warn is None else partial(_dict_with_warnings, warn)
     try:
         value = json.loads(text, parse_constant=refuse_constant, object_pairs_hook=hook)
     except json.JSONDecodeError as error:
@@ -60,7 +60,7 @@ def parse_json(text: str, warn: Callable[[str], object] | None = None) -> Any:
 
 def parse_object(text: str, warn: Callable[[str], object] | None = None) -> dict[str, Any]:
     """
-    Parse a text that holds an object. C{null} is an empty object.
+    Parse a JSON object. C{null} is an empty object.
 
     @raise BadJSONText: the text does not hold an object.
     """
@@ -80,13 +80,13 @@ def json_kind(value: object) -> str:
     return _KINDS.get(type(value), "null")
 
 
-def _unique(warn: Callable[[str], object], pairs: list[tuple[str, object]]) -> dict[str, object]:
+def _dict_with_warnings(warn: Callable[[str], object], pairs: list[tuple[str, object]]) -> dict[str, object]:
     """Make an object from keys and values, with a warning for repeated keys."""
     members = dict(pairs)
     if len(members) < len(pairs):
         for name, times in Counter(name for name, _ in pairs).items():
             if times > 1:
-                warn(f"key {quote(name)} stands {times} times in one object: its last value counts")
+                warn(f"key {quote(name)} occurs {times} times in one object: its last value counts")
     return members
 
 
@@ -94,7 +94,7 @@ def refuse_constant(word: str) -> NoReturn:
     """
     Refuse C{NaN} and similar words, which Python accepts.
 
-    @raise ValueError: with Go's text.
+    @raise ValueError: with Go's message.
     """
     raise ValueError(f"invalid character {_quote_char(word.lstrip('-')[0])} looking for beginning of value")
 
@@ -124,7 +124,7 @@ def explain(text: str, error: json.JSONDecodeError, line: int = 1, column: int =
 
 
 def _in_array(text: str) -> bool:
-    """Return whether a valid beginning of JSON ends inside an array."""
+    """Return whether a valid prefix of JSON ends inside an array."""
     opened, in_string, escaped = [], False, False
     for char in text:
         if in_string:

@@ -106,10 +106,10 @@ def interpolated(text: str, variables: Mapping[str, str]) -> str:
     """
     if "${" not in text:
         return text
-    return str(_compile(_bound(parse(text), variables)).evaluate(Scope()))
+    return str(_compile(_bind_variables(parse(text), variables)).evaluate(Scope()))
 
 
-def _bound(node: Node, variables: Mapping[str, str]) -> Node:
+def _bind_variables(node: Node, variables: Mapping[str, str]) -> Node:
     """Return the tree with variables replaced by their values."""
     if isinstance(node, Variable):
         if node.name not in variables:
@@ -118,12 +118,12 @@ def _bound(node: Node, variables: Mapping[str, str]) -> Node:
     if isinstance(node, Call):
         raise BadEvaluation(f"{node.position}: unknown function called: {node.name}")
     if isinstance(node, Operation):
-        return node._replace(left=_bound(node.left, variables), right=_bound(node.right, variables))
+        return node._replace(left=_bind_variables(node.left, variables), right=_bind_variables(node.right, variables))
     if isinstance(node, Choice):
-        condition, yes, no = [_bound(part, variables) for part in (node.condition, node.yes, node.no)]
+        condition, yes, no = [_bind_variables(part, variables) for part in (node.condition, node.yes, node.no)]
         return Choice(condition, yes, no, node.position)
     if isinstance(node, Output):
-        return node._replace(parts=tuple([_bound(part, variables) for part in node.parts]))
+        return node._replace(parts=tuple([_bind_variables(part, variables) for part in node.parts]))
     return node
 
 
@@ -167,22 +167,22 @@ class _Typed(NamedTuple):
     evaluate: _Evaluate
 
 
-def _bad(position: Position, what: str) -> BadEvaluation:
+def _error_at(position: Position, what: str) -> BadEvaluation:
     return BadEvaluation(f"at column {position.column}, line {position.line}: {what}")
 
 
-def _convert(given: _Typed, wanted: type) -> _Typed | None:
+def _convert(expression: _Typed, target: type) -> _Typed | None:
     """Convert the expression to another type; None if HIL has no such conversion."""
-    if given.type is wanted:
-        return given
-    convert = _CONVERSIONS.get((given.type, wanted))
+    if expression.type is target:
+        return expression
+    convert = _CONVERSIONS.get((expression.type, target))
     if convert is None:
         return None
-    inner = given.evaluate
-    return _Typed(wanted, lambda scope: convert(inner(scope)))
+    inner = expression.evaluate
+    return _Typed(target, lambda scope: convert(inner(scope)))
 
 
-def _reading(name: str, read: Callable[[str], object]) -> Callable[[str], object]:
+def _with_hil_errors(name: str, read: Callable[[str], object]) -> Callable[[str], object]:
     def convert(text: str) -> object:
         try:
             return read(text)
@@ -192,20 +192,20 @@ def _reading(name: str, read: Callable[[str], object]) -> Callable[[str], object
     return convert
 
 
-def _whole(value: float) -> int:
+def _truncate(value: float) -> int:
     """Return the integer part. A value out of range becomes the lowest number, as on common processors."""
     return int(value) if isfinite(value) and -_INT_END <= value < _INT_END else -_INT_END
 
 
 _INT_END = 2**63
 _CONVERSIONS: dict[tuple[type, type], Callable[[Any], object]] = {
-    (float, int): _whole,
+    (float, int): _truncate,
     (float, str): format_float,
     (int, float): float,
     (int, str): str,
-    (str, int): _reading("StringToInt", parse_int),
-    (str, float): _reading("StringToFloat", parse_float),
-    (str, bool): _reading("StringToBool", parse_bool),
+    (str, int): _with_hil_errors("StringToInt", parse_int),
+    (str, float): _with_hil_errors("StringToFloat", parse_float),
+    (str, bool): _with_hil_errors("StringToBool", parse_bool),
     (bool, str): lambda value: "true" if value else "false",
 }
 
@@ -219,23 +219,23 @@ def _compile(node: Node) -> _Typed:
         return _Typed(str, _VARIABLES[node.name])
     if isinstance(node, Subscript):
         _compile(node.key)
-        raise _bad(node.position, "invalid index operation into non-indexable type: TypeString")
+        raise _error_at(node.position, "invalid index operation into non-indexable type: TypeString")
     if isinstance(node, Call):
-        return _call(node)
+        return _compile_call(node)
     if isinstance(node, Choice):
-        return _choice(node)
+        return _compile_choice(node)
     if isinstance(node, Operation):
-        return _operation(node)
-    parts = [_convert(_compile(part), str) for part in node.parts]  # all types are converted to text
+        return _compile_operation(node)
+    parts = [_convert(_compile(part), str) for part in node.parts]  # all types are converted to strings
     evaluates = [part.evaluate for part in parts if part is not None]
     return _Typed(str, lambda scope: "".join([evaluate(scope) for evaluate in evaluates]))
 
 
-def _call(node: Call) -> _Typed:
-    given = _compile(node.arguments[0])
-    number = _convert(given, int)
+def _compile_call(node: Call) -> _Typed:
+    expression = _compile(node.arguments[0])
+    number = _convert(expression, int)
     if number is None:
-        raise _bad(node.position, f"{node.name}: argument 1 should be type int, got {_PRINTED[given.type]}")
+        raise _error_at(node.position, f"{node.name}: argument 1 should be type int, got {_PRINTED[expression.type]}")
     evaluate = number.evaluate
 
     def match(scope: Scope) -> str:
@@ -245,54 +245,54 @@ def _call(node: Call) -> _Typed:
     return _Typed(str, match)
 
 
-def _choice(node: Choice) -> _Typed:
-    given, yes, no = _compile(node.condition), _compile(node.yes), _compile(node.no)
-    condition = _convert(given, bool)
+def _compile_choice(node: Choice) -> _Typed:
+    expression, yes, no = _compile(node.condition), _compile(node.yes), _compile(node.no)
+    condition = _convert(expression, bool)
     if condition is None:
-        raise _bad(node.position, f"condition must be type bool, not {_PRINTED[given.type]}")
+        raise _error_at(node.position, f"condition must be type bool, not {_PRINTED[expression.type]}")
     # a string is converted to the type of the other side, otherwise the first side decides
-    wanted = no.type if yes.type is str else yes.type
-    first, second = _convert(yes, wanted), _convert(no, wanted)
+    target = no.type if yes.type is str else yes.type
+    first, second = _convert(yes, target), _convert(no, target)
     if first is None or second is None:
         both = f"{_PRINTED[yes.type]} and {_PRINTED[no.type]}"
-        raise _bad(node.position, f"true and false expression types must match; have {both}")
+        raise _error_at(node.position, f"true and false expression types must match; have {both}")
     test, left, right = condition.evaluate, first.evaluate, second.evaluate
 
     def choose(scope: Scope) -> object:
         chosen, first, other = test(scope), left(scope), right(scope)  # both are evaluated, and may fail
         return first if chosen else other
 
-    return _Typed(wanted, choose)
+    return _Typed(target, choose)
 
 
-def _operation(node: Operation) -> _Typed:
+def _compile_operation(node: Operation) -> _Typed:
     sides = (_compile(node.left), _compile(node.right))
     if node.operator in ("&&", "||"):
         operands = []
         for side in sides:
             operand = _convert(side, bool)
             if operand is None:
-                raise _bad(node.position, f"logical operators require boolean operands, not {_NAMES[side.type]}")
+                raise _error_at(node.position, f"logical operators require boolean operands, not {_NAMES[side.type]}")
             operands.append(operand)
         return _binary_operation(bool, _LOGICAL[node.operator], operands)
     has_float = float in (sides[0].type, sides[1].type)
     if node.operator in ("==", "!="):
-        return _binary_operation(bool, _COMPARED[node.operator], _operands(node, sides, sides[0].type))
-    wanted: type = float if has_float else int
-    operands = _operands(node, sides, wanted)
-    if node.operator in _COMPARED:
-        return _binary_operation(bool, _COMPARED[node.operator], operands)
+        return _binary_operation(bool, _COMPARISONS[node.operator], _convert_operands(node, sides, sides[0].type))
+    target: type = float if has_float else int
+    operands = _convert_operands(node, sides, target)
+    if node.operator in _COMPARISONS:
+        return _binary_operation(bool, _COMPARISONS[node.operator], operands)
     if has_float and node.operator == "%":
-        raise _bad(node.position, "modulo cannot be used with floats")
-    return _binary_operation(wanted, (_FRACTIONS if has_float else _WHOLES)[node.operator], operands)
+        raise _error_at(node.position, "modulo cannot be used with floats")
+    return _binary_operation(target, (_FLOAT_OPERATORS if has_float else _INTEGER_OPERATORS)[node.operator], operands)
 
 
-def _operands(node: Operation, sides: tuple[_Typed, _Typed], wanted: type) -> list[_Typed]:
+def _convert_operands(node: Operation, sides: tuple[_Typed, _Typed], target: type) -> list[_Typed]:
     operands = []
     for number, side in enumerate(sides, 1):
-        operand = _convert(side, wanted)
+        operand = _convert(side, target)
         if operand is None:
-            raise _bad(node.position, f"operand {number} should be {_NAMES[wanted]}, got {_NAMES[side.type]}")
+            raise _error_at(node.position, f"operand {number} should be {_NAMES[target]}, got {_NAMES[side.type]}")
         operands.append(operand)
     return operands
 
@@ -320,7 +320,7 @@ def _divide(left: int, right: int) -> tuple[int, int]:
     return quotient, left - quotient * right
 
 
-def _fraction(left: float, right: float) -> float:
+def _divide_floats(left: float, right: float) -> float:
     if right:
         return left / right
     if left != left or not left:
@@ -329,17 +329,17 @@ def _fraction(left: float, right: float) -> float:
 
 
 _LOGICAL: dict[str, Callable[[bool, bool], bool]] = {"&&": lambda a, b: a and b, "||": lambda a, b: a or b}
-_COMPARED: dict[str, Callable[[Any, Any], object]] = {"==": eq, "!=": ne, "<": lt, "<=": le, ">": gt, ">=": ge}
-_WHOLES: dict[str, Callable[[int, int], int]] = {
+_COMPARISONS: dict[str, Callable[[Any, Any], object]] = {"==": eq, "!=": ne, "<": lt, "<=": le, ">": gt, ">=": ge}
+_INTEGER_OPERATORS: dict[str, Callable[[int, int], int]] = {
     "+": lambda a, b: _wrap_int64(a + b),
     "-": lambda a, b: _wrap_int64(a - b),
     "*": lambda a, b: _wrap_int64(a * b),
     "/": lambda a, b: _wrap_int64(_divide(a, b)[0]),
     "%": lambda a, b: _divide(a, b)[1],
 }
-_FRACTIONS: dict[str, Callable[[float, float], float]] = {
+_FLOAT_OPERATORS: dict[str, Callable[[float, float], float]] = {
     "+": lambda a, b: a + b,
     "-": lambda a, b: a - b,
     "*": lambda a, b: a * b,
-    "/": _fraction,
+    "/": _divide_floats,
 }

@@ -101,7 +101,7 @@ def parse(text: str) -> Node:
 
     @raise BadTemplate: it has a syntax error.
     """
-    return _Parser(text).whole()
+    return _Parser(text).parse_template()
 
 
 # ---- tokens ----
@@ -164,7 +164,7 @@ class _Scanner:
         """Return the next token; after the last one, always the end."""
         if self._ended or (self._at == len(self._text) and not (self._in_text and self._nesting)):
             return self._token("end", 0)
-        return self._outside() if self._in_text else self._inside()
+        return self._scan_text() if self._in_text else self._scan_expression()
 
     def _token(self, kind: str, length: int) -> _Token:
         position = Position(self._line, self._at - self._line_start + 1)
@@ -178,7 +178,7 @@ class _Scanner:
             self._ended = True  # the rest of the text would give only more errors
         return _Token(kind, content, position)
 
-    def _outside(self) -> _Token:
+    def _scan_text(self) -> _Token:
         """Read plain text, or the sign that ends it."""
         text, at, quoted = self._text, self._at, self._nesting > 0
         match = (_STRING if quoted else _TEXT).match(text, at)
@@ -193,7 +193,7 @@ class _Scanner:
         self._nesting += 1
         return self._token("${", 2)
 
-    def _inside(self) -> _Token:
+    def _scan_expression(self) -> _Token:
         """Read a token in C{${...}}."""
         match = _BLANK.match(self._text, self._at)
         if match is not None:
@@ -248,28 +248,28 @@ class _Parser:
         self._ahead = self._scanner.next()
         self._depth = 0
 
-    def whole(self) -> Node:
+    def parse_template(self) -> Node:
         return self._sequence("text", "end", self._ahead.position)
 
     def _take(self) -> _Token:
         taken, self._ahead = self._ahead, self._scanner.next()
         return taken
 
-    def _bad(self, position: Position, what: str) -> BadTemplate:
+    def _error_at(self, position: Position, what: str) -> BadTemplate:
         return BadTemplate(f"parse error at {position}: {what}")
 
     def _enter(self, position: Position) -> None:
         self._depth += 1
         if self._depth > DEPTH_MAX:
-            raise self._bad(position, "expression nests too deeply")
+            raise self._error_at(position, "expression nests too deeply")
 
-    def _expected(self, what: str, token: _Token) -> BadTemplate:
-        return self._bad(token.position, f"expected {what} but found {token}")
+    def _unexpected_token(self, what: str, token: _Token) -> BadTemplate:
+        return self._error_at(token.position, f"expected {what} but found {token}")
 
     def _require(self, kind: str) -> None:
         token = self._take()
         if token.kind != kind:
-            raise self._expected(quote(kind), token)
+            raise self._unexpected_token(quote(kind), token)
 
     def _sequence(self, literal: str, end: str, position: Position) -> Node:
         """Parse text with expressions in it."""
@@ -284,7 +284,7 @@ class _Parser:
                 parts.append(self._expression())
                 self._require("}")
             else:
-                raise self._expected('"${"', token)
+                raise self._unexpected_token('"${"', token)
         if not parts:
             return Literal("", position)
         first = parts[0]
@@ -293,21 +293,21 @@ class _Parser:
         return Output(tuple(parts), position)
 
     def _unescape(self, token: _Token) -> str:
-        """Replace the escapes in a text."""
+        """Replace the escapes in a literal or a quoted string."""
         if token.kind == "text":
             return token.content.replace("$$", "$")
 
-        def shown(match: re.Match[str]) -> str:
+        def unescape(match: re.Match[str]) -> str:
             if match[0] == "$$":
                 return "$"
             letter = _ESCAPES.get(match[1])
             if letter is None:
                 what = "invalid" if match[1] else "unfinished"
                 line, column = token.position
-                raise self._bad(Position(line, column + match.start()), f"{what} backslash escape sequence")
+                raise self._error_at(Position(line, column + match.start()), f"{what} backslash escape sequence")
             return letter
 
-        return _DOLLARS_OR_BACKSLASH.sub(shown, token.content)
+        return _DOLLARS_OR_BACKSLASH.sub(unescape, token.content)
 
     def _expression(self) -> Node:
         position = self._ahead.position
@@ -318,7 +318,7 @@ class _Parser:
             yes = self._expression()
             colon = self._take()
             if colon.kind != ":":
-                raise self._expected(":", colon)
+                raise self._unexpected_token(":", colon)
             node = Choice(node, yes, self._expression(), position)
         self._depth -= 1
         return node
@@ -357,7 +357,7 @@ class _Parser:
             return Operation("-" if token.kind == "-" else "==", start, operand, token.position)
         if token.kind == "name":
             return self._parse_name()
-        raise self._expected("expression", token)
+        raise self._unexpected_token("expression", token)
 
     def _value(self, token: _Token) -> int | float | bool:
         if token.kind == "bool":
@@ -367,7 +367,7 @@ class _Parser:
         try:
             return atoi(token.content)
         except NumError as error:
-            raise self._bad(token.position, f"invalid integer: {error}") from None
+            raise self._error_at(token.position, f"invalid integer: {error}") from None
 
     def _parse_name(self) -> Node:
         """Parse a variable, a subscript, or a call."""

@@ -24,7 +24,7 @@ _MARKS = (
     (codecs.BOM_UTF16_BE, "utf-16-be"),
 )
 #: Characters before the first invalid byte that an error shows.
-_SHOWN_CHARACTERS = 20
+_CONTEXT_CHARACTERS = 20
 
 
 class BadText(TxconsulError):
@@ -53,7 +53,7 @@ def decode_text(data: bytes, name: str, warn: Callable[[str], object] | None = N
     try:
         text = body.decode(encoding)
     except UnicodeDecodeError as error:
-        message, line = _complaint(name, error, encoding)
+        message, line = _describe_error(name, error, encoding)
         if warn is None:
             raise BadText(f"{message}; save the file as UTF-8", line) from None
         warn(f"{message}; U+FFFD was read in its place. Save the file as UTF-8")
@@ -78,13 +78,13 @@ def decode_pieces(pieces: Iterable[bytes], name: str) -> Iterator[str]:
         try:
             text = decoder.decode(data, final=not data)
         except UnicodeDecodeError as error:
-            message, line = _complaint(name, error, encoding, line)
+            message, line = _describe_error(name, error, encoding, line)
             raise BadText(f"{message}; save the file as UTF-8", line) from None
         line += text.count("\n")
         yield text
 
 
-def _complaint(name: str, error: UnicodeDecodeError, encoding: str, line: int = 1) -> tuple[str, int]:
+def _describe_error(name: str, error: UnicodeDecodeError, encoding: str, line: int = 1) -> tuple[str, int]:
     """
     Return the message for invalid bytes, and their line.
 
@@ -92,10 +92,10 @@ def _complaint(name: str, error: UnicodeDecodeError, encoding: str, line: int = 
     """
     before = error.object[: error.start].decode(encoding)
     line += before.count("\n")
-    near = before[before.rfind("\n") + 1 :].strip()[-_SHOWN_CHARACTERS:]
+    near = before[before.rfind("\n") + 1 :].strip()[-_CONTEXT_CHARACTERS:]
     place = f" after {near!r}" if near else ""
     kind = encoding[:6].upper().rstrip("-")
-    return f"{name}: line {line}: byte 0x{error.object[error.start]:02x}{place} is no {kind}", line
+    return f"{name}: line {line}: byte 0x{error.object[error.start]:02x}{place} is not valid {kind}", line
 
 
 def _encoding(data: bytes) -> tuple[bytes, str]:

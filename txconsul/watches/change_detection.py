@@ -1,7 +1,7 @@
 """
 The state of a watch: the next request, the detection of changes, and the pause after a failure.
 
-Requests are blocking queries. The first one has no index and is answered at once. Whether its response is a change
+Requests are blocking queries. The first one has no index and returns at once. Whether its response is a change
 depends on the cursor, which identifies the last reported data and may be from an earlier run of the program. So a
 restarted watch, or one that reconnects to a server, does not report the same data twice.
 
@@ -69,7 +69,7 @@ class Change:
 
 
 class Progress:
-    """@param cursor: from an earlier run; with that of a new watch, the first response always counts as a change."""
+    """Detects the changes of one watch. @param cursor: from an earlier run; by default, any response is a change."""
 
     def __init__(self, plan: Plan, cursor: Cursor = Cursor()) -> None:  # noqa: B008
         self._plan = plan
@@ -78,7 +78,7 @@ class Progress:
         self._hash = ""
         self._failures = 0
 
-    def question(self) -> Params:
+    def next_params(self) -> Params:
         """The parameters of the next request: those of the plan, and the index or hash to wait for."""
         params = dict(self._plan.params)
         if self._plan.datacenter:
@@ -89,28 +89,30 @@ class Progress:
             params["hash"] = self._hash
         return params
 
-    def answered(self, status: int, index: int, body: bytes) -> Change | None:
+    def response_received(self, status: int, index: int, body: bytes) -> Change | None:
         """
-        Handle a response.
+        Process the response to a watch's query.
 
         @param index: its X-Consul-Index.
         @return: the new data, or None if nothing changed.
         @raise BadAnswer: it is invalid. Call L{failed} then.
         """
-        data = self._read(status, body)
+        data = self._parse_response(status, body)
         if self._plan.by_hash:
             self._hash = str(data.get("ContentHash") or "") if isinstance(data, dict) else ""
             if not self._hash:
-                raise BadAnswer("the agent's answer has no ContentHash to wait with")
+                raise BadAnswer("the agent's response has no ContentHash to wait with")
             self._failures = 0
-            return self._change(0, data)
+            return self._detect_change(0, data)
         self._failures = 0
         index = max(index, 1)  # a request with index 0 would not block
         if index == self._index:
             return None  # the blocking query timed out
         # After a restore the index may be lower. Then the next request must not wait for the old one.
         self._index = index if index > self._index or self._plan.is_events else 0
-        return self._events(index, data) if self._plan.is_events else self._change(index, data)
+        return self._new_events(index, data) if self._plan.is_events else self._detect_change(index, data)
+
+    question, answered = next_params, response_received
 
     def failed(self) -> float:
         """
@@ -122,7 +124,7 @@ class Progress:
         self._failures += 1
         return min(RETRY_SECONDS * self._failures**2, RETRY_SECONDS_MAX)
 
-    def _read(self, status: int, body: bytes) -> object:
+    def _parse_response(self, status: int, body: bytes) -> object:
         if status == 404 and self._plan.absent:
             return None
         if status != 200:
@@ -130,24 +132,24 @@ class Progress:
         try:
             data = json.loads(body)
         except (ValueError, RecursionError) as error:
-            raise BadAnswer(f"the agent's answer is not JSON: {error}") from None
+            raise BadAnswer(f"the agent's response is not JSON: {error}") from None
         if self._plan.single:
             if not isinstance(data, list) or not data:
-                raise BadAnswer("the agent's answer is not a list")
+                raise BadAnswer("the agent's response is not a list")
             data = data[0]
         try:
             return self._plan.shape(data)
         except (TypeError, AttributeError, LookupError, RecursionError) as error:
-            raise BadAnswer(f"unexpected format of the agent's answer: {error}") from None
+            raise BadAnswer(f"unexpected format of the agent's response: {error}") from None
 
-    def _change(self, index: int, data: object) -> Change | None:
+    def _detect_change(self, index: int, data: object) -> Change | None:
         cursor = Cursor(hashlib.sha256(render(data)).hexdigest())
         if cursor == self._cursor:
             return None
         self._cursor = cursor
         return Change(index, data, cursor)
 
-    def _events(self, index: int, data: object) -> Change | None:
+    def _new_events(self, index: int, data: object) -> Change | None:
         """The events after the last reported one; all, if the agent no longer has that one."""
         events = data if isinstance(data, list) else []
         ids = [str(event.get("ID", "")) if isinstance(event, dict) else "" for event in events]

@@ -80,16 +80,16 @@ class _Parameters:
     """Takes parameters one by one, so that unknown ones can be reported."""
 
     def __init__(self, values: Mapping[str, object]) -> None:
-        self._left = dict(values)
+        self._remaining = dict(values)
 
-    def text(self, name: str) -> str:
+    def string(self, name: str) -> str:
         return self._take(name, "", "a string")
 
-    def truth(self, name: str) -> bool:
+    def boolean(self, name: str) -> bool:
         return self._take(name, False, "a boolean")
 
-    def texts(self, name: str) -> tuple[str, ...]:
-        strings = self._left.pop(name, ())
+    def strings(self, name: str) -> tuple[str, ...]:
+        strings = self._remaining.pop(name, ())
         if isinstance(strings, str):
             return (strings,)
         if not isinstance(strings, list | tuple):
@@ -99,18 +99,18 @@ class _Parameters:
                 raise BadWatch(f"Index {place} of {name} expected to be string")
         return tuple(strings)
 
-    def anything(self, name: str) -> object:
-        return self._left.pop(name, None)
+    def raw(self, name: str) -> object:
+        return self._remaining.pop(name, None)
 
     def _take(self, name: str, default: T, what: str) -> T:
-        value = self._left.pop(name, default)
+        value = self._remaining.pop(name, default)
         if not isinstance(value, type(default)):
             raise BadWatch(f"Expecting {name} to be {what}")
         return value
 
     def finish(self) -> None:
-        if self._left:
-            raise BadWatch(f"Invalid parameters: [{' '.join(sorted(self._left))}]")
+        if self._remaining:
+            raise BadWatch(f"Invalid parameters: [{' '.join(sorted(self._remaining))}]")
 
 
 def parse(values: Mapping[str, object]) -> Plan:
@@ -122,11 +122,11 @@ def parse(values: Mapping[str, object]) -> Plan:
     @raise BadWatch: they are invalid.
     """
     parameters = _Parameters(values)
-    datacenter, token, type = (parameters.text(name) for name in ("datacenter", "token", "type"))
+    datacenter, token, type = (parameters.string(name) for name in ("datacenter", "token", "type"))
     if not type:
         raise BadWatch("Watch type must be specified")
-    is_http = parameters.text("handler_type") == "http"
-    http = _http_handler(parameters.anything("http_handler_config")) if is_http else None
+    is_http = parameters.string("handler_type") == "http"
+    http = _http_handler(parameters.raw("http_handler_config")) if is_http else None
     if type not in _TYPES:
         raise BadWatch(f"Unsupported watch type: {type}")
     plan = _TYPES[type](parameters)
@@ -137,56 +137,56 @@ def parse(values: Mapping[str, object]) -> Plan:
 # ---- types ----
 
 
-def _stale(parameters: _Parameters) -> dict[str, str]:
-    return {"stale": ""} if parameters.truth("stale") else {}
+def _stale_params(parameters: _Parameters) -> dict[str, str]:
+    return {"stale": ""} if parameters.boolean("stale") else {}
 
 
 def _filter_params(parameters: _Parameters) -> dict[str, str]:
-    params = _stale(parameters)
-    expression = parameters.text("filter")
+    params = _stale_params(parameters)
+    expression = parameters.string("filter")
     return {**params, "filter": expression} if expression else params
 
 
-def _key(parameters: _Parameters) -> Plan:
-    params, key = _stale(parameters), parameters.text("key")
+def _plan_key(parameters: _Parameters) -> Plan:
+    params, key = _stale_params(parameters), parameters.string("key")
     if not key:
         raise BadWatch("Must specify a single key to watch")
     path = key_path(key.removeprefix("/"))
     return Plan("key", path, params, result_fields.KEY, absent=True, single=True)
 
 
-def _key_prefix(parameters: _Parameters) -> Plan:
-    params, prefix = _stale(parameters), parameters.text("prefix")
+def _plan_key_prefix(parameters: _Parameters) -> Plan:
+    params, prefix = _stale_params(parameters), parameters.string("prefix")
     if not prefix:
         raise BadWatch("Must specify a single prefix to watch")
     path = key_path(prefix.removeprefix("/"))
     return Plan("keyprefix", path, {**params, "recurse": ""}, result_fields.KEYS, absent=True)
 
 
-def _services(parameters: _Parameters) -> Plan:
+def _plan_services(parameters: _Parameters) -> Plan:
     return Plan("services", "/v1/catalog/services", _filter_params(parameters), result_fields.AS_IS)
 
 
-def _nodes(parameters: _Parameters) -> Plan:
+def _plan_nodes(parameters: _Parameters) -> Plan:
     return Plan("nodes", "/v1/catalog/nodes", _filter_params(parameters), result_fields.NODES)
 
 
-def _service(parameters: _Parameters) -> Plan:
+def _plan_service(parameters: _Parameters) -> Plan:
     params: dict[str, str | tuple[str, ...]] = dict(_filter_params(parameters))
-    service = parameters.text("service")
+    service = parameters.string("service")
     if not service:
         raise BadWatch("Must specify a single service to watch")
-    tags = parameters.texts("tag")
+    tags = parameters.strings("tag")
     if tags:
         params["tag"] = tags
-    if parameters.truth("passingonly"):
+    if parameters.boolean("passingonly"):
         params["passing"] = "1"
     return Plan("service", api_path("/v1/health/service", service), params, result_fields.SERVICE)
 
 
-def _checks(parameters: _Parameters) -> Plan:
+def _plan_checks(parameters: _Parameters) -> Plan:
     params = _filter_params(parameters)
-    service, state = parameters.text("service"), parameters.text("state")
+    service, state = parameters.string("service"), parameters.string("state")
     if service and state:
         raise BadWatch("Cannot specify service and state")
     if state and state not in _STATES:
@@ -195,36 +195,36 @@ def _checks(parameters: _Parameters) -> Plan:
     return Plan("checks", path, params, result_fields.CHECKS)
 
 
-def _event(parameters: _Parameters) -> Plan:
-    name = parameters.text("name")
+def _plan_event(parameters: _Parameters) -> Plan:
+    name = parameters.string("name")
     return Plan("event", "/v1/event/list", {"name": name} if name else {}, result_fields.EVENTS)
 
 
-def _roots(parameters: _Parameters) -> Plan:
+def _plan_roots(parameters: _Parameters) -> Plan:
     return Plan("connect_roots", "/v1/agent/connect/ca/roots", {}, result_fields.ROOTS)
 
 
-def _leaf(parameters: _Parameters) -> Plan:
-    path = api_path("/v1/agent/connect/ca/leaf", parameters.text("service"))
+def _plan_leaf(parameters: _Parameters) -> Plan:
+    path = api_path("/v1/agent/connect/ca/leaf", parameters.string("service"))
     return Plan("connect_leaf", path, {}, result_fields.LEAF)
 
 
-def _agent_service(parameters: _Parameters) -> Plan:
-    path = api_path("/v1/agent/service", parameters.text("service_id"))
+def _plan_agent_service(parameters: _Parameters) -> Plan:
+    path = api_path("/v1/agent/service", parameters.string("service_id"))
     return Plan("agent_service", path, {}, result_fields.AGENT_SERVICE, by_hash=True)
 
 
 _TYPES: dict[str, Callable[[_Parameters], Plan]] = {
-    "key": _key,
-    "keyprefix": _key_prefix,
-    "services": _services,
-    "nodes": _nodes,
-    "service": _service,
-    "checks": _checks,
-    "event": _event,
-    "connect_roots": _roots,
-    "connect_leaf": _leaf,
-    "agent_service": _agent_service,
+    "key": _plan_key,
+    "keyprefix": _plan_key_prefix,
+    "services": _plan_services,
+    "nodes": _plan_nodes,
+    "service": _plan_service,
+    "checks": _plan_checks,
+    "event": _plan_event,
+    "connect_roots": _plan_roots,
+    "connect_leaf": _plan_leaf,
+    "agent_service": _plan_agent_service,
 }
 
 
@@ -250,12 +250,12 @@ def _handler_of(value: object) -> HTTPHandler:
         raise BadWatch("expected a map")
     # unknown keys are ignored, as in Consul
     parameters = _Parameters({str(name).lower(): item for name, item in value.items()})
-    url, method, wait = (parameters.text(name) for name in ("path", "method", "timeout"))
-    verify, headers = not parameters.truth("tls_skip_verify"), _unwrap_block(parameters.anything("header"))
+    url, method, wait = (parameters.string(name) for name in ("path", "method", "timeout"))
+    verify, headers = not parameters.boolean("tls_skip_verify"), _unwrap_block(parameters.raw("header"))
     if headers is not None and not isinstance(headers, Mapping):
         raise BadWatch("'header' expected a map")
-    named = _Parameters(headers or {})
-    pairs = tuple((str(name), named.texts(name)) for name in headers or ())
+    header_values = _Parameters(headers or {})
+    pairs = tuple((str(name), header_values.strings(name)) for name in headers or ())
     if not url:
         raise BadWatch("Requires 'path' to be set")
     try:

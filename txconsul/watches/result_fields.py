@@ -17,11 +17,11 @@ from txconsul.language.duration import format_duration, parse_duration
 Shape = Callable[[Any], object]
 
 
-def as_is(value: object) -> object:
-    """The form of maps in the library: names are sorted, at every level."""
+def sort_keys(value: object) -> object:
+    """Sort the keys of maps at every level, as Go's JSON encoder does."""
     if isinstance(value, dict):
-        return {name: as_is(item) for name, item in sorted(value.items())}
-    return [as_is(item) for item in value] if isinstance(value, list) else value
+        return {name: sort_keys(item) for name, item in sorted(value.items())}
+    return [sort_keys(item) for item in value] if isinstance(value, list) else value
 
 
 class Field(NamedTuple):
@@ -33,11 +33,11 @@ class Field(NamedTuple):
     name: str
     zero: object = ""
     omitted: bool = False
-    shape: Shape = as_is
+    shape: Shape = sort_keys
 
 
 def record(*fields: Field) -> Shape:
-    """An object with these fields."""
+    """Return a function that converts a JSON object to one with exactly these fields."""
 
     def shape(value: object) -> object:
         if not isinstance(value, Mapping):
@@ -53,7 +53,7 @@ def record(*fields: Field) -> Shape:
     return shape
 
 
-def listing(of: Shape) -> Shape:
+def list_of(of: Shape) -> Shape:
     """The shape of a list of objects; null stays null."""
 
     def shape(value: object) -> object:
@@ -62,7 +62,7 @@ def listing(of: Shape) -> Shape:
     return shape
 
 
-def _texts(names: str) -> tuple[Field, ...]:
+def _strings(names: str) -> tuple[Field, ...]:
     return tuple(Field(name) for name in names.split())
 
 
@@ -80,8 +80,8 @@ def _objects(names: str) -> tuple[Field, ...]:
     return tuple(Field(name, None, omitted=True) for name in names.split())
 
 
-def _duration(value: Any) -> object:
-    """Format a duration, from text or nanoseconds."""
+def _format_duration(value: Any) -> object:
+    """Format a duration, from a string or nanoseconds."""
     try:
         return format_duration(parse_duration(value) if isinstance(value, str) and value else int(value or 0))
     except ValueError:
@@ -91,44 +91,44 @@ def _duration(value: Any) -> object:
 _INDEXES = _numbers("CreateIndex ModifyIndex")
 _TENANCY = _optional("Namespace Partition")
 
-AS_IS: Shape = as_is
+AS_IS: Shape = sort_keys
 
 KEY = record(
-    *_texts("Key"),
+    *_strings("Key"),
     *_numbers("CreateIndex ModifyIndex LockIndex Flags"),
     Field("Value", None),
-    *_texts("Session"),
+    *_strings("Session"),
     *_TENANCY,
 )
-KEYS = listing(KEY)
+KEYS = list_of(KEY)
 
 _NODE = record(
-    *_texts("ID Node Address Datacenter"),
+    *_strings("ID Node Address Datacenter"),
     Field("TaggedAddresses", None),
     Field("Meta", None),
     *_INDEXES,
     *_optional("Partition PeerName"),
     *_objects("Locality"),
 )
-NODES = listing(_NODE)
+NODES = list_of(_NODE)
 
 _DEFINITION = record(
-    Field("Interval", "0s", shape=_duration),
-    Field("Timeout", "0s", shape=_duration),
-    Field("DeregisterCriticalServiceAfter", "0s", shape=_duration),
-    *_texts("HTTP"),
+    Field("Interval", "0s", shape=_format_duration),
+    Field("Timeout", "0s", shape=_format_duration),
+    Field("DeregisterCriticalServiceAfter", "0s", shape=_format_duration),
+    *_strings("HTTP"),
     Field("Header", None),
-    *_texts("Method Body TLSServerName"),
+    *_strings("Method Body TLSServerName"),
     Field("TLSSkipVerify", False),
-    *_texts("TCP"),
+    *_strings("TCP"),
     Field("TCPUseTLS", False),
-    *_texts("UDP GRPC OSService"),
+    *_strings("UDP GRPC OSService"),
     Field("GRPCUseTLS", False),
     *_optional("SessionName"),
 )
 
 
-def _definition(value: object) -> object:
+def _convert_definition(value: object) -> object:
     """A check's definition. The agent may use the longer names for durations."""
     if not isinstance(value, Mapping):
         return value
@@ -137,20 +137,20 @@ def _definition(value: object) -> object:
 
 
 _CHECK = record(
-    *_texts("Node CheckID Name Status Notes Output ServiceID ServiceName"),
+    *_strings("Node CheckID Name Status Notes Output ServiceID ServiceName"),
     Field("ServiceTags", None),
-    *_texts("Type"),
+    *_strings("Type"),
     *_TENANCY,
     *_numbers("ExposedPort"),
     *_optional("PeerName"),
-    Field("Definition", _definition({}), shape=_definition),
+    Field("Definition", _convert_definition({}), shape=_convert_definition),
     *_INDEXES,
 )
-CHECKS = listing(_CHECK)
+CHECKS = list_of(_CHECK)
 
 _UPSTREAM = record(
     *_optional("DestinationType DestinationPartition DestinationNamespace DestinationPeer"),
-    *_texts("DestinationName"),
+    *_strings("DestinationName"),
     *_optional("Datacenter LocalBindAddress LocalBindPort LocalBindSocketPath LocalBindSocketMode Config"),
     Field("MeshGateway", {}),
     *_optional("CentrallyConfigured"),
@@ -160,19 +160,19 @@ _PROXY = record(
     *_optional("LocalServiceSocketPath Mode"),
     *_objects("TransparentProxy"),
     *_optional("Config"),
-    Field("Upstreams", omitted=True, shape=listing(_UPSTREAM)),
+    Field("Upstreams", omitted=True, shape=list_of(_UPSTREAM)),
     Field("MeshGateway", {}),
     Field("Expose", {}),
     *_objects("AccessLogs"),
 )
 AGENT_SERVICE = record(
     *_optional("Kind"),
-    *_texts("ID Service"),
+    *_strings("ID Service"),
     Field("Tags", None),
     Field("Meta", None),
     *_numbers("Port"),
     *_optional("Ports"),
-    *_texts("Address"),
+    *_strings("Address"),
     *_optional("SocketPath TaggedAddresses"),
     Field("Weights", {"Passing": 0, "Warning": 0}, shape=record(*_numbers("Passing Warning"))),
     Field("EnableTagOverride", False),
@@ -184,7 +184,7 @@ AGENT_SERVICE = record(
     *_optional("Datacenter"),
     *_objects("Locality"),
 )
-SERVICE = listing(
+SERVICE = list_of(
     record(
         Field("Node", None, shape=_NODE),
         Field("Service", None, shape=AGENT_SERVICE),
@@ -192,20 +192,20 @@ SERVICE = listing(
     )
 )
 
-EVENTS = listing(
+EVENTS = list_of(
     record(
-        *_texts("ID Name"),
+        *_strings("ID Name"),
         Field("Payload", None),
-        *_texts("NodeFilter ServiceFilter TagFilter"),
+        *_strings("NodeFilter ServiceFilter TagFilter"),
         *_numbers("Version LTime"),
     )
 )
 
-_ROOT = record(*_texts("ID Name RootCert"), Field("Active", False), *_INDEXES)
-ROOTS = record(*_texts("ActiveRootID TrustDomain"), Field("Roots", None, shape=listing(_ROOT)))
+_ROOT = record(*_strings("ID Name RootCert"), Field("Active", False), *_INDEXES)
+ROOTS = record(*_strings("ActiveRootID TrustDomain"), Field("Roots", None, shape=list_of(_ROOT)))
 LEAF = record(
-    *_texts("SerialNumber"),
+    *_strings("SerialNumber"),
     *_optional("CertPEM PrivateKeyPEM"),
-    *_texts("Service ServiceURI ValidAfter ValidBefore"),
+    *_strings("Service ServiceURI ValidAfter ValidBefore"),
     *_INDEXES,
 )

@@ -36,8 +36,8 @@ class ThresholdTests(SynchronousTestCase):
 
     def test_first(self) -> None:
         """The first result counts at once."""
-        self.assertEqual(Thresholds(3, 3, 3).judge(PASSING), PASSING)
-        self.assertEqual(Thresholds(3, 3, 3).judge(CRITICAL), CRITICAL)
+        self.assertEqual(Thresholds(3, 3, 3).next_status(PASSING), PASSING)
+        self.assertEqual(Thresholds(3, 3, 3).next_status(CRITICAL), CRITICAL)
 
     def test_inARow(self) -> None:
         """Only consecutive results count. A different result restarts the count."""

@@ -155,7 +155,7 @@ class TemplateTests(SynchronousTestCase):
             ("{{ GetWeather }}", 'function "GetWeather" not defined'),
             ("{{ GetPrivateIP | upper }}", 'function "upper" not defined'),
             ('{{ GetPrivateIP | attr "name" }}', "attr needs interfaces, and was given a text"),
-            ("{{ GetAllInterfaces }}", 'an action gives interfaces, not a text; end it with | attr "address"'),
+            ("{{ GetAllInterfaces }}", 'an action gives interfaces, not a string; end it with | attr "address"'),
             ("{{ GetInterfaceIP }}", "wrong number of args for GetInterfaceIP: want 1 got 0"),
             ("{{ GetPrivateIP", "unclosed action"),
             ("{{ }}", "missing value for command"),

@@ -178,7 +178,7 @@ class OrderTests(ConfigurationTestCase):
         self.load(f"-config-file={path}")
         with open(path, "wb") as file:
             file.write(b'{"node_name":\n"a\xff"}')
-        warned = "byte 0xff after '\"a' is no UTF-8"
+        warned = "byte 0xff after '\"a' is not valid UTF-8"
         self.assertIn(f"{path}: line 2: {warned}", " ".join(self.load(f"-config-file={path}").warnings))
         self.assertIn(
             f"failed to parse {path}: line 2: {warned}", self.refused(f"-config-file={path}", "-config-format=hcl")

@@ -235,7 +235,7 @@ class RuleTests(ConfigurationTestCase):
             ('ui_config { metrics_proxy { base_url = "http://[x" } }', "must be a valid http or https URL"),
             ('ui_config { metrics_provider_options_json = "{" }', "a string containing a valid JSON object"),
             ('advertise_addr_wan = " 0.0.0.0"', "Advertise WAN address cannot be 0.0.0.0, :: or [::]"),
-            ('data_dir = "a\\000b"', "is no path"),
+            ('data_dir = "a\\000b"', "is not a valid path"),
             ('node_name = " "', "node_name cannot be empty"),
             ('node_meta { "" = "a" }', "Key cannot be blank"),
             (f'node_meta {{ {"k" * 129} = "a" }}', "Key is too long (limit: 128 characters)"),
@@ -272,7 +272,7 @@ class RuleTests(ConfigurationTestCase):
                     ('prefix = "a/"', "source_datacenter is missing"),
                     ('prefix = "a/" source_datacenter = "a b"', 'source_datacenter "a b" is not the name of'),
                     ('prefix = "a/" source_datacenter = "DC1"', 'source_datacenter "dc1" is this datacenter'),
-                    ('prefix = "a/" source_datacenter = "a" exclude = ["b"]', 'exclude "b" does not begin with'),
+                    ('prefix = "a/" source_datacenter = "a" exclude = ["b"]', 'exclude "b" does not start with'),
                     ('prefix = "a/" source_datacenter = "a" exclude = ["a/"]', 'exclude "a/" is the prefix itself'),
                 )
             ),

@@ -8,7 +8,7 @@ from typing import Annotated
 
 from tests.agent.configuring import ConfigurationTestCase
 from txconsul.agent.configuration.schema import SETTINGS, keys
-from txconsul.agent.configuration.setting_declaration import Section, Type, computed, declared, section, setting
+from txconsul.agent.configuration.setting_declaration import Section, Type, computed, iter_settings, section, setting
 from txconsul.agent.configuration.settings_reference import reference
 from txconsul.agent.configuration.value_types import BOOL, DURATION, INT, STRING
 from txconsul.agent.unsupported_settings import set_without_effect
@@ -36,8 +36,8 @@ class DeclarationTests(ConfigurationTestCase):
     """The results of a declaration."""
 
     def test_keys(self) -> None:
-        """A setting's key is its field's name, or the one that is declared, behind the section's prefix."""
-        found = [(one.key, one.path, one.debug, one.type.kind) for one in declared(House)]
+        """A setting's key is its field's name, or the declared one, after the section's prefix."""
+        found = [(one.key, one.path, one.debug, one.type.kind) for one in iter_settings(House)]
         self.assertEqual(
             found,
             [
@@ -53,7 +53,7 @@ class DeclarationTests(ConfigurationTestCase):
 
     def test_sectionsDiffer(self) -> None:
         """One class may be several sections, with other defaults and without some effects."""
-        found = {one.path: one for one in declared(House)}
+        found = {one.path: one for one in iter_settings(House)}
         self.assertEqual((found["front.width"].default, found["back.width"].default), ("2s", "9s"))
         self.assertEqual((found["front.open"].help, found["back.open"].help), ("Let everything in.", ""))
         self.assertEqual((found["front.open"].reload, found["back.open"].reload), (True, False))

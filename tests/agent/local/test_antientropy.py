@@ -433,7 +433,7 @@ class SyncTests(SynchronousTestCase):
     def test_settled(self) -> None:
         """The response to a change waits until the catalog has it, at most half a second."""
         self.agent.clock.advance(0)
-        self.assertIsNone(self.agent.entropy.settled())
+        self.assertIsNone(self.agent.entropy.when_synced())
         for answered in (True, False):
             under_way: Deferred[None] = Deferred()
             self.patch(self.agent.served.consensus, "propose", lambda data, record, answer=under_way: answer)
@@ -488,7 +488,7 @@ class SyncTests(SynchronousTestCase):
         agent.entropy.stopService()
         self.assertLess(len(agent.clock.getDelayedCalls()), before)
         agent.clock.pump([0.001] * 20)
-        self.assertEqual(agent.entropy._under_way, None)
+        self.assertEqual(agent.entropy._round, None)
 
     def test_stopped(self) -> None:
         """A stopped service sends no more requests."""

@@ -86,11 +86,11 @@ class AskingTests(SynchronousTestCase):
         self.entries.follow(SIDECAR, "")
         self.assertEqual(self.door.asked, [])  # the agent does not run yet
         self.entries.startService()
-        fetched = self.entries.fetched()
+        fetched = self.entries.when_fetched()
         assert fetched is not None
         self.door.asked[0][1].callback(ReadResponse(7, ServiceConfigResponse(mode="transparent")))
         self.successResultOf(fetched)
-        self.assertIsNone(self.entries.fetched())
+        self.assertIsNone(self.entries.when_fetched())
         self.assertEqual([one.proxy.mode for one in self.changed], ["transparent"])
         self.assertEqual([index for index, _ in self.door.asked], [0, 7])
         # a repeated registration keeps the known values
@@ -102,7 +102,7 @@ class AskingTests(SynchronousTestCase):
         """If the servers are unreachable, the query is retried, and registrations do not wait. The log says so once."""
         self.entries.startService()
         self.entries.follow(SIDECAR, "")
-        fetched = self.entries.fetched()
+        fetched = self.entries.when_fetched()
         assert fetched is not None
         with capturedLogs() as logged:
             for number in range(3):
@@ -111,7 +111,7 @@ class AskingTests(SynchronousTestCase):
         self.successResultOf(fetched)
         self.assertEqual([event["log_level"] for event in logged], [LogLevel.warn])
         self.entries.follow(SIDECAR, "")
-        late = self.entries.fetched()
+        late = self.entries.when_fetched()
         assert late is not None
         self.clock.advance(FETCH_SECONDS)
         self.successResultOf(late)

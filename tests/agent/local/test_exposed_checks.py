@@ -59,7 +59,7 @@ class ExposureTests(SynchronousTestCase):
         http = CheckType(http="http://web/", interval=1)
 
         def port(id: str, definition: CheckType = http, name: str = "web") -> int:
-            return exposure.routed(HealthCheck(check_id=id, service_id="web", service_name=name), definition)[1]
+            return exposure.route(HealthCheck(check_id=id, service_id="web", service_name=name), definition)[1]
 
         self.assertEqual(port("a"), 0)
         self.assertFalse(exposure.put(NodeService(id="plain", proxy=config)))

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
-from txconsul.language.regexp.matching import STEPS_KEPT, WORK_MAX, Allowance, Pattern, TooCostly
+from txconsul.language.regexp.matching import TRANSITIONS_MAX, WORK_MAX, Allowance, Pattern, TooCostly
 from txconsul.language.regexp.program import PROGRAM_MAX
 from txconsul.language.regexp.syntax import _CATEGORIES, DEPTH_MAX, REPEAT_MAX, BadRegexp
 
@@ -211,5 +211,5 @@ class PropertyTests(SynchronousTestCase):
     def test_memory(self) -> None:
         """The number of cached steps is limited, however many characters there are."""
         pattern = Pattern("q$", Allowance())
-        self.assertFalse(pattern.search("".join(map(chr, range(0x4E00, 0x4E00 + 2 * STEPS_KEPT)))))
-        self.assertLessEqual(pattern.kept, STEPS_KEPT)
+        self.assertFalse(pattern.search("".join(map(chr, range(0x4E00, 0x4E00 + 2 * TRANSITIONS_MAX)))))
+        self.assertLessEqual(pattern.kept, TRANSITIONS_MAX)

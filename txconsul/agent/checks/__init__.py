@@ -1,1 +1,1 @@
-"""Checks: one provider a kind, and what repeats them."""
+"""Health checks: one class for each type, and the runner that repeats them."""

@@ -43,19 +43,19 @@ def alias_result(missing: str, checks: Iterable[HealthCheck]) -> CheckResult:
     @param missing: the output if the service or node does not exist; empty if it does.
     """
     worst = None
-    any_found = False
+    has_checks = False
     for check in checks:
-        any_found = True
+        has_checks = True
         if check.status == CRITICAL or (check.status == WARNING and (worst is None or worst.status != CRITICAL)):
             worst = check
     if missing:
         return CheckResult(status=CRITICAL, output=missing)
     if worst is not None:
         return CheckResult(status=worst.status, output=f'Aliased check "{worst.name}" failing: {worst.output}')
-    return CheckResult(status=PASSING, output="All checks passing." if any_found else "No checks found.")
+    return CheckResult(status=PASSING, output="All checks passing." if has_checks else "No checks found.")
 
 
-def _missing(service_id: str, node: str = "") -> str:
+def _missing_service_output(service_id: str, node: str = "") -> str:
     return f"Service {service_id} could not be found on node {node}"
 
 
@@ -83,11 +83,11 @@ class LocalAlias:
         self._is_updating = False
 
     def start(self) -> None:
-        """Start watching, and report the current status."""
+        """Start watching the local services, and report the current status."""
         self._update()
 
     def stop(self) -> None:
-        """Stop watching."""
+        """Stop watching the local services."""
         self._watch(())
 
     def _watch(self, service_ids: Collection[str]) -> None:
@@ -102,19 +102,19 @@ class LocalAlias:
             return  # the change follows from this check's own
         self._is_updating = True
         try:
-            result = self._result()
+            result = self._compute_result()
             self._notify(result.status, result.output)
         finally:
             self._is_updating = False
 
-    def _result(self) -> CheckResult:
+    def _compute_result(self) -> CheckResult:
         """Return the current result, and watch all services that it depends on."""
         checks = [check for check in self._local.checks_of("") if check.type != "alias"]
         service_ids = [self.service_id]
         missing = ""
         for id in service_ids:  # the list grows in the loop
             if self._local.service(id) is None:
-                missing = missing or _missing(id)
+                missing = missing or _missing_service_output(id)
             for check in self._local.checks_of(id):
                 target = self._target_of(check.check_id)
                 if target is None:
@@ -151,17 +151,17 @@ class NodeAlias:
         self._context = Context(token=token, source="alias check")
         self._notify = notify
         self._running = False
-        self._following: Deferred[None] | None = None
+        self._queries: Deferred[None] | None = None
 
     def start(self) -> None:
-        """Start the queries."""
+        """Start the blocking queries for the node's checks."""
         self._running = True
-        self._following = Deferred.fromCoroutine(self._follow())
+        self._queries = Deferred.fromCoroutine(self._follow())
 
     def stop(self) -> None:
-        """Stop the queries."""
+        """Cancel the blocking queries."""
         self._running = False
-        cancel(self._following)
+        cancel(self._queries)
 
     async def _follow(self) -> None:
         checks: ReadResponse | None = None
@@ -194,7 +194,7 @@ class NodeAlias:
         services = await self._query(node_services)
         checks = await self._query(node_checks)  # the service may have been registered with a failing check just now
         self._report(self._missing_output(services), checks)
-        await _first_of(self._query(node_checks, checks.index), self._query(node_services, services.index))
+        await _wait_for_first(self._query(node_checks, checks.index), self._query(node_services, services.index))
         return None
 
     def _query(self, method: Method[NodeSpecificRequest, ReadResponse[T]], index: int = 0) -> Deferred[ReadResponse[T]]:
@@ -206,7 +206,7 @@ class NodeAlias:
         if not self._service_id:
             return f"Node {self._node} could not be found" if services.value is None else ""
         exists = services.value is not None and self._service_id in services.value[1]
-        return "" if exists else _missing(self._service_id, self._node)
+        return "" if exists else _missing_service_output(self._service_id, self._node)
 
     def _report(self, missing: str, checks: ReadResponse) -> None:
         owners = ("", self._service_id)
@@ -217,7 +217,7 @@ class NodeAlias:
             self._notify(result.status, result.output)
 
 
-async def _first_of(*queries: Deferred[Any]) -> None:
+async def _wait_for_first(*queries: Deferred[Any]) -> None:
     """Wait until one of the queries has a response or fails, and cancel the others."""
     try:
         await DeferredList(queries, fireOnOneCallback=True, fireOnOneErrback=True, consumeErrors=True)

@@ -25,7 +25,7 @@ INTERVAL_SECONDS_MIN = 1.0
 
 class Thresholds:
     """
-    When the status changes after several results. Pure. The first result always counts.
+    Counts consecutive results to decide when a check's status changes. The first result always counts.
 
     @param passing: successes in a row until the status is passing.
     @param warning: failures in a row until it is warning.
@@ -36,8 +36,8 @@ class Thresholds:
         self._passing, self._warning, self._critical = passing, warning, critical
         self._successes, self._failures = passing, critical
 
-    def judge(self, status: str) -> str | None:
-        """The new status after one more result; None if it does not change."""
+    def next_status(self, status: str) -> str | None:
+        """Count a result. Return the check's new status, or None if no threshold is reached."""
         if status in (PASSING, WARNING):
             self._successes += 1
             self._failures = 0
@@ -90,13 +90,13 @@ class CheckRunner:
         """Stop, and cancel the current run."""
         self._running = False
         cancel(self._call)
-        self._abandon()
+        self._cancel_run()
         try:
             self._check.stop()
         except Exception:  # a plugin's error must not interrupt a deregistration
             self._log.failure("Cannot stop a check")
 
-    def _abandon(self) -> None:
+    def _cancel_run(self) -> None:
         """Cancel the current run. Its result is ignored, also if it comes later."""
         current, self._current = self._current, None
         try:
@@ -106,22 +106,22 @@ class CheckRunner:
 
     def _run(self) -> None:
         self._current = current = maybeDeferred(self._check.run)
-        self._call = self._clock.callLater(self._timeout, self._expire)
-        current.addCallbacks(_validate_result, _failed).addCallback(self._received, current)
+        self._call = self._clock.callLater(self._timeout, self._time_out)
+        current.addCallbacks(_validate_result, _error_result).addCallback(self._result_received, current)
 
-    def _received(self, result: CheckResult, run: Deferred[CheckResult]) -> None:
+    def _result_received(self, result: CheckResult, run: Deferred[CheckResult]) -> None:
         if run is self._current:
             self._current = None
             cancel(self._call)
-            self._finished(result)
+            self._report_and_schedule(result)
 
-    def _expire(self) -> None:
-        self._abandon()
+    def _time_out(self) -> None:
+        self._cancel_run()
         duration = format_duration(int(self._timeout * SECOND))
-        self._finished(CheckResult(status=CRITICAL, output=f"Timed out ({duration}) running check"))
+        self._report_and_schedule(CheckResult(status=CRITICAL, output=f"Timed out ({duration}) running check"))
 
-    def _finished(self, result: CheckResult) -> None:
-        status = result.status if result.certain else self._thresholds.judge(result.status)
+    def _report_and_schedule(self, result: CheckResult) -> None:
+        status = result.status if result.certain else self._thresholds.next_status(result.status)
         if status is not None:
             self._notify(status, result.output)
         # The callback may have stopped this check.
@@ -130,7 +130,7 @@ class CheckRunner:
 
 
 def _validate_result(result: object) -> CheckResult:
-    """A plugin can return anything."""
+    """Replace an invalid result, which a plugin may return, by a critical one."""
     if not isinstance(result, CheckResult):
         problem = f"{type(result).__name__} instead of a CheckResult"
     elif result.status not in (PASSING, WARNING, CRITICAL):
@@ -142,7 +142,7 @@ def _validate_result(result: object) -> CheckResult:
     return CheckResult(status=CRITICAL, output=f"The check returned {problem}")
 
 
-def _failed(reason: Failure) -> CheckResult:
+def _error_result(reason: Failure) -> CheckResult:
     return CheckResult(
         status=CRITICAL, output="cancelled" if reason.check(CancelledError) else reason.getErrorMessage()
     )

@@ -34,21 +34,21 @@ _RUN_ORDER = ("ttl", "http", "tcp", "udp", "grpc", "docker", "os_service", "scri
 
 
 def _types_of(definition: CheckType) -> dict[str, bool]:
-    """The types whose fields a definition has."""
-    repeated = definition.interval > 0
-    program = bool(definition.script_args) and repeated
+    """Return for each check type whether the definition has its fields."""
+    has_interval = definition.interval > 0
+    program = bool(definition.script_args) and has_interval
     return {
         "alias": bool(definition.alias_node or definition.alias_service),
         "docker": program and bool(definition.docker_container_id),
-        "grpc": repeated and bool(definition.grpc),
-        "h2ping": repeated and bool(definition.h2_ping),
-        "http": repeated and bool(definition.http),
-        "os_service": repeated and bool(definition.os_service),
-        "plugin": repeated and bool(definition.plugin),
+        "grpc": has_interval and bool(definition.grpc),
+        "h2ping": has_interval and bool(definition.h2_ping),
+        "http": has_interval and bool(definition.http),
+        "os_service": has_interval and bool(definition.os_service),
+        "plugin": has_interval and bool(definition.plugin),
         "script": program and not definition.docker_container_id,
-        "tcp": repeated and bool(definition.tcp),
+        "tcp": has_interval and bool(definition.tcp),
         "ttl": definition.ttl > 0,
-        "udp": repeated and bool(definition.udp),
+        "udp": has_interval and bool(definition.udp),
     }
 
 
@@ -60,15 +60,15 @@ class UnsupportedCheck(TxconsulError):
 
 def kind_of(definition: CheckType) -> str:
     """The check type that the API shows; for a plugin, its name. Empty if there is none."""
-    named = _types_of(definition)
-    kind = next((kind for kind in _DISPLAY_ORDER if named[kind]), "")
+    has_fields = _types_of(definition)
+    kind = next((kind for kind in _DISPLAY_ORDER if has_fields[kind]), "")
     return definition.plugin if kind == "plugin" else kind
 
 
 def runs_as(definition: CheckType) -> str:
     """The check type that is run; empty if there is none."""
-    named = _types_of(definition)
-    return next((kind for kind in _RUN_ORDER if named[kind]), "")
+    has_fields = _types_of(definition)
+    return next((kind for kind in _RUN_ORDER if has_fields[kind]), "")
 
 
 def installed(name: str) -> ICheckKind | None:
@@ -96,14 +96,14 @@ class CheckEnvironment(NamedTuple):
 
     @ivar tls: settings of outgoing connections.
     @ivar start: starts programs.
-    @ivar environment: the process's environment variables.
+    @ivar variables: the process's environment variables.
     @ivar plugin: finds the plugin for a check type.
     """
 
     network: INetwork
     tls: OutgoingTLS
     start: Start
-    environment: Mapping[str, str]
+    variables: Mapping[str, str]
     plugin: Callable[[str], ICheckKind | None] = installed
 
 
@@ -112,11 +112,11 @@ class CheckOptions(NamedTuple):
     The options of one check.
 
     @ivar timeout: seconds for one run.
-    @ivar output_size_max: bytes of output that are kept.
+    @ivar output_size_max: maximum size of the output, in bytes.
     """
 
     definition: CheckType
-    surroundings: CheckEnvironment
+    environment: CheckEnvironment
     timeout: float
     output_size_max: int
 
@@ -127,107 +127,109 @@ class CheckOptions(NamedTuple):
         @param protocols: for ALPN.
         """
         definition = self.definition
-        return TLSOptions(self.surroundings.tls, definition.tls_server_name, not definition.tls_skip_verify, protocols)
+        return TLSOptions(self.environment.tls, definition.tls_server_name, not definition.tls_skip_verify, protocols)
 
 
-def _http(options: CheckOptions) -> ICheck:
-    what = options.definition
+def _make_http(options: CheckOptions) -> ICheck:
+    definition = options.definition
     return HTTPCheck(
-        options.surroundings.network,
-        what.proxy_http or what.http,
-        method=what.method,
-        headers=what.header,
-        body=what.body,
+        options.environment.network,
+        definition.proxy_http or definition.http,
+        method=definition.method,
+        headers=definition.header,
+        body=definition.body,
         timeout=options.timeout,
         output_size_max=options.output_size_max,
-        redirects=not what.disable_redirects,
+        redirects=not definition.disable_redirects,
         tls=options.tls(),
-        environment=options.surroundings.environment,
+        environment=options.environment.variables,
     )
 
 
-def _tcp(options: CheckOptions) -> ICheck:
-    what = options.definition
+def _make_tcp(options: CheckOptions) -> ICheck:
+    definition = options.definition
     return TCPCheck(
-        options.surroundings.network, what.tcp, options.timeout, options.tls() if what.tcp_use_tls else None
+        options.environment.network, definition.tcp, options.timeout, options.tls() if definition.tcp_use_tls else None
     )
 
 
-def _udp(options: CheckOptions) -> ICheck:
-    return UDPCheck(options.surroundings.network, options.definition.udp, options.timeout)
+def _make_udp(options: CheckOptions) -> ICheck:
+    return UDPCheck(options.environment.network, options.definition.udp, options.timeout)
 
 
-def _script(options: CheckOptions) -> ICheck:
+def _make_script(options: CheckOptions) -> ICheck:
     arguments = options.definition.script_args or ()
-    clock = options.surroundings.network.clock
-    return ScriptCheck(options.surroundings.start, clock, arguments, options.timeout, options.output_size_max)
+    clock = options.environment.network.clock
+    return ScriptCheck(options.environment.start, clock, arguments, options.timeout, options.output_size_max)
 
 
-def _grpc(options: CheckOptions) -> ICheck:
-    what = options.definition
+def _make_grpc(options: CheckOptions) -> ICheck:
+    definition = options.definition
     return GRPCCheck(
-        options.surroundings.network,
-        what.proxy_grpc or what.grpc,
+        options.environment.network,
+        definition.proxy_grpc or definition.grpc,
         options.timeout,
-        options.tls(ALPN) if what.grpc_use_tls else None,
+        options.tls(ALPN) if definition.grpc_use_tls else None,
     )
 
 
-def _h2ping(options: CheckOptions) -> ICheck:
-    what = options.definition
-    tls = options.tls(ALPN) if what.h2_ping_use_tls else None
-    return H2PingCheck(options.surroundings.network, what.h2_ping, options.timeout, tls)
+def _make_h2ping(options: CheckOptions) -> ICheck:
+    definition = options.definition
+    tls = options.tls(ALPN) if definition.h2_ping_use_tls else None
+    return H2PingCheck(options.environment.network, definition.h2_ping, options.timeout, tls)
 
 
-def _docker(options: CheckOptions) -> ICheck:
-    what, daemon = options.definition, _daemon(options.surroundings)
-    arguments = what.script_args or ()
-    network = options.surroundings.network
-    return DockerCheck(network, daemon, what.docker_container_id, arguments, options.timeout, options.output_size_max)
+def _make_docker(options: CheckOptions) -> ICheck:
+    definition, daemon = options.definition, _docker_daemon(options.environment)
+    arguments = definition.script_args or ()
+    network = options.environment.network
+    return DockerCheck(
+        network, daemon, definition.docker_container_id, arguments, options.timeout, options.output_size_max
+    )
 
 
-def _plugin(options: CheckOptions) -> ICheck:
-    kind = options.surroundings.plugin(options.definition.plugin)
+def _make_plugin_check(options: CheckOptions) -> ICheck:
+    kind = options.environment.plugin(options.definition.plugin)
     if kind is None:
         raise UnsupportedCheck(f"no plugin for checks of the kind {options.definition.plugin!r} is installed")
     try:
         check: ICheck = kind.check(
-            dict(options.definition.plugin_options or {}), options.timeout, options.surroundings.network
+            dict(options.definition.plugin_options or {}), options.timeout, options.environment.network
         )
     except ValueError as error:
         raise BadRequest(f"Invalid check: {options.definition.plugin}: {error}") from error
     return check
 
 
-def runs_programs(definition: CheckType, surroundings: CheckEnvironment) -> bool:
+def runs_programs(definition: CheckType, environment: CheckEnvironment) -> bool:
     """Whether a check can run programs, which C{enable_script_checks} must allow."""
     if definition.script_args or runs_as(definition) != "plugin":
         return bool(definition.script_args)
-    kind = surroundings.plugin(definition.plugin)
+    kind = environment.plugin(definition.plugin)
     return kind is not None and bool(kind.runs_programs)
 
 
-def _daemon(surroundings: CheckEnvironment) -> Daemon:
-    return daemon_of(surroundings.environment.get("DOCKER_HOST") or DEFAULT_HOST)
+def _docker_daemon(environment: CheckEnvironment) -> Daemon:
+    return daemon_of(environment.variables.get("DOCKER_HOST") or DEFAULT_HOST)
 
 
 _MAKERS: dict[str, Callable[[CheckOptions], ICheck]] = {
-    "docker": _docker,
-    "grpc": _grpc,
-    "h2ping": _h2ping,
-    "http": _http,
-    "plugin": _plugin,
-    "script": _script,
-    "tcp": _tcp,
-    "udp": _udp,
+    "docker": _make_docker,
+    "grpc": _make_grpc,
+    "h2ping": _make_h2ping,
+    "http": _make_http,
+    "plugin": _make_plugin_check,
+    "script": _make_script,
+    "tcp": _make_tcp,
+    "udp": _make_udp,
 }
 
 
-def validate_type(definition: CheckType, surroundings: CheckEnvironment) -> None:
+def validate_type(definition: CheckType, environment: CheckEnvironment) -> None:
     """
     Validate the check type of a definition.
 
-    @raise TxconsulError: the check cannot be run; the text says why.
+    @raise TxconsulError: the check cannot be run; the message says why.
     """
     kind = runs_as(definition)
     if not kind:
@@ -235,18 +237,18 @@ def validate_type(definition: CheckType, surroundings: CheckEnvironment) -> None
     if kind == "os_service":
         raise InvalidRequest("not implemented")  # Consul's error on all systems but Windows
     if kind == "docker":
-        _daemon(surroundings)
+        _docker_daemon(environment)
     if kind == "plugin":
-        make(definition, surroundings, 0)
+        make(definition, environment, 0)
 
 
-def make(definition: CheckType, surroundings: CheckEnvironment, output_size_max: int) -> ICheck:
+def make(definition: CheckType, environment: CheckEnvironment, output_size_max: int) -> ICheck:
     """
     Create the object that runs a check; L{validate_type} must have accepted the definition.
 
     @raise TxconsulError: the check type is not supported.
     """
-    return _MAKERS[runs_as(definition)](CheckOptions(definition, surroundings, timeout_of(definition), output_size_max))
+    return _MAKERS[runs_as(definition)](CheckOptions(definition, environment, timeout_of(definition), output_size_max))
 
 
 def timeout_of(definition: CheckType) -> float:

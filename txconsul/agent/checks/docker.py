@@ -33,11 +33,11 @@ T = TypeVar("T")
 
 #: The daemon's address without DOCKER_HOST.
 DEFAULT_HOST = "unix:///var/run/docker.sock"
-#: Bytes that are kept of a JSON response; usual ones have a kilobyte or two.
+#: Maximum size of a JSON response; usual ones have a kilobyte or two.
 RESPONSE_BYTES_MAX = 64 * 1024
 PORT = 2375
-#: Seconds between two requests whether the program has ended.
-AGAIN_SECONDS = 0.1
+#: Seconds between two polls for the program's exit code.
+POLL_SECONDS = 0.1
 
 
 class Daemon(NamedTuple):
@@ -76,8 +76,8 @@ def daemon_of(host: str) -> Daemon:
     raise InvalidRequest(f"unable to parse docker host `{host}`")
 
 
-class _Failed(TxconsulError):
-    """A request to the daemon failed; the text says which, and why."""
+class _RequestFailed(TxconsulError):
+    """A request to the daemon failed; the message says which, and why."""
 
 
 class _Created(msgspec.Struct):
@@ -97,7 +97,7 @@ class DockerCheck:
     @param container: its ID or name.
     @param arguments: the program and its arguments.
     @param timeout: seconds until the result is critical. The program is not ended.
-    @param output_size_max: bytes of the output that are kept.
+    @param output_size_max: maximum size of the output, in bytes.
     """
 
     def __init__(
@@ -118,21 +118,21 @@ class DockerCheck:
 
     def run(self) -> Deferred[CheckResult]:
         result: Deferred[CheckResult] = Deferred.fromCoroutine(self._run())
-        return result.addTimeout(self._timeout, self._network.clock).addErrback(self._failed)
+        return result.addTimeout(self._timeout, self._network.clock).addErrback(self._error_result)
 
-    def _failed(self, reason: Failure) -> CheckResult:
+    def _error_result(self, reason: Failure) -> CheckResult:
         if reason.check(DeferredTimeout):
             return CheckResult(
                 status=CRITICAL, output=f"Timed out ({format_duration(int(self._timeout * SECOND))}) running check"
             )
-        reason.trap(_Failed)
+        reason.trap(_RequestFailed)
         return CheckResult(status=CRITICAL, output=reason.getErrorMessage())
 
     async def _run(self) -> CheckResult:
-        name = await self._create()
-        started = await self._start(name)
+        exec_id = await self._create()
+        started = await self._start(exec_id)
         output = with_size(started.text, len(started.body), started.body_size)
-        return CheckResult(status=status_of_exit(await self._inspect(name)), output=output)
+        return CheckResult(status=status_of_exit(await self._inspect(exec_id)), output=output)
 
     async def _create(self) -> str:
         body = {
@@ -145,51 +145,53 @@ class DockerCheck:
         response = await self._request("create", "POST", f"/containers/{quote(self._container, safe='')}/exec", body)
         container = self._container
         if response.status == 404:
-            raise _Failed(f"create exec failed for unknown container {container}")
+            raise _RequestFailed(f"create exec failed for unknown container {container}")
         if response.status == 409:
-            raise _Failed(f"create exec failed since container {container} is paused or stopped")
+            raise _RequestFailed(f"create exec failed since container {container} is paused or stopped")
         if response.status != 201:
             status, text = response.status, response.text
-            raise _Failed(f"create exec failed for container {container} with status {status}: {text}")
+            raise _RequestFailed(f"create exec failed for container {container} with status {status}: {text}")
         return self._decode("create", response, _Created).id
 
-    async def _start(self, name: str) -> Response:
+    async def _start(self, exec_id: str) -> Response:
         # With a terminal, the output is plain; without one, Docker frames it.
         body = {"Detach": False, "Tty": True}
         response = await self._request(
-            "start", "POST", f"/exec/{quote(name, safe='')}/start", body, self._output_size_max
+            "start", "POST", f"/exec/{quote(exec_id, safe='')}/start", body, self._output_size_max
         )
         if response.status == 409:
-            raise _Failed(f"start exec failed since container {self._container} is paused or stopped")
-        self._require_ok("start", name, response)
+            raise _RequestFailed(f"start exec failed since container {self._container} is paused or stopped")
+        self._require_ok("start", exec_id, response)
         return response
 
-    async def _inspect(self, name: str) -> int | None:
+    async def _inspect(self, exec_id: str) -> int | None:
         while True:
-            response = await self._request("inspect", "GET", f"/exec/{quote(name, safe='')}/json", None)
-            self._require_ok("inspect", name, response)
+            response = await self._request("inspect", "GET", f"/exec/{quote(exec_id, safe='')}/json", None)
+            self._require_ok("inspect", exec_id, response)
             inspected = self._decode("inspect", response, _Inspected)
             if not inspected.running:
                 return inspected.exit_code
             # The output may end before the program does.
-            await deferLater(self._network.clock, AGAIN_SECONDS)
+            await deferLater(self._network.clock, POLL_SECONDS)
 
-    def _require_ok(self, what: str, name: str, response: Response) -> None:
+    def _require_ok(self, operation: str, exec_id: str, response: Response) -> None:
         if response.status == 404:
-            raise _Failed(f"{what} exec failed for container {self._container}: invalid exec id {name}")
+            raise _RequestFailed(f"{operation} exec failed for container {self._container}: invalid exec id {exec_id}")
         if response.status != 200:
             status, text = response.status, response.text
-            raise _Failed(f"{what} exec failed for container {self._container} with status {status}: {text}")
+            raise _RequestFailed(
+                f"{operation} exec failed for container {self._container} with status {status}: {text}"
+            )
 
-    def _decode(self, what: str, response: Response, shape: type[T]) -> T:
+    def _decode(self, operation: str, response: Response, struct: type[T]) -> T:
         try:
-            return msgspec.json.decode(response.body, type=shape)
+            return msgspec.json.decode(response.body, type=struct)
         except msgspec.MsgspecError as error:
-            text = f"{what} exec response for container {self._container} cannot be parsed: {error}"
-            raise _Failed(text) from None
+            text = f"{operation} exec response for container {self._container} cannot be parsed: {error}"
+            raise _RequestFailed(text) from None
 
     async def _request(
-        self, what: str, method: str, path: str, body: object, kept: int = RESPONSE_BYTES_MAX
+        self, operation: str, method: str, path: str, body: object, body_size_max: int = RESPONSE_BYTES_MAX
     ) -> Response:
         data = b"" if body is None else msgspec.json.encode(body)
         lines = [f"{method} {self._daemon.base}{path} HTTP/1.1", f"Host: {self._daemon.host}", "Connection: close"]
@@ -199,9 +201,9 @@ class DockerCheck:
         factory = Factory.forProtocol(HTTPClientProtocol)
         try:
             client = await dial(self._network, self._daemon.target, factory, self._timeout)
-            response: Response = await client.request(request, body_size_max=kept).addErrback(as_go_error)
+            response: Response = await client.request(request, body_size_max=body_size_max).addErrback(as_go_error)
         except (CannotDial, PeerMisbehaved) as error:
-            raise _Failed(f"{what} exec failed for container {self._container}: {error}") from error
+            raise _RequestFailed(f"{operation} exec failed for container {self._container}: {error}") from error
         client.close()
         return response
 

@@ -50,7 +50,7 @@ _MESSAGES = declare_messages("grpc.health.v1", "HealthCheckRequest: 1 service\nH
 
 
 class RPCFailed(TxconsulError):
-    """The call failed; the text is that of gRPC's clients."""
+    """The call failed. The message has the format of gRPC's clients."""
 
     def __init__(self, code: str, description: str) -> None:
         super().__init__(f"rpc error: code = {code} desc = {description}")
@@ -58,7 +58,7 @@ class RPCFailed(TxconsulError):
 
 def health_request(service: str) -> bytes:
     """
-    The request's message, with its prefix.
+    Encode a HealthCheckRequest, with gRPC's length prefix.
 
     @param service: empty for the whole server.
 
@@ -70,7 +70,7 @@ def health_request(service: str) -> bytes:
 
 def serving_status(body: bytes) -> str:
     """
-    The status in a response's body.
+    Decode the status from the body of a HealthCheckResponse.
 
     @raise ValueError: it is damaged.
 
@@ -92,6 +92,8 @@ def serving_status(body: bytes) -> str:
 @implementer(ICheck)
 class GRPCCheck:
     """
+    Calls gRPC's health service.
+
     @param target: C{host:port}, or C{host:port/service}.
     @param timeout: seconds, including the connection.
     """
@@ -105,9 +107,9 @@ class GRPCCheck:
 
     def run(self) -> Deferred[CheckResult]:
         result: Deferred[CheckResult] = Deferred.fromCoroutine(self._run())
-        return result.addTimeout(self._timeout, self._network.clock).addErrback(self._failed)
+        return result.addTimeout(self._timeout, self._network.clock).addErrback(self._error_result)
 
-    def _failed(self, reason: Failure) -> CheckResult:
+    def _error_result(self, reason: Failure) -> CheckResult:
         if reason.check(DeferredTimeout):
             text = str(RPCFailed("DeadlineExceeded", "context deadline exceeded"))
         else:
@@ -135,11 +137,11 @@ class GRPCCheck:
             factory = Factory.forProtocol(HTTP2Client)
             client: HTTP2Client = await dial(self._network, target, factory, self._timeout)
         except (CannotDial, ValueError) as error:
-            why = f'connection error: desc = "transport: Error while dialing: {error}"'
-            raise RPCFailed("Unavailable", why) from error
+            message = f'connection error: desc = "transport: Error while dialing: {error}"'
+            raise RPCFailed("Unavailable", message) from error
         except PeerMisbehaved as error:
-            why = f'connection error: desc = "transport: authentication handshake failed: {error}"'
-            raise RPCFailed("Unavailable", why) from error
+            message = f'connection error: desc = "transport: authentication handshake failed: {error}"'
+            raise RPCFailed("Unavailable", message) from error
         return client
 
     def _headers(self) -> list[tuple[bytes, bytes]]:
@@ -160,7 +162,7 @@ class GRPCCheck:
 
 
 def _status_of(response: Response) -> str:
-    """@raise RPCFailed: the response has no health status."""
+    """Return the serving status. @raise RPCFailed: the call failed, or the response is invalid."""
     if b"grpc-status" not in response.headers:
         status = response.headers.get(b":status", b"")
         code = _BY_HTTP_STATUS.get(status, "Unknown")

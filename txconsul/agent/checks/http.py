@@ -29,8 +29,10 @@ TOO_MANY_REQUESTS = 429
 @implementer(ICheck)
 class HTTPCheck:
     """
+    Requests a URL. Status 2xx is passing, 429 is warning, and any other is critical.
+
     @param timeout: seconds, including redirects.
-    @param output_size_max: bytes of the body that are kept.
+    @param output_size_max: maximum size of the body in the output, in bytes.
     @param tls: for URLs with C{https}.
     @param environment: may name proxies; see L{txconsul.net.http.proxy_settings}.
     """
@@ -67,27 +69,27 @@ class HTTPCheck:
 
     def run(self) -> Deferred[CheckResult]:
         result: Deferred[CheckResult] = Deferred.fromCoroutine(self._run())
-        return result.addTimeout(self._timeout, self._clock).addErrback(self._failed)
+        return result.addTimeout(self._timeout, self._clock).addErrback(self._error_result)
 
     def stop(self) -> None:
         self._client.close()
 
-    def _failed(self, reason: Failure) -> CheckResult:
+    def _error_result(self, reason: Failure) -> CheckResult:
         if reason.check(DeferredTimeout):
             self.stop()
-            why = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)"
+            message = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)"
         elif reason.check(CannotDial, PeerMisbehaved, ValueError):
-            why = reason.getErrorMessage()
+            message = reason.getErrorMessage()
         else:
-            return reason  # type: ignore[return-value]  # a Failure continues as one
+            return reason  # type: ignore[return-value]  # passed on to the next errback
         verb = self._method[:1] + self._method[1:].lower()
-        return CheckResult(status=CRITICAL, output=f'{verb} "{self._url}": {why}')
+        return CheckResult(status=CRITICAL, output=f'{verb} "{self._url}": {message}')
 
     async def _run(self) -> CheckResult:
         response = await self._client.request(self._url, self._method, self._headers, self._body)
         status = WARNING if response.status == TOO_MANY_REQUESTS else CRITICAL
         if 200 <= response.status <= 299:
             status = PASSING
-        shown = f"{response.status} {response.reason}".strip()
-        output = f"HTTP {self._method} {self._url}: {shown} Output: {response.text}"
+        status_line = f"{response.status} {response.reason}".strip()
+        output = f"HTTP {self._method} {self._url}: {status_line} Output: {response.text}"
         return CheckResult(status=status, output=output)

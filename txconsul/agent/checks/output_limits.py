@@ -5,7 +5,7 @@ from __future__ import annotations
 
 def captured(output: str, size_max: int) -> str:
     """
-    The beginning of an output, with a note if it was longer.
+    Truncate a check's output to C{size_max} bytes, with a note if it was longer.
 
     >>> captured("a rather long text", 8)
     'a rather ... (captured 8 of 18 bytes)'
@@ -32,26 +32,26 @@ class OutputTail:
     def add(self, data: bytes) -> None:
         """Append output."""
         self.size += len(data)
-        whole = self.data + data
-        self.data = whole[max(len(whole) - self._size_max, 0) :]
+        joined = self.data + data
+        self.data = joined[max(len(joined) - self._size_max, 0) :]
 
     def text(self) -> str:
-        """As text; U+FFFD stands for what is not UTF-8."""
+        """Decode the end of the output. Invalid UTF-8 becomes U+FFFD."""
         return self.data.decode("utf-8", "replace")
 
-    def remarked(self) -> str:
+    def text_with_note(self) -> str:
         """
-        As text, with a note if it was longer.
+        Decode the end of the output, with a note if the start was dropped.
 
-        >>> tail = Tail(4)
+        >>> tail = OutputTail(4)
         >>> tail.add(b"a rather"), tail.add(b" long text")
         (None, None)
-        >>> tail.remarked()
+        >>> tail.text_with_note()
         'Captured 4 of 18 bytes\\n...\\ntext'
         """
         return with_size(self.text(), len(self.data), self.size)
 
 
-def with_size(text: str, kept: int, size: int) -> str:
-    """The end of an output, with a note if only C{kept} of C{size} bytes are left."""
-    return text if size <= kept else f"Captured {kept} of {size} bytes\n...\n{text}"
+def with_size(text: str, text_size: int, size: int) -> str:
+    """The end of an output, with a note if only C{text_size} of C{size} bytes are left."""
+    return text if size <= text_size else f"Captured {text_size} of {size} bytes\n...\n{text}"

@@ -39,14 +39,14 @@ class _PortCheck(ABC):
         self._tls = tls
 
     def run(self) -> Deferred[CheckResult]:
-        return Deferred.fromCoroutine(self._run()).addErrback(self._failed)
+        return Deferred.fromCoroutine(self._run()).addErrback(self._error_result)
 
     @abstractmethod
     async def _run(self) -> CheckResult:
         """Connect once."""
 
-    def _failed(self, reason: Failure) -> CheckResult:
-        """The result for an error."""
+    def _error_result(self, reason: Failure) -> CheckResult:
+        """Convert an error of the check to a critical result."""
         return CheckResult(status=CRITICAL, output=reason.getErrorMessage())
 
     def stop(self) -> None:  # noqa: B027  (there is nothing to stop)
@@ -82,8 +82,8 @@ class H2PingCheck(_PortCheck):
         try:
             await client.ping().addTimeout(self._timeout, self._network.clock)
         except (PeerMisbehaved, DeferredTimeout) as error:
-            why = "context deadline exceeded" if isinstance(error, DeferredTimeout) else str(error)
-            return CheckResult(status=CRITICAL, output=f"HTTP2 ping failed: {why}")
+            message = "context deadline exceeded" if isinstance(error, DeferredTimeout) else str(error)
+            return CheckResult(status=CRITICAL, output=f"HTTP2 ping failed: {message}")
         finally:
             client.close()
         return CheckResult(status=PASSING, output="HTTP2 ping was successful")
@@ -99,52 +99,52 @@ class UDPCheck(_PortCheck):
 
     async def _run(self) -> CheckResult:
         host, port = split_address(self._address)
-        looked_up = self._network.resolve(host or LOOPBACK)
-        address = await looked_up.addTimeout(self._timeout, self._network.clock)
+        lookup = self._network.resolve(host or LOOPBACK)
+        address = await lookup.addTimeout(self._timeout, self._network.clock)
         probe = _Probe(f"[{address}]:{port}" if ":" in address else f"{address}:{port}")
         interface = r"\:\:" if ":" in address else "0.0.0.0"
         local_port = await self._network.datagrams(f"udp:0:interface={interface}", probe)
         try:
             probe.transport.connect(address, port)
             probe.transport.write(b"", None)
-            await probe.answered.addTimeout(self._timeout, self._network.clock)
+            await probe.response.addTimeout(self._timeout, self._network.clock)
         except DeferredTimeout:
             pass
         finally:
-            probe.answered.addErrback(lambda _: None)  # errors after the end are irrelevant
+            probe.response.addErrback(lambda _: None)  # errors after the end are irrelevant
             local_port.stopListening()
         return CheckResult(status=PASSING, output=f"UDP connect {self._address}: Success")
 
-    def _failed(self, reason: Failure) -> CheckResult:
+    def _error_result(self, reason: Failure) -> CheckResult:
         if reason.check(DNSLookupError):
-            why = f"dial udp: lookup {self._address}: no such host"
+            message = f"dial udp: lookup {self._address}: no such host"
         elif reason.check(DeferredTimeout):
-            why = f"dial udp: lookup {self._address}: i/o timeout"
+            message = f"dial udp: lookup {self._address}: i/o timeout"
         elif reason.check(ValueError):
-            why = f"dial udp: {reason.getErrorMessage()}"
+            message = f"dial udp: {reason.getErrorMessage()}"
         else:
             reason.trap(CannotDial, CannotListenError)
-            why = reason.getErrorMessage()
-        return CheckResult(status=CRITICAL, output=why)
+            message = reason.getErrorMessage()
+        return CheckResult(status=CRITICAL, output=message)
 
 
 class _Probe(DatagramProtocol):
-    """Waits for a response."""
+    """Waits for a datagram, or for the ICMP message that the port is closed."""
 
     noisy = False
     transport: IUDPTransport
 
     def __init__(self, target: str) -> None:
         self._target = target
-        self.answered: Deferred[None] = Deferred()
+        self.response: Deferred[None] = Deferred()
 
     def datagramReceived(self, datagram: bytes, addr: object) -> None:
-        if not self.answered.called:
-            self.answered.callback(None)
+        if not self.response.called:
+            self.response.callback(None)
 
     def connectionRefused(self) -> None:
-        if not self.answered.called:
-            self.answered.errback(CannotDial(f"read udp {self._target}: read: connection refused"))
+        if not self.response.called:
+            self.response.errback(CannotDial(f"read udp {self._target}: read: connection refused"))
 
     def stopProtocol(self) -> None:
         self.connectionRefused()

@@ -81,8 +81,8 @@ class Program:
         self._process = process
         self._out = process.stdout
         self._code: int | None = None
-        self._reaped = self._by_signal = self._over = False
-        self._late: IDelayedCall | None = None
+        self._reaped = self._by_signal = self._has_ended = False
+        self._kill_call: IDelayedCall | None = None
         os.set_blocking(self._out.fileno(), False)
         reactor.addReader(self)
         try:
@@ -93,13 +93,13 @@ class Program:
 
     def end(self) -> None:
         """Send SIGTERM to the process group, and SIGKILL after L{END_SECONDS}."""
-        if not self._over and self._late is None:
+        if not self._has_ended and self._kill_call is None:
             signal_group(self._process, signal.SIGTERM)
-            self._late = self._reactor.callLater(END_SECONDS, self.kill)
+            self._kill_call = self._reactor.callLater(END_SECONDS, self.kill)
 
     def kill(self) -> None:
         """Send SIGKILL to the process group. Later output is dropped."""
-        if self._over:
+        if self._has_ended:
             return  # the group's ID may have been reused
         signal_group(self._process, signal.SIGKILL)
         if not self._out.closed:
@@ -115,12 +115,12 @@ class Program:
         if not self._out.closed:
             self._reactor.removeReader(self)
             self._out.close()
-        self._end()
+        self._notify_if_ended()
 
-    def _end(self) -> None:
-        if self._reaped and self._out.closed and not self._over:
-            self._over = True
-            cancel(self._late)
+    def _notify_if_ended(self) -> None:
+        if self._reaped and self._out.closed and not self._has_ended:
+            self._has_ended = True
+            cancel(self._kill_call)
             self.ended.callback(self._code)
 
     # ---- called by the reactor ----
@@ -172,7 +172,7 @@ class Program:
         self._reaped = True
         self._code = os.WEXITSTATUS(status) if os.WIFEXITED(status) else None
         self._process.returncode = os.waitstatus_to_exitcode(status)  # so that subprocess does not wait for it
-        self._end()
+        self._notify_if_ended()
 
 
 class Start(Protocol):

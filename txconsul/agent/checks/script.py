@@ -34,7 +34,7 @@ class ScriptCheck:
     @param start: starts programs; see L{txconsul.agent.checks.programs.starter}.
     @param arguments: the program and its arguments.
     @param timeout: seconds until the program and its child processes are killed.
-    @param output_size_max: bytes of the output that are kept.
+    @param output_size_max: maximum size of the output, in bytes.
     """
 
     def __init__(
@@ -55,26 +55,28 @@ class ScriptCheck:
         except CannotStart as error:
             return succeed(CheckResult(status=CRITICAL, output=str(error), certain=True))
         self._program = program
-        late = False
+        timed_out = False
 
         def expire() -> None:
-            nonlocal late
-            late = True
+            nonlocal timed_out
+            timed_out = True
             program.kill()
 
         def ended(code: int | None) -> CheckResult:
             self._program = None
             cancel(call)
-            if not late:
-                return CheckResult(status=status_of_exit(code), output=output.remarked())
-            printed = output.remarked()
+            if not timed_out:
+                return CheckResult(status=status_of_exit(code), output=output.text_with_note())
+            tail = output.text_with_note()
             text = f"Timed out ({format_duration(int(self._timeout * SECOND))}) running check"
-            return CheckResult(status=CRITICAL, output=f"{text}\n\n{printed}" if printed else text, certain=True)
+            return CheckResult(status=CRITICAL, output=f"{text}\n\n{tail}" if tail else text, certain=True)
 
         call = self._clock.callLater(self._timeout, expire)
         result: Deferred[CheckResult] = Deferred(lambda _: program.kill())
         # A cancelled Deferred has fired already.
-        program.ended.addCallback(ended).addCallback(lambda found: None if result.called else result.callback(found))
+        program.ended.addCallback(ended).addCallback(
+            lambda outcome: None if result.called else result.callback(outcome)
+        )
         return result
 
     def stop(self) -> None:

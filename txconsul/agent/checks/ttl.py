@@ -55,7 +55,7 @@ class TTLCheck:
         self._call = None
 
     def update(self, status: str, output: str) -> None:
-        """Update the status."""
+        """Report a new status, and restart the TTL."""
         self._output = output
         self.stop()
         self.start()

@@ -43,18 +43,18 @@ def load(
     for_start: bool = False,
 ) -> Configuration:
     """
-    Read, merge, resolve and check a configuration.
+    Read, merge, resolve and validate a configuration.
 
     @param host: host name, interfaces and limits; those of this machine by default.
-    @param defaults: keys and values as in a file, weaker than any file or flag.
-    @param for_start: also check what only a starting agent checks, such as the log level.
-    @raise ConfigurationError: it cannot be used. The text names the key, and the file or flag that set it.
+    @param defaults: keys and values as in a file, overridden by any file or flag.
+    @param for_start: also validate what only a starting agent validates, such as the log level.
+    @raise ConfigurationError: it cannot be used. The message names the key, and the file or flag that set it.
     """
     if flags.rest:
         raise ConfigurationError(f"Unexpected extra arguments: [{' '.join(flags.rest)}]")
     host = host or HostInfo()
-    collected = collect(flags, defaults or {})
-    configuration, values = build(collected, flags.dev, host)
+    sources = collect(flags, defaults or {})
+    configuration, values = build(sources, flags.dev, host)
     validate(configuration, values, host)
     if for_start:
         validate_for_start(configuration)

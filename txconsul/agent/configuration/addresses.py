@@ -45,21 +45,21 @@ class Address(msgspec.Struct, frozen=True):
         """
         if self.path:
             mode = f":mode={unix_mode}" if unix_mode else ""
-            return f"unix:{_quoted(self.path)}{mode}"
-        return f"tcp:{self.port}:interface={_quoted(self.host)}"
+            return f"unix:{_escape_endpoint(self.path)}{mode}"
+        return f"tcp:{self.port}:interface={_escape_endpoint(self.host)}"
 
     def datagrams(self) -> str:
         """The description of a datagram socket for L{INetwork}."""
-        return f"udp:{self.port}:interface={_quoted(self.host)}"
+        return f"udp:{self.port}:interface={_escape_endpoint(self.host)}"
 
 
-def _quoted(text: str) -> str:
+def _escape_endpoint(text: str) -> str:
     """Escape the characters that have a meaning in an endpoint string."""
     return re.sub(r"([\\:=])", r"\\\1", text)
 
 
 def wildcard_last(addresses: Sequence[Address]) -> list[Address]:
-    """The order in which to listen: C{0.0.0.0} would take the port from an IPv6 address that comes after it."""
+    """Sort C{0.0.0.0} to the end: bound first, it would take the port from an IPv6 address."""
     return sorted(addresses, key=lambda address: address.host == "0.0.0.0")
 
 
@@ -72,7 +72,7 @@ class Expander:
     """
     Resolves addresses, which may be templates.
 
-    @ivar errors: C{KEY: MESSAGE} for each wrong address; such addresses are left out.
+    @ivar errors: C{KEY: MESSAGE} for each invalid address; such addresses are left out.
     """
 
     def __init__(self, interfaces: Callable[[], Sequence[Interface]]) -> None:
@@ -80,51 +80,51 @@ class Expander:
         self.errors: list[str] = []
 
     def addresses(self, key: str, text: str | None) -> list[Address]:
-        """Hosts (without ports) and Unix sockets, separated by spaces."""
-        found = []
-        for word in self._words(key, text):
+        """Expand and parse a setting with IP addresses (without ports) and Unix sockets, separated by spaces."""
+        addresses = []
+        for word in self._expand_and_split(key, text):
             if word.startswith("unix://"):
-                found.append(Address(path=word.removeprefix("unix://")))
+                addresses.append(Address(path=word.removeprefix("unix://")))
                 continue
-            host = _ip(word)
+            host = _normalize_ip(word)
             if host is None:
                 self.errors.append(f"{key}: invalid ip address: {word}")
                 return []
-            found.append(Address(host))
-        return found
+            addresses.append(Address(host))
+        return addresses
 
     def hosts(self, key: str, text: str | None) -> list[str]:
-        """Hosts only."""
-        found = self.addresses(key, text)
-        if any(address.is_unix for address in found):
+        """Expand and parse a setting with IP addresses. A Unix socket is an error."""
+        addresses = self.addresses(key, text)
+        if any(address.is_unix for address in addresses):
             self.errors.append(f"{key} cannot be a unix socket")
             return []
-        return [address.host for address in found]
+        return [address.host for address in addresses]
 
     def host(self, key: str, text: str | None) -> str:
-        """One host, or an empty string."""
-        found = self.addresses(key, text)
-        if len(found) > 1:
+        """Expand and parse a setting with one IP address. Empty if it is not set, or is invalid."""
+        addresses = self.addresses(key, text)
+        if len(addresses) > 1:
             self.errors.append(
-                f"{key}: multiple addresses found: " + " ".join(address.host or address.path for address in found)
+                f"{key}: multiple addresses found: " + " ".join(address.host or address.path for address in addresses)
             )
             return ""
-        if found and found[0].is_unix:
+        if addresses and addresses[0].is_unix:
             self.errors.append(f"{key} cannot be a unix socket")
             return ""
-        return found[0].host if found else ""
+        return addresses[0].host if addresses else ""
 
-    def texts(self, key: str, texts: Sequence[str]) -> list[str]:
+    def strings(self, key: str, strings: Sequence[str]) -> list[str]:
         """Expand a list of strings. A template may result in several; other strings are not split."""
-        found: list[str] = []
-        for text in texts:
+        expanded: list[str] = []
+        for text in strings:
             if "{{" in text:
-                found.extend(self._words(key, text))
+                expanded.extend(self._expand_and_split(key, text))
             elif text:
-                found.append(text)
-        return found
+                expanded.append(text)
+        return expanded
 
-    def _words(self, key: str, text: str | None) -> list[str]:
+    def _expand_and_split(self, key: str, text: str | None) -> list[str]:
         try:
             return expand(text or "", self._interfaces).split()
         except BadTemplate as error:
@@ -132,7 +132,7 @@ class Expander:
             return []
 
 
-def _ip(word: str) -> str | None:
+def _normalize_ip(word: str) -> str | None:
     """The usual form of an IP address; None if it is not one, or has a zone."""
     try:
         address = ipaddress.ip_address("::" if word == "[::]" else word)
@@ -145,14 +145,14 @@ def _ip(word: str) -> str | None:
     return str(address)
 
 
-def make_addresses(own: Sequence[Address], clients: Sequence[str], port: int) -> tuple[Address, ...]:
+def make_addresses(configured: Sequence[Address], clients: Sequence[str], port: int) -> tuple[Address, ...]:
     """
-    Where a service listens.
+    Return the addresses of one listener, such as HTTP or DNS.
 
-    @param own: the addresses configured for it; if there are none, C{clients} are used.
+    @param configured: the addresses configured for it; if there are none, C{clients} are used.
     @param port: 0 or less: the service does not listen.
     """
     if port <= 0:
         return ()
-    chosen = own or [Address(host) for host in clients]
-    return tuple(address if address.is_unix else Address(address.host, port) for address in chosen)
+    addresses = configured or [Address(host) for host in clients]
+    return tuple(address if address.is_unix else Address(address.host, port) for address in addresses)

@@ -1,5 +1,5 @@
 """
-The configuration that the agent runs with: frozen, resolved, and checked. Each field declares its setting.
+The configuration that the agent runs with: frozen, resolved, and validated. Each field declares its setting.
 
 Durations are float seconds. A port of -1, and an empty list of addresses, mean that nothing listens.
 """
@@ -54,19 +54,19 @@ _Spaced = Annotated[tuple[str, ...], Type(STRING)]
 _Locality = Annotated[Locality | None, Type(LOCALITY)]
 _Services = Annotated[tuple[Mapping[str, object], ...], Type(BlockList(SERVICE))]
 _Checks = Annotated[tuple[Mapping[str, object], ...], Type(BlockList(CHECK))]
-_KVReplication = Annotated[tuple[ReplicationBlock, ...], Type(ROWS, Values.texts)]
+_KVReplication = Annotated[tuple[ReplicationBlock, ...], Type(ROWS, Values.strings)]
 
 
 class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     """
-    Everything.
+    All settings of an agent.
 
-    @ivar node_id: empty where it is to be made or read from the data directory.
+    @ivar node_id: empty if it is to be generated or read from the data directory.
     @ivar data_dir: empty only in development mode.
     @ivar bootstrap: this server may elect itself; C{bootstrap_expect} of 1 says the same.
     @ivar domain: as configured, usually with a dot at its end.
     @ivar dns_addresses: for UDP and TCP alike.
-    @ivar services: definitions as in the file, checked; likewise C{checks}.
+    @ivar services: definitions as in the file, validated; likewise C{checks}.
     @ivar retry_join: addresses, templates filled in.
     @ivar raw: all values by dotted key, as merged.
     @ivar origins: dotted key to the file or flag that set it.
@@ -77,7 +77,7 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     node_name: str = setting(
         "Name of this node, unique in the cluster.", "NodeName", flag="node", otherwise="host name"
     )
-    node_id: str = setting("ID of this node, a UUID.", flag="node-id", otherwise="made and kept in `data_dir`")
+    node_id: str = setting("ID of this node, a UUID.", flag="node-id", otherwise="generated, and stored in `data_dir`")
     node_meta: Mapping[str, str] = setting("Metadata of this node.", "NodeMeta", flag="node-meta", reload=True)
     locality: _Locality = setting("Where the node is: `region` and `zone`.")
     datacenter: str = setting("The datacenter of this agent.", "Datacenter", "dc1", flag="datacenter")
@@ -86,11 +86,11 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     )
     domain: str = setting("The domain that DNS answers for.", "DNSDomain", "consul.", flag="domain")
     alt_domain: str = setting("A second domain that DNS answers for.", "DNSAltDomain", flag="alt-domain")
-    data_dir: str = setting("Directory for what must survive a restart.", "DataDir", flag="data-dir")
+    data_dir: str = setting("Directory for persistent state.", "DataDir", flag="data-dir")
     server: bool = setting("Run as a server.", "ServerMode", False, dev=True, flag="server")
     dev_mode: bool = computed("DevMode")
     bootstrap: bool = setting(
-        "Let this server elect itself. One server of a datacenter only.", "Bootstrap", False, flag="bootstrap"
+        "Let this server elect itself. Set it on only one server of a datacenter.", "Bootstrap", False, flag="bootstrap"
     )
     bootstrap_expect: int = setting(
         "Number of servers to wait for before the first election.", "BootstrapExpect", 0, flag="bootstrap-expect"
@@ -118,7 +118,7 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
         otherwise="`advertise_addr`",
         flag="advertise-wan",
     )
-    tagged_addresses: Mapping[str, str] = setting("Further addresses of the node, by tag.", "TaggedAddresses")
+    tagged_addresses: Mapping[str, str] = setting("Additional addresses of the node, by tag.", "TaggedAddresses")
     client_addresses: _Spaced = setting(
         "Addresses for clients: HTTP, HTTPS, DNS and gRPC.",
         "ClientAddrs",
@@ -163,38 +163,40 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     unix_sockets: UnixSockets = section("unix_sockets.", "UnixSocket")
 
     retry_join: tuple[str, ...] = setting(
-        "Addresses of agents to join, tried until one answers.", "RetryJoinLAN", flag="retry-join"
+        "Addresses of agents to join, retried until one responds.", "RetryJoinLAN", flag="retry-join"
     )
     retry_join_wan: tuple[str, ...] = setting(
-        "Addresses of servers in other datacenters to join, tried until one answers.",
+        "Addresses of servers in other datacenters to join, retried until one responds.",
         "RetryJoinWAN",
         flag="retry-join-wan",
     )
     retry_interval: float = setting(
-        "Time between two tries to join.", "RetryJoinIntervalLAN", "30s", flag="retry-interval"
+        "Interval between attempts to join.", "RetryJoinIntervalLAN", "30s", flag="retry-interval"
     )
     retry_interval_wan: float = setting(
-        "Time between two tries to join over the WAN.", "RetryJoinIntervalWAN", "30s", flag="retry-interval-wan"
+        "Interval between attempts to join over the WAN.", "RetryJoinIntervalWAN", "30s", flag="retry-interval-wan"
     )
-    retry_max: int = setting("How often to try to join; 0: without end.", "RetryJoinMaxAttemptsLAN", flag="retry-max")
+    retry_max: int = setting(
+        "Maximum number of retries to join; 0: no limit.", "RetryJoinMaxAttemptsLAN", flag="retry-max"
+    )
     retry_max_wan: int = setting(
-        "How often to try to join over the WAN; 0: without end.", "RetryJoinMaxAttemptsWAN", flag="retry-max-wan"
+        "Maximum number of retries to join over the WAN; 0: no limit.", "RetryJoinMaxAttemptsWAN", flag="retry-max-wan"
     )
     rejoin_after_leave: bool = setting(
-        "Join the cluster again although this node left it.", "RejoinAfterLeave", flag="rejoin"
+        "Join the cluster again even if this node left it.", "RejoinAfterLeave", flag="rejoin"
     )
     leave_on_terminate: bool = setting("Leave the cluster on SIGTERM.", "LeaveOnTerm", otherwise="`true` on clients")
     skip_leave_on_interrupt: bool = setting(
         "Do not leave the cluster on SIGINT.", "SkipLeaveOnInt", otherwise="`true` on servers"
     )
     reconnect_timeout: float = setting(
-        "Time after which a failed member is forgotten.", "ReconnectTimeoutLAN", otherwise="`72h`"
+        "Time after which a failed member is removed.", "ReconnectTimeoutLAN", otherwise="`72h`"
     )
     reconnect_timeout_wan: float = setting(
-        "Time after which a failed server of another datacenter is forgotten.", "ReconnectTimeoutWAN", otherwise="`72h`"
+        "Time after which a failed server of another datacenter is removed.", "ReconnectTimeoutWAN", otherwise="`72h`"
     )
     advertise_reconnect_timeout: float = setting(
-        "Time after which others forget this client when it failed, instead of their `reconnect_timeout`.",
+        "Time after which other agents remove this client if it has failed. Overrides their `reconnect_timeout`.",
         "AdvertiseReconnectTimeout",
     )
     server_rejoin_age_max: SixHoursOrMore = setting(
@@ -209,29 +211,30 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
         "Encrypt gossip that is sent.", "StaticRuntimeConfig.EncryptVerifyOutgoing", True
     )
     disable_keyring_file: bool = setting(
-        "Do not keep the gossip keys in a file.", "DisableKeyringFile", dev=True, flag="disable-keyring-file"
+        "Do not store the gossip keys in a file.", "DisableKeyringFile", dev=True, flag="disable-keyring-file"
     )
 
     default_query_time: float = setting(
-        "How long a blocking query without `wait` waits.", "DefaultQueryTime", "300s", flag="default-query-time"
+        "Wait time of a blocking query without `wait`.", "DefaultQueryTime", "300s", flag="default-query-time"
     )
     max_query_time: float = setting(
-        "How long a blocking query may wait at most.", "MaxQueryTime", "600s", flag="max-query-time"
+        "Maximum wait time of a blocking query.", "MaxQueryTime", "600s", flag="max-query-time"
     )
     discovery_max_stale: float = setting(
-        "How old catalog and health answers may be without a consistency mode; 0: only the leader answers.",
+        "Maximum staleness of catalog and health responses without a consistency mode; 0: read from the leader.",
         "DiscoveryMaxStale",
     )
-    session_ttl_min: float = setting("Shortest time to live of a session.", "SessionTTLMin", otherwise="`10s`")
-    translate_wan_addrs: bool = setting(
-        "Answer with the WAN addresses of nodes in other datacenters.", "TranslateWANAddrs"
-    )
+    session_ttl_min: float = setting("Minimum TTL of a session.", "SessionTTLMin", otherwise="`10s`")
+    translate_wan_addrs: bool = setting("Return the WAN addresses of nodes in other datacenters.", "TranslateWANAddrs")
     check_output_max_size: int = setting(
-        "Most bytes of a check's output that are kept.", "CheckOutputMaxSize", 4096, flag="check_output_max_size"
+        "Maximum size of a check's output, in bytes. The rest is truncated.",
+        "CheckOutputMaxSize",
+        4096,
+        flag="check_output_max_size",
     )
-    discard_check_output: bool = setting("Keep no output of checks.", "DiscardCheckOutput", reload=True)
+    discard_check_output: bool = setting("Discard the output of checks.", "DiscardCheckOutput", reload=True)
     check_update_interval: float = setting(
-        "How long a check's new output may wait for the catalog while its status is the same.",
+        "How long a check's new output is delayed before it is synced to the catalog, if the status is unchanged.",
         "CheckUpdateInterval",
         "5m",
     )
@@ -255,7 +258,7 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     )
     enable_debug: bool = setting("Serve `/debug/pprof`.", "EnableDebug", dev=True, reload=True)
     disable_host_node_id: bool = setting(
-        "Make a random node ID. `false` makes it from the machine's ID, so only one agent can run on each machine.",
+        "Generate a random node ID. `false` derives it from the machine's ID, so only one agent can run per machine.",
         "DisableHostNodeID",
         True,
         flag="disable-host-node-id",
@@ -271,7 +274,7 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     )
     disable_kv_key_validation: bool = setting("Accept any key in the KV store.", "DisableKVKeyValidation")
     auto_reload_config: bool = setting(
-        "Read the configuration again when a file changes.", "AutoReloadConfig", flag="auto-reload-config"
+        "Reload the configuration when a file changes.", "AutoReloadConfig", flag="auto-reload-config"
     )
     use_streaming_backend: bool = setting(
         "Read service health by streaming instead of blocking queries.", "UseStreamingBackend", True
@@ -307,7 +310,7 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     performance: Performance = section("performance.")
     raft: RaftSettings = section("raft_")
     kv_events: KVEvents = section("kv_events.")
-    kv_replication: _KVReplication = setting("Keys that the servers copy from other datacenters.")
+    kv_replication: _KVReplication = setting("Keys that the servers replicate from other datacenters.")
     snapshot_agent: SnapshotAgent = section("snapshot_agent.")
     tls: TLS = section()
     telemetry: Telemetry = section("telemetry.", "Telemetry.")
@@ -326,7 +329,7 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     peering_enabled: bool = setting("Allow cluster peering.", "PeeringEnabled", True, key="peering.enabled")
 
     xds_updates_per_second: Rate = setting(
-        "Most configurations per second that this agent sends to Envoys; -1: no limit.",
+        "Maximum number of configuration updates per second that this agent sends to Envoys; -1: no limit.",
         "XDSUpdateRateLimit",
         250.0,
         key="xds.update_max_per_second",
@@ -336,7 +339,7 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     services: _Services = setting("Services of this node.", "Services", reload=True)
     checks: _Checks = setting("Checks of this node.", "Checks", reload=True)
     config_entries: tuple[Mapping[str, object], ...] = setting(
-        "Configuration entries that a new cluster begins with.", "ConfigEntryBootstrap", key="config_entries.bootstrap"
+        "Initial configuration entries of a new cluster.", "ConfigEntryBootstrap", key="config_entries.bootstrap"
     )
     watches: tuple[Mapping[str, object], ...] = setting("Watches that the agent runs.", "Watches", reload=True)
 

@@ -1,9 +1,9 @@
 """
-Makes the L{Configuration} of merged values: resolves addresses, and decides what depends on several keys.
+Builds the L{Configuration} from merged values: resolves addresses, and decides what depends on several keys.
 
-The order of steps is the order in which Consul finds mistakes, so that the same one is reported first.
+The order of steps is the order in which Consul finds errors, so that the same one is reported first.
 
-Source: Consul's "Agent configuration file reference", and what its agent answers.
+Source: Consul's "Agent configuration file reference", and the errors of its agent.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import msgspec
 
 from txconsul.agent.configuration.addresses import Address, Expander, is_any, make_addresses
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.configuration.definition_validation import note_problems
+from txconsul.agent.configuration.definition_validation import collect_definition_errors
 from txconsul.agent.configuration.deprecated import move_user_interface
 from txconsul.agent.configuration.host.info import HostInfo
 from txconsul.agent.configuration.host.network_interfaces import private_ipv4, public_ipv6
@@ -24,7 +24,7 @@ from txconsul.agent.configuration.merged_values import Values
 from txconsul.agent.configuration.schema import SETTINGS
 from txconsul.agent.configuration.sections.agent import Ports
 from txconsul.agent.configuration.setting_declaration import Setting, sections_of
-from txconsul.agent.configuration.sources import Collected
+from txconsul.agent.configuration.sources import MergedSources
 from txconsul.agent.configuration.tls import build_tls
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.services import Locality
@@ -36,53 +36,56 @@ _GRPC_TLS_PORT = 8503
 _SECTIONS = {name: section for name, section in sections_of(Configuration) if name not in ("ports", "tls")}
 
 
-def _by_section() -> dict[str, dict[str, Setting]]:
-    found: dict[str, dict[str, Setting]] = {}
+def _settings_by_section() -> dict[str, dict[str, Setting]]:
+    sections: dict[str, dict[str, Setting]] = {}
     for setting in SETTINGS.values():
         if setting.path:
             section, _, field = setting.path.rpartition(".")
-            found.setdefault(section, {})[field] = setting
-    return found
+            sections.setdefault(section, {})[field] = setting
+    return sections
 
 
 #: Settings by section and field.
-_SETTINGS = _by_section()
+_SETTINGS = _settings_by_section()
 
 
-def build(collected: Collected, dev_mode: bool, host: HostInfo) -> tuple[Configuration, Values]:
+def build(sources: MergedSources, dev_mode: bool, host: HostInfo) -> tuple[Configuration, Values]:
     """
-    Resolve everything. Errors in single values are collected in the L{Values}, not raised.
+    Build the configuration. Errors in single values are collected in the L{Values}, not raised.
 
     @raise ConfigurationError: an error that prevents further steps.
     """
-    values = Values(collected.values, collected.origins)
-    values.warnings.extend(collected.warnings)
+    values = Values(sources.values, sources.origins)
+    values.warnings.extend(sources.warnings)
     server = values.flag("server")
     for key, text in values.mapping("dns_config.service_ttl").items():
         values.seconds(text, f'dns_config.service_ttl["{key}"]', "dns_config.service_ttl")
     checks, services = list(values.get("checks") or ()), list(values.get("services") or ())
-    note_problems(values, services, checks)
-    ports = _ports(values, server)
+    collect_definition_errors(values, services, checks)
+    ports = _build_ports(values, server)
     expander = Expander(host.interfaces)
-    network = _network(values, ports, expander, host)
+    network = _build_addresses(values, ports, expander, host)
     recursors = _recursors(values, expander)
     key = "performance.raft_multiplier"
     multiplier = values.number(key)
     values.refuse_if(not 1 <= multiplier <= 10, f"{key} cannot be {multiplier}. Must be between 1 and 10", key)
-    _connect_rules(values)
-    values.warnings.extend(move_user_interface(collected.values))
-    retry_join = {key: tuple(expander.texts(key, values.texts(key))) for key in ("retry_join", "retry_join_wan")}
-    sections = {name: section(**_read(name, values, section.derived(values))) for name, section in _SECTIONS.items()}
+    _validate_connect(values)
+    values.warnings.extend(move_user_interface(sources.values))
+    retry_join = {key: tuple(expander.strings(key, values.strings(key))) for key in ("retry_join", "retry_join_wan")}
+    sections = {
+        name: section(**_read_fields(name, values, section.derive_fields(values)))
+        for name, section in _SECTIONS.items()
+    }
     for message in expander.errors:
-        values.wrong(message.partition(":")[0], message)
-    datacenter = values.text("datacenter").lower()
+        values.add_error(message.partition(":")[0], message)
+    datacenter = values.string("datacenter").lower()
     expect = values.number("bootstrap_expect")
     locality = values.get("locality")
     derived: dict[str, object] = {
         "node_name": _node_name(values, host),
         "locality": Locality(**locality) if locality else None,
         "datacenter": datacenter,
-        "primary_datacenter": values.text("primary_datacenter").lower() or datacenter,
+        "primary_datacenter": values.string("primary_datacenter").lower() or datacenter,
         "dev_mode": dev_mode,
         "bootstrap": values.flag("bootstrap") or expect == 1,
         "bootstrap_expect": 0 if expect == 1 else expect,
@@ -94,26 +97,26 @@ def build(collected: Collected, dev_mode: bool, host: HostInfo) -> tuple[Configu
         "ports": ports,
         "services": tuple(services),
         "checks": tuple(checks),
-        "raw": {key: values.get(key) for key in leaves(collected.values)},
-        "origins": dict(collected.origins),
-        "files": tuple(collected.files),
+        "raw": {key: values.get(key) for key in leaves(sources.values)},
+        "origins": dict(sources.origins),
+        "files": tuple(sources.files),
         "warnings": (),
     }
-    plain = _read("", values, derived | network | retry_join | sections)
+    fields = _read_fields("", values, derived | network | retry_join | sections)
     dns = msgspec.structs.replace(sections["dns"], recursors=recursors)
-    configuration = Configuration(**plain | {"dns": dns, "tls": build_tls(values)})
+    configuration = Configuration(**fields | {"dns": dns, "tls": build_tls(values)})
     values.warn_if(expect == 1, "BootstrapExpect is set to 1; this is the same as Bootstrap mode.")
     return configuration, values
 
 
-def _read(section: str, values: Values, derived: dict[str, object]) -> dict[str, Any]:
+def _read_fields(section: str, values: Values, derived: dict[str, object]) -> dict[str, Any]:
     """The fields of a section, or of the configuration itself: C{derived} ones, and the values of the other keys."""
     settings = _SETTINGS[section].items()
     return {name: setting.type.read(values, setting.key) for name, setting in settings if name not in derived} | derived
 
 
-def _ports(values: Values, server: bool) -> Ports:
-    ports = Ports(**_read("ports", values, {}))
+def _build_ports(values: Values, server: bool) -> Ports:
+    ports = Ports(**_read_fields("ports", values, {}))
     if values.get("ports.grpc_tls") is None and server:
         ports = msgspec.structs.replace(ports, grpc_tls=_GRPC_TLS_PORT)
     for name, flag in (("server", "server-port"), ("serf_lan", "serf-lan-port")):
@@ -128,11 +131,11 @@ def _ports(values: Values, server: bool) -> Ports:
     return ports
 
 
-def _network(values: Values, ports: Ports, expander: Expander, host: HostInfo) -> dict[str, object]:
-    """All fields that are addresses."""
+def _build_addresses(values: Values, ports: Ports, expander: Expander, host: HostInfo) -> dict[str, object]:
+    """Return the fields of the configuration for the addresses to bind, to listen on and to advertise."""
     bind = _bind_address(values, expander)
     for key, word in (("advertise_addr", "Advertise"), ("advertise_addr_wan", "Advertise WAN")):
-        values.refuse_if(is_any(values.text(key)), f"{word} address cannot be 0.0.0.0, :: or [::]", key)
+        values.refuse_if(is_any(values.string(key)), f"{word} address cannot be 0.0.0.0, :: or [::]", key)
     advertise = expander.host("advertise_addr", values.get("advertise_addr")) or bind
     if is_any(advertise):
         advertise = _detect_address(values, advertise, host)
@@ -143,21 +146,21 @@ def _network(values: Values, ports: Ports, expander: Expander, host: HostInfo) -
     for tag, key, default in (("lan", "advertise_addr", advertise), ("wan", "advertise_addr_wan", wan)):
         tagged[tag] = default
         for version in (4, 6):
-            own = expander.host(f"{key}_ipv{version}", values.get(f"{key}_ipv{version}"))
+            configured = expander.host(f"{key}_ipv{version}", values.get(f"{key}_ipv{version}"))
             values.refuse_if(
-                own and ipaddress.ip_address(own).version != version,
+                configured and ipaddress.ip_address(configured).version != version,
                 f"{key}_ipv{version} must be an ipv{version} address",
                 f"{key}_ipv{version}",
             )
-            if own or ipaddress.ip_address(default).version == version:
-                tagged[f"{tag}_ipv{version}"] = own or default
+            if configured or ipaddress.ip_address(default).version == version:
+                tagged[f"{tag}_ipv{version}"] = configured or default
     clients = expander.hosts("client_addr", values.get("client_addr"))
     values.warn_if(
         not clients,
         "client_addr is empty, client services (DNS, HTTP, HTTPS, GRPC) will not be listening for connections",
     )
 
-    def listening(name: str, port: int) -> tuple[Address, ...]:
+    def listen_addresses(name: str, port: int) -> tuple[Address, ...]:
         key = f"addresses.{name}"
         return make_addresses(expander.addresses(key, values.get(key)), clients, port)
 
@@ -168,11 +171,11 @@ def _network(values: Values, ports: Ports, expander: Expander, host: HostInfo) -
         "advertise_address_wan": wan,
         "tagged_addresses": tagged,
         "client_addresses": tuple(clients),
-        "dns_addresses": listening("dns", ports.dns),
-        "http_addresses": listening("http", ports.http),
-        "https_addresses": listening("https", ports.https),
-        "grpc_addresses": listening("grpc", ports.grpc),
-        "grpc_tls_addresses": listening("grpc_tls", ports.grpc_tls),
+        "dns_addresses": listen_addresses("dns", ports.dns),
+        "http_addresses": listen_addresses("http", ports.http),
+        "https_addresses": listen_addresses("https", ports.https),
+        "grpc_addresses": listen_addresses("grpc", ports.grpc),
+        "grpc_tls_addresses": listen_addresses("grpc_tls", ports.grpc_tls),
         "rpc_bind": Address(bind, ports.server),
         "rpc_advertise": Address(advertise, ports.server),
         "serf_lan_bind": Address(serf_lan, ports.serf_lan),
@@ -183,60 +186,60 @@ def _network(values: Values, ports: Ports, expander: Expander, host: HostInfo) -
 
 
 def _bind_address(values: Values, expander: Expander) -> str:
-    found = expander.addresses("bind_addr", values.get("bind_addr"))
+    addresses = expander.addresses("bind_addr", values.get("bind_addr"))
     reason = f": {expander.errors[0]}" if expander.errors else ""
-    values.refuse_if(not found, f"bind_addr cannot be empty{reason}", "bind_addr")
+    values.refuse_if(not addresses, f"bind_addr cannot be empty{reason}", "bind_addr")
     values.refuse_if(
-        len(found) > 1,
+        len(addresses) > 1,
         "bind_addr cannot contain multiple addresses. Use 'addresses.{dns,http,https}' instead.",
         "bind_addr",
     )
-    values.refuse_if(found[0].is_unix, "bind_addr cannot be a unix socket", "bind_addr")
-    return found[0].host
+    values.refuse_if(addresses[0].is_unix, "bind_addr cannot be a unix socket", "bind_addr")
+    return addresses[0].host
 
 
-def _detect_address(values: Values, bound: str, host: HostInfo) -> str:
+def _detect_address(values: Values, bind_address: str, host: HostInfo) -> str:
     """The address to advertise if the agent listens on all addresses."""
-    family, find = ("private IPv4", private_ipv4) if bound == "0.0.0.0" else ("public IPv6", public_ipv6)
+    family, find = ("private IPv4", private_ipv4) if bind_address == "0.0.0.0" else ("public IPv6", public_ipv6)
     interfaces = host.interfaces()
-    found = find(interfaces)
-    if len(found) != 1 and _runs_alone(values):
-        usual = find([interface for interface in interfaces if interface.default])
-        chosen = (*usual, *found, "127.0.0.1" if bound == "0.0.0.0" else "::1")[0]
+    addresses = find(interfaces)
+    if len(addresses) != 1 and _runs_alone(values):
+        of_default_route = find([interface for interface in interfaces if interface.default])
+        chosen = (*of_default_route, *addresses, "127.0.0.1" if bind_address == "0.0.0.0" else "::1")[0]
         values.warnings.append(
-            f"This machine has {'several' if found else 'no'} {family} addresses{': ' * bool(found)}{', '.join(found)}."
-            f" This server joins no others, and advertises {chosen}; 'advertise_addr' sets another"
+            f"This machine has {'several' if addresses else 'no'} {family} addresses{': ' * bool(addresses)}"
+            f"{', '.join(addresses)}. This server joins no others, and advertises {chosen}; 'advertise_addr' sets another"
         )
         return chosen
-    values.refuse_if(not found, f"No {family} address found", "bind_addr", "advertise_addr")
+    values.refuse_if(not addresses, f"No {family} address found", "bind_addr", "advertise_addr")
     values.refuse_if(
-        len(found) > 1,
+        len(addresses) > 1,
         f"Multiple {family} addresses found. Please configure one with 'bind' and/or 'advertise'.",
         "bind_addr",
         "advertise_addr",
     )
-    return found[0]
+    return addresses[0]
 
 
 def _runs_alone(values: Values) -> bool:
     """Whether this server works without others, so that a wrong address does no harm."""
-    joined = any(values.texts(key) for key in ("retry_join", "retry_join_wan"))
-    return values.flag("server") and values.number("bootstrap_expect") <= 1 and not joined
+    joins_others = any(values.strings(key) for key in ("retry_join", "retry_join_wan"))
+    return values.flag("server") and values.number("bootstrap_expect") <= 1 and not joins_others
 
 
 def _recursors(values: Values, expander: Expander) -> tuple[str, ...]:
-    found: dict[str, None] = {}
-    for text in values.texts("recursors"):
-        for word in expander.texts("recursors", [text]):
+    recursors: dict[str, None] = {}
+    for text in values.strings("recursors"):
+        for word in expander.strings("recursors", [text]):
             for address in word.split():
                 values.refuse_if(
                     address.startswith("unix://"), f"DNS Recursors cannot be unix sockets: {address}", "recursors"
                 )
-                found[address] = None
-    return tuple(found)
+                recursors[address] = None
+    return tuple(recursors)
 
 
-def _connect_rules(values: Values) -> None:
+def _validate_connect(values: Values) -> None:
     implied = values.flag("auto_encrypt.allow_tls") or values.flag("auto_config.enabled")
     federation = "connect.enable_mesh_gateway_wan_federation"
     values.refuse_if(
@@ -246,7 +249,7 @@ def _connect_rules(values: Values) -> None:
         "connect.enabled",
     )
     for section, key in (("AutoEncrypt.IPSAN", "auto_encrypt.ip_san"), ("auto_config.ip_sans", "auto_config.ip_sans")):
-        for text in values.texts(key):
+        for text in values.strings(key):
             try:
                 ipaddress.ip_address(text)
             except ValueError:
@@ -254,10 +257,10 @@ def _connect_rules(values: Values) -> None:
 
 
 def _node_name(values: Values, host: HostInfo) -> str:
-    name = values.text("node_name")
+    name = values.string("node_name")
     if not name:
         try:
             name = host.hostname()
         except OSError as error:
-            values.wrong("node_name", f"node_name: {error}")
+            values.add_error("node_name", f"node_name: {error}")
     return name.strip()

@@ -1,8 +1,8 @@
 """
-Checks and converts the values of one file, by the schema.
+Validates and converts the values of one file, by the schema.
 
-As strict as Consul: a text is no number, and C{"true"} is no boolean. As lenient: keys are compared without case, a
-list with one element stands for that element (blocks of HCL are such lists), and null stands for no value.
+As strict as Consul: a string is not a number, and C{"true"} is not a boolean. As lenient: keys are compared without
+case, a list with one element stands for that element (blocks of HCL are such lists), and null stands for no value.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ from txconsul.agent.configuration.value_types import (
 )
 from txconsul.records.weak_decode import brief, opaque
 
-_WHOLE_NUMBERS = {
+_INTEGER_RANGES = {
     "int": (-(2**63), 2**63 - 1),
     "uint": (0, 2**64 - 1),
     "uint32": (0, 2**32 - 1),
     "uint64": (0, 2**64 - 1),
 }
-#: The result for a value that was refused.
-_NOTHING = object()
+#: The result for a value that is null or invalid.
+_OMIT = object()
 
 
 @dataclass
@@ -51,15 +51,15 @@ def decode(
     raw: dict[str, object], json: bool, block: Block = CONFIGURATION, place: Callable[[str], str] = lambda key: ""
 ) -> Decoded:
     """
-    Check and convert the values of one file.
+    Validate and convert the values of one file.
 
     @param raw: as the parsers give it.
     @param json: whether it was JSON, where errors call every number a float.
-    @param place: makes the end of errors about a dotted key, such as its line.
+    @param place: returns the suffix for errors about a dotted key, such as its line number.
     @raise ConfigurationError: one or more values have a wrong type.
     """
     decoder = _Decoder("float64" if json else "int", place)
-    values = decoder.fields(block, raw, "")
+    values = decoder.decode_fields(block, raw, "")
     if decoder.errors:
         errors = sorted(decoder.errors)
         first_key = decoder.first_key
@@ -70,119 +70,123 @@ def decode(
 
 
 class _Decoder:
-    def __init__(self, whole_number: str, place: Callable[[str], str]) -> None:
-        self._whole_number = whole_number
+    def __init__(self, integer_type: str, place: Callable[[str], str]) -> None:
+        self._integer_type = integer_type
         self._place = place
         self.unknown: list[str] = []
         self.errors: list[str] = []
         self.first_key = ""
 
-    def _wrong(self, name: str, message: str) -> object:
+    def _add_error(self, name: str, message: str) -> object:
         self.first_key = self.first_key or name
         self.errors.append(message + self._place(name))
-        return _NOTHING
+        return _OMIT
 
-    def block(self, block: Block, raw: object, name: str) -> object:
-        raw = _single(raw)
+    def decode_block(self, block: Block, raw: object, name: str) -> object:
+        raw = _unwrap_single(raw)
         if raw is None:
-            return _NOTHING
+            return _OMIT
         if not isinstance(raw, dict):
             blocks = len(raw) if isinstance(raw, list) and all(isinstance(item, dict) for item in raw) else 0
             hint = f": there are {blocks} blocks of this name" if blocks else ""
-            return self._wrong(name, f"'{name}' expected a map, got '{self._go_kind(raw)}'{hint}")
-        return self.fields(block, raw, name)
+            return self._add_error(name, f"'{name}' expected a map, got '{self._go_kind(raw)}'{hint}")
+        return self.decode_fields(block, raw, name)
 
-    def fields(self, block: Block, raw: dict[str, object], name: str) -> dict[str, object]:
+    def decode_fields(self, block: Block, raw: dict[str, object], name: str) -> dict[str, object]:
         folded = {key.casefold(): key for key in block.fields}
         values: dict[str, object] = {}
-        raw = self._translated(block, raw)
+        raw = self._resolve_aliases(block, raw)
         for key, value in raw.items():
             dotted = f"{name}.{key}" if name else key
             known = key if key in block.fields else folded.get(key.casefold())
             if known is None or (known != key and known in raw):
                 self.unknown.append(dotted)
             elif value is not None:
-                decoded = self.value(block.fields[known], value, f"{name}.{known}" if name else known)
-                if decoded is not _NOTHING:
+                decoded = self.decode_value(block.fields[known], value, f"{name}.{known}" if name else known)
+                if decoded is not _OMIT:
                     values[known] = decoded
         return values
 
-    def _translated(self, block: Block, raw: dict[str, object]) -> dict[str, object]:
+    def _resolve_aliases(self, block: Block, raw: dict[str, object]) -> dict[str, object]:
         """The block with aliases replaced by their keys. A key wins over its aliases."""
         if not block.aliases:
             return raw
-        found: dict[str, object] = {}
+        resolved: dict[str, object] = {}
         for key, value in raw.items():
             known = block.aliases.get(key.lower(), key)
             if known == key or known not in raw:
-                found[known] = value
-        return found
+                resolved[known] = value
+        return resolved
 
-    def value(self, kind: Kind, raw: object, name: str) -> object:
+    def decode_value(self, kind: Kind, raw: object, name: str) -> object:
         if isinstance(kind, Scalar):
-            return self._scalar(kind, _single(raw), name)
+            return self._decode_scalar(kind, _unwrap_single(raw), name)
         if isinstance(kind, Block):
-            return self.block(kind, raw, name)
+            return self.decode_block(kind, raw, name)
         if isinstance(kind, (Strings, BlockList, Opaques)):
-            return self._list(kind, raw, name)
-        if isinstance(kind, BlockMap) and isinstance(raw, list) and all(isinstance(one, dict) for one in raw):
-            raw = [{label: block for one in raw for label, block in one.items()}]  # several blocks with labels
-        raw = _single(raw)
+            return self._decode_list(kind, raw, name)
+        if isinstance(kind, BlockMap) and isinstance(raw, list) and all(isinstance(item, dict) for item in raw):
+            raw = [{label: block for item in raw for label, block in item.items()}]  # several blocks with labels
+        raw = _unwrap_single(raw)
         if raw is None:
-            return _NOTHING
+            return _OMIT
         if not isinstance(raw, dict):
-            return self._wrong(name, f"'{name}' expected a map, got '{self._go_kind(raw)}'")
+            return self._add_error(name, f"'{name}' expected a map, got '{self._go_kind(raw)}'")
         if isinstance(kind, Opaque):
             return {key: opaque(value) for key, value in raw.items()}
         if not isinstance(kind, (Map, BlockMap)):
             raise TypeError(f"no decoder for {kind!r}")
-        found = {}
+        entries = {}
         for key, value in raw.items():
-            decoded = self.value(kind.of, value, f"{name}[{key}]") if value is not None else _NOTHING
-            if decoded is not _NOTHING:
-                found[key] = decoded
-        return found
+            decoded = self.decode_value(kind.of, value, f"{name}[{key}]") if value is not None else _OMIT
+            if decoded is not _OMIT:
+                entries[key] = decoded
+        return entries
 
-    def _list(self, kind: Strings | BlockList | Opaques, raw: object, name: str) -> object:
+    def _decode_list(self, kind: Strings | BlockList | Opaques, raw: object, name: str) -> object:
         if not isinstance(raw, list):
-            return self._wrong(name, f"'{name}': source data must be an array or slice, got {self._go_kind(raw)}")
-        found = []
+            return self._add_error(name, f"'{name}': source data must be an array or slice, got {self._go_kind(raw)}")
+        elements = []
         for index, element in enumerate(raw):
             inner = f"{name}[{index}]"
             if isinstance(kind, Strings):
-                decoded = "" if element is None else self._scalar(Scalar("string"), _single(element), inner)
+                decoded = (
+                    "" if element is None else self._decode_scalar(Scalar("string"), _unwrap_single(element), inner)
+                )
             elif isinstance(kind, BlockList):
-                decoded = {} if element is None else self.block(kind.of, element, inner)
+                decoded = {} if element is None else self.decode_block(kind.of, element, inner)
             else:
-                decoded = {} if element is None else self.value(Opaque(), element, inner)
-            if decoded is not _NOTHING:
-                found.append(decoded)
-        return found
+                decoded = {} if element is None else self.decode_value(Opaque(), element, inner)
+            if decoded is not _OMIT:
+                elements.append(decoded)
+        return elements
 
-    def _scalar(self, kind: Scalar, raw: object, name: str) -> object:
+    def _decode_scalar(self, kind: Scalar, raw: object, name: str) -> object:
         if raw is None:
-            return _NOTHING
-        wanted = kind.name
+            return _OMIT
+        expected = kind.name
         number = raw if isinstance(raw, (int, float)) and not isinstance(raw, bool) else None
-        is_float = self._whole_number == "float64"
-        shown = float(number) if number is not None and is_float and abs(number) < 1e300 else raw
-        if wanted == "bool" and isinstance(raw, bool):
+        is_float = self._integer_type == "float64"
+        displayed = float(number) if number is not None and is_float and abs(number) < 1e300 else raw
+        if expected == "bool" and isinstance(raw, bool):
             return raw
-        if wanted == "string" and isinstance(raw, str):
+        if expected == "string" and isinstance(raw, str):
             return raw
-        if wanted == "float64" and number is not None:
+        if expected == "float64" and number is not None:
             return float(number)
-        if wanted in _WHOLE_NUMBERS and number is not None and math.isfinite(number):
-            low, high = _WHOLE_NUMBERS[wanted]
-            whole = int(number)
-            if low <= whole <= high:
-                return whole
-            return self._wrong(name, f"cannot parse '{name}', {brief(shown)} overflows {wanted}")
-        hint = f': a duration needs a unit, such as "{brief(shown)}s"' if kind.duration and number is not None else ""
-        return self._wrong(
+        if expected in _INTEGER_RANGES and number is not None and math.isfinite(number):
+            low, high = _INTEGER_RANGES[expected]
+            integer = int(number)
+            if low <= integer <= high:
+                return integer
+            return self._add_error(name, f"cannot parse '{name}', {brief(displayed)} overflows {expected}")
+        hint = (
+            f': a duration needs a unit, such as "{brief(displayed)}s"' if kind.duration and number is not None else ""
+        )
+        return self._add_error(
             name,
-            f"'{name}' expected type '{wanted}', got unconvertible type '{self._go_type(raw)}',"
-            f" value: '{brief(shown)}'{hint}",
+            f"'{name}' expected type '{expected}', got unconvertible type '{self._go_type(raw)}',"
+            f" value: '{brief(displayed)}'{hint}",
         )
 
     def _go_type(self, value: object) -> str:
@@ -196,11 +200,11 @@ class _Decoder:
         if isinstance(value, bool):
             return "bool"
         if isinstance(value, int):
-            return self._whole_number
+            return self._integer_type
         names = {str: "string", float: "float64", list: "slice", dict: "map"}
         return next(name for type_, name in names.items() if isinstance(value, type_))
 
 
-def _single(raw: object) -> object:
+def _unwrap_single(raw: object) -> object:
     """The element of a list with one element; other values as they are."""
     return raw[0] if isinstance(raw, list) and len(raw) == 1 else raw

@@ -47,27 +47,27 @@ _TLS_VERSIONS = {"tls10": "TLSv1_0", "tls11": "TLSv1_1", "tls12": "TLSv1_2", "tl
 
 def move_deprecated(values: dict[str, Any]) -> list[str]:
     """
-    Move the old keys of one file, in place.
+    Move the values of deprecated keys in one file to their new keys, in place.
 
     @return: the warnings.
     """
     warnings: list[str] = []
-    for old, new, value in _moved(values, _MOVED_ACL, warnings):
+    for old, new, value in _pop_old_keys(values, _MOVED_ACL, warnings):
         _set_default(values, new, value)
         if old == "acl_replication_token":
-            _block(values, "acl")["enable_token_replication"] = True
+            _ensure_block(values, "acl")["enable_token_replication"] = True
         elif old == "acl_datacenter":
-            _block(values, "acl")["enabled"] = True
+            _ensure_block(values, "acl")["enabled"] = True
     for old, new in _MOVED_JOINS.items():
         addresses = values.pop(old, None)
         if addresses:
             values[new] = [*values.get(new, []), *addresses]
-            warnings.append(_warning(old, new))
+            warnings.append(_deprecation_warning(old, new))
     bolt = values.pop("raft_boltdb", None)
     if bolt is not None:
         _set_default(values, "raft_logstore.boltdb.no_freelist_sync", bolt.get("NoFreelistSync", False))
-        warnings.append(_warning("raft_boltdb", "raft_logstore.boltdb"))
-    for old, new, value in _moved(values, _MOVED_TLS, warnings):
+        warnings.append(_deprecation_warning("raft_boltdb", "raft_logstore.boltdb"))
+    for old, new, value in _pop_old_keys(values, _MOVED_TLS, warnings):
         if old == "tls_min_version" and isinstance(value, str) and value in _TLS_VERSIONS:
             version = _TLS_VERSIONS[value]
             warnings.append(f"'tls_min_version' value '{value}' is deprecated, please specify '{version}' instead")
@@ -84,13 +84,15 @@ def move_deprecated(values: dict[str, Any]) -> list[str]:
 def move_user_interface(values: dict[str, object]) -> list[str]:
     """Move the old keys of the web interface, which flags may set too, in the merged configuration."""
     warnings: list[str] = []
-    for _, new, value in _moved(values, _MOVED_UI, warnings):
+    for _, new, value in _pop_old_keys(values, _MOVED_UI, warnings):
         _set_default(values, new, value)
     return warnings
 
 
-def _moved(values: dict[str, Any], keys: Mapping[str, str], warnings: list[str]) -> Iterator[tuple[str, str, object]]:
-    """Remove those old keys that are set. @return: the old key, the new one and the value."""
+def _pop_old_keys(
+    values: dict[str, Any], keys: Mapping[str, str], warnings: list[str]
+) -> Iterator[tuple[str, str, object]]:
+    """Remove each deprecated key that is set, add a warning, and yield it with its new key and its value."""
     for old, new in keys.items():
         *path, last = old.split(".")
         block = values
@@ -99,14 +101,14 @@ def _moved(values: dict[str, Any], keys: Mapping[str, str], warnings: list[str])
         value = block.pop(last, None)
         if value is not None:
             yield old, new, value
-            warnings.append(_warning(old, new))
+            warnings.append(_deprecation_warning(old, new))
 
 
-def _warning(old: str, new: str) -> str:
+def _deprecation_warning(old: str, new: str) -> str:
     return f"The '{old}' field is deprecated. Use the '{new}' field instead."
 
 
-def _block(values: dict[str, Any], dotted: str) -> dict[str, object]:
+def _ensure_block(values: dict[str, Any], dotted: str) -> dict[str, object]:
     for name in dotted.split("."):
         values = values.setdefault(name, {})
     return values
@@ -114,4 +116,4 @@ def _block(values: dict[str, Any], dotted: str) -> dict[str, object]:
 
 def _set_default(values: dict[str, object], dotted: str, value: object) -> None:
     path, _, last = dotted.rpartition(".")
-    (_block(values, path) if path else values).setdefault(last, value)
+    (_ensure_block(values, path) if path else values).setdefault(last, value)

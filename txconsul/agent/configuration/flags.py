@@ -38,7 +38,7 @@ class AgentFlags:
     @ivar values: keys of a configuration file and their values.
     @ivar origins: dotted key to the flag that set it.
     @ivar config_files: files and directories in their order.
-    @ivar hcl: texts given with C{-hcl}.
+    @ivar hcl: fragments given with C{-hcl}.
     @ivar warnings: about flags of older versions.
     @ivar rest: arguments after the flags.
     """
@@ -98,10 +98,10 @@ AGENT_FLAGS: tuple[Flag, ...] = (
 
 def agent_flags(arguments: Sequence[str]) -> AgentFlags:
     """
-    Read the agent's arguments.
+    Parse the agent's command line.
 
     @raise FlagError: a flag is unknown or has a value of the wrong kind.
-    @raise HelpWanted: the list of flags is asked for.
+    @raise HelpWanted: C{-h} or C{-help} was given.
     """
     parsed = parse(AGENT_FLAGS, arguments)
     values: dict[str, Any] = {}

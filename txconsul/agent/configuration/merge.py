@@ -14,7 +14,7 @@ from txconsul.agent.configuration.value_types import Block, BlockList, BlockMap,
 
 
 def merge(first: dict[str, Any], second: dict[str, Any], block: Block = CONFIGURATION) -> dict[str, object]:
-    """Both merged; C{second} wins. Neither is changed."""
+    """Merge the values of two configuration sources; C{second} has priority. Neither is changed."""
     merged = dict(first)
     for key, value in second.items():
         kind = block.fields[key]
@@ -33,7 +33,7 @@ def merge(first: dict[str, Any], second: dict[str, Any], block: Block = CONFIGUR
 
 
 def fold_single(values: Mapping[str, Any]) -> dict[str, object]:
-    """C{check} and C{service} appended to C{checks} and C{services}, so that each file can have one."""
+    """Append C{check} and C{service} to C{checks} and C{services}, so that each file can have one."""
     folded = dict(values)
     for singular, plural in (("check", "checks"), ("service", "services")):
         if singular in folded:

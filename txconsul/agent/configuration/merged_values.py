@@ -16,8 +16,8 @@ from txconsul.language.host_port import PORT_MAX
 from txconsul.language.text_file_decoding import BadText, decode_text
 
 
-def _places_in(file: str) -> KeyLines:
-    """The lines of keys in a file; none for a pipe or a file that is gone."""
+def _key_lines_of(file: str) -> KeyLines:
+    """Read a file to find the lines of its keys. Nothing is found for a pipe or a deleted file."""
     try:
         if os.path.isfile(file):
             with open(file, "rb") as opened:
@@ -50,7 +50,7 @@ class Values:
                 return None
         return value
 
-    def text(self, key: str) -> str:
+    def string(self, key: str) -> str:
         return self.get(key) or ""
 
     def flag(self, key: str, default: bool = False) -> bool:
@@ -61,7 +61,7 @@ class Values:
         value = self.get(key)
         return default if value is None else int(value)
 
-    def texts(self, key: str) -> tuple[str, ...]:
+    def strings(self, key: str) -> tuple[str, ...]:
         return tuple(self.get(key) or ())
 
     def mapping(self, key: str) -> dict[str, Any]:
@@ -79,51 +79,51 @@ class Values:
         value = self.get(key)
         if value is None or value <= 0:
             return -1
-        self.wrong_if(value > PORT_MAX, key, f"{key}: invalid port: {value}")
+        self.add_error_if(value > PORT_MAX, key, f"{key}: invalid port: {value}")
         return int(value)
 
-    def duration(self, key: str, shown: str = "", low: str = "") -> float:
+    def duration(self, key: str, name: str = "", low: str = "") -> float:
         """
-        Seconds.
+        Return a duration in seconds; 0 if it is not set.
 
-        @param shown: the key's name in errors, if it differs.
+        @param name: the key's name in errors, if it differs.
         @param low: the minimum.
         """
         text = self.get(key)
-        seconds = 0.0 if text is None else self.seconds(text, shown or key, key)
+        seconds = 0.0 if text is None else self.seconds(text, name or key, key)
         if low and seconds < parse_duration(low) / SECOND:
-            least = format_duration(parse_duration(low))
-            self.wrong(key, f"{shown or key}: duration '{text or '0s'}' cannot be less than: {least}")
+            minimum = format_duration(parse_duration(low))
+            self.add_error(key, f"{name or key}: duration '{text or '0s'}' cannot be less than: {minimum}")
         return seconds
 
-    def seconds(self, text: str, shown: str, key: str) -> float:
-        """The seconds of a duration's text."""
+    def seconds(self, text: str, name: str, key: str) -> float:
+        """Parse a duration into seconds. If it is invalid, collect an error and return 0."""
         try:
             return parse_duration(text) / SECOND
         except BadDuration as error:
-            self.wrong(key, f"{shown}: invalid duration: {quote(text)}: {error}")
+            self.add_error(key, f"{name}: invalid duration: {quote(text)}: {error}")
             return 0.0
 
     def networks(self, key: str) -> tuple[str, ...]:
         """Networks in CIDR notation, with cleared host bits."""
-        found = []
-        for text in self.texts(key):
+        networks = []
+        for text in self.strings(key):
             try:
                 if "/" not in text:
                     raise ValueError
-                found.append(str(ipaddress.ip_network(text.strip(), strict=False)))
+                networks.append(str(ipaddress.ip_network(text.strip(), strict=False)))
             except ValueError:
-                self.wrong(key, f"{key}: invalid cidr: {text}")
-        return tuple(found)
+                self.add_error(key, f"{key}: invalid cidr: {text}")
+        return tuple(networks)
 
-    def wrong(self, key: str, message: str) -> None:
+    def add_error(self, key: str, message: str) -> None:
         """Collect an error."""
         self.errors.append((key, message))
 
-    def wrong_if(self, condition: object, key: str, message: str) -> None:
+    def add_error_if(self, condition: object, key: str, message: str) -> None:
         """Collect an error if the condition holds."""
         if condition:
-            self.wrong(key, message)
+            self.add_error(key, message)
 
     def refusal(self, message: str, *keys: str) -> ConfigurationError:
         """
@@ -131,7 +131,9 @@ class Values:
 
         @param keys: dotted; the one with the error first.
         """
-        return ConfigurationError(message + self._places(message, keys), keys[0] if keys else "", self._origin(keys))
+        return ConfigurationError(
+            message + self._origin_suffix(message, keys), keys[0] if keys else "", self._origin(keys)
+        )
 
     def refuse_if(self, condition: object, message: str, *keys: str) -> None:
         """Raise a L{refusal} if the condition holds."""
@@ -150,7 +152,7 @@ class Values:
         if self.errors:
             keys = [key for key, _ in self.errors]
             raise ConfigurationError(
-                several([message + self._places(message, (key,)) for key, message in self.errors]),
+                several([message + self._origin_suffix(message, (key,)) for key, message in self.errors]),
                 keys[0],
                 self._origin(keys),
             )
@@ -162,12 +164,12 @@ class Values:
         if key in ("services", "checks"):  # the message names the definition
             return ""
         if file not in self._files:
-            self._files[file] = _places_in(file)
+            self._files[file] = _key_lines_of(file)
         line = self._files[file].line(key)
         return f", line {line}" if line else ""
 
-    def _places(self, message: str, keys: Sequence[str]) -> str:
-        """The end of an error: which file or flag set which key."""
+    def _origin_suffix(self, message: str, keys: Sequence[str]) -> str:
+        """The suffix of an error message that says which file or flag set which key."""
         places: dict[str, None] = {}
         for key in dict.fromkeys(keys):
             origin = self._origins.get(key)

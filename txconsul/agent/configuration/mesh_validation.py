@@ -1,5 +1,5 @@
 """
-Checks the settings of the mesh: the certificate authority, and the configuration entries of a new cluster.
+Validates the settings of the mesh: the certificate authority, and the configuration entries of a new cluster.
 
 Source: "Connect CA configuration" and "Configuration entries" of Consul's documentation.
 """
@@ -31,7 +31,7 @@ def ca_problem(provider: str, settings: Mapping[str, object], primary: bool = Tr
 
 def entry_of(raw: Mapping[str, object]) -> ConfigEntry:
     """
-    Make a configuration entry of its form in files.
+    Convert a block of C{config_entries.bootstrap} to a normalized configuration entry.
 
     @raise RequestRefused: it is invalid. Conflicts with other entries are found when it is applied.
     """

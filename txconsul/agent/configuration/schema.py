@@ -14,12 +14,12 @@ from msgspec.structs import replace
 from txconsul.agent.configuration.agent_configuration import Configuration
 from txconsul.agent.configuration.deprecated import OLD_KEYS
 from txconsul.agent.configuration.sections.other import OTHER_SETTINGS
-from txconsul.agent.configuration.setting_declaration import Setting, declared
+from txconsul.agent.configuration.setting_declaration import Setting, iter_settings
 from txconsul.agent.configuration.value_types import BOOL, Block, Kind
 
 T = TypeVar("T")
 
-_DECLARED = tuple(declared(Configuration))
+_DECLARED = tuple(iter_settings(Configuration))
 #: Settings that are computed from others.
 COMPUTED = tuple(setting for setting in _DECLARED if setting.computed)
 #: All others, by key.
@@ -57,7 +57,7 @@ DEPRECATED: dict[str, Kind] = {old: SETTINGS[new].type.kind for old, new in OLD_
 _KINDS = {key: setting.type.kind for key, setting in SETTINGS.items()} | DEPRECATED
 CONFIGURATION = replace(_nest_kinds(_KINDS), aliases={"non_voting_server": "read_replica"})
 
-#: What holds when nothing is configured, in the format of a file; with C{-dev}; and whatever is configured.
+#: In the format of a file: the defaults, those of C{-dev}, and the same for values that cannot be configured.
 DEFAULTS, DEV, FIXED, FIXED_DEV = (
     _nest_values(
         {

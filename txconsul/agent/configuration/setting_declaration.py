@@ -65,14 +65,14 @@ SixHoursOrMore = Annotated[float, Type(DURATION, partial(Values.duration, low="6
 #: Consul's errors name some durations without their section.
 ShortlyNamedSeconds = Annotated[float, Type(DURATION, _duration_by_last_name)]
 
-#: What plain annotations stand for. Others are computed from a text.
+#: What plain annotations stand for. Others are computed from a string.
 _TYPES: Mapping[object, Type] = {
     bool: Type(BOOL, Values.flag),
     int: Type(INT, Values.number),
     float: Type(DURATION, Values.duration),
-    str: Type(STRING, Values.text),
-    tuple[str, ...]: Type(STRINGS, Values.texts),
-    tuple[Mapping[str, object], ...]: Type(OPAQUES, Values.texts),
+    str: Type(STRING, Values.string),
+    tuple[str, ...]: Type(STRINGS, Values.strings),
+    tuple[Mapping[str, object], ...]: Type(OPAQUES, Values.strings),
     Mapping[str, str]: Type(STRING_MAP, Values.mapping),
     Mapping[str, Any]: Type(OPAQUE, Values.mapping),
 }
@@ -80,8 +80,8 @@ _TYPES: Mapping[object, Type] = {
 
 def _type_of(annotation: object) -> Type:
     if get_origin(annotation) is Annotated:
-        found: Type = get_args(annotation)[1]
-        return found
+        declared_type: Type = get_args(annotation)[1]
+        return declared_type
     return _TYPES.get(annotation, Type(STRING))
 
 
@@ -92,14 +92,14 @@ class Setting(msgspec.Struct, frozen=True):
     @ivar help: what it does, for the documentation and the list of flags. Without it, the setting has no effect.
     @ivar debug: its name in DebugConfig of C{/v1/agent/self}, with dots where Consul nests it.
     @ivar default: as a file would have it; C{dev}: the one of development mode.
-    @ivar key: where a file has it, with dots. By default, the field's name behind the section's prefix.
+    @ivar key: where a file has it, with dots. By default, the field's name after the section's prefix.
     @ivar computed: it follows from other settings. Files do not have it, so it has no key.
-    @ivar otherwise: in words, a default that depends on other things.
+    @ivar otherwise: describes a default that depends on other settings.
     @ivar fixed: files and flags cannot change it.
-    @ivar neutral: the value of a setting without effect that asks for nothing else than what happens anyway.
+    @ivar neutral: for a setting without effect, the value that matches the actual behaviour. It causes no warning.
     @ivar flag: the flag that sets it.
     @ivar reload: a reload changes it.
-    @ivar path: the attribute of L{Configuration}, with a dot behind the section. Empty if there is none.
+    @ivar path: the attribute of L{Configuration}, with a dot after the section. Empty if there is none.
     """
 
     help: str = ""
@@ -125,8 +125,8 @@ class Group(msgspec.Struct, frozen=True):
     """
     Where the settings of a section are.
 
-    @ivar prefix: what their keys begin with.
-    @ivar debug: what their names in C{/v1/agent/self} begin with.
+    @ivar prefix: the prefix of their keys.
+    @ivar debug: the prefix of their names in C{/v1/agent/self}.
     @ivar defaults: by field, those that differ from the section's.
     @ivar reload: a reload changes all of them.
     @ivar unused: fields without effect here.
@@ -147,8 +147,8 @@ class Section(msgspec.Struct, frozen=True, kw_only=True):
     """A group of settings."""
 
     @staticmethod
-    def derived(values: Values) -> dict[str, object]:
-        """Fields whose values are not simply those of their keys."""
+    def derive_fields(values: Values) -> dict[str, object]:
+        """Validate the section, and return the fields that are computed instead of read from their keys."""
         return {}
 
 
@@ -184,22 +184,22 @@ def section(
     return msgspec.field(default_factory=Group(prefix, debug, reload, defaults, unused))
 
 
-def declared(owner: type[msgspec.Struct], group: Group | None = None, path: str = "") -> Iterator[Setting]:
+def iter_settings(owner: type[msgspec.Struct], group: Group | None = None, path: str = "") -> Iterator[Setting]:
     """All settings of a section and of the sections in it, with their keys and paths."""
     group = group or Group()
     for field in msgspec.structs.fields(owner):
-        made = field.default_factory
-        if isinstance(made, Group):
-            yield from declared(field.type, made, f"{path}{field.name}.")
-        elif isinstance(made, Setting):
+        declaration = field.default_factory
+        if isinstance(declaration, Group):
+            yield from iter_settings(field.type, declaration, f"{path}{field.name}.")
+        elif isinstance(declaration, Setting):
             yield msgspec.structs.replace(
-                made,
-                help="" if field.name in group.unused else made.help,
-                debug=made.debug and group.debug + made.debug,
-                key="" if made.computed else made.key or group.prefix + field.name,
+                declaration,
+                help="" if field.name in group.unused else declaration.help,
+                debug=declaration.debug and group.debug + declaration.debug,
+                key="" if declaration.computed else declaration.key or group.prefix + field.name,
                 type=_type_of(field.type),
-                default=group.defaults.get(field.name, made.default),
-                reload=made.reload or group.reload,
+                default=group.defaults.get(field.name, declaration.default),
+                reload=declaration.reload or group.reload,
                 path=path + field.name,
             )
 

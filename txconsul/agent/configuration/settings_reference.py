@@ -9,17 +9,17 @@ from txconsul.agent.configuration.setting_declaration import Setting
 from txconsul.agent.configuration.value_types import Scalar
 
 
-def _default(setting: Setting) -> str:
-    """What the table says of a default; nothing where it is empty."""
+def _format_default(setting: Setting) -> str:
+    """Format a setting's default for the table; empty if it has none."""
     value = setting.default
     if value is None and not setting.otherwise and isinstance(setting.type.kind, Scalar):
         value = {"bool": False, "int": 0, "uint": 0}.get(setting.type.kind.name)
-    shown = setting.otherwise if value is None else _code(value)
-    development = "" if setting.dev is None else f"{_code(setting.dev)} with `-dev`"
-    return ", ".join(filter(None, (shown, development)))
+    default = setting.otherwise if value is None else _as_code(value)
+    development = "" if setting.dev is None else f"{_as_code(setting.dev)} with `-dev`"
+    return ", ".join(filter(None, (default, development)))
 
 
-def _code(value: object) -> str:
+def _as_code(value: object) -> str:
     if isinstance(value, float):
         return f"`{value:g}`"
     return f"`{str(value).lower() if isinstance(value, bool) else value}`"
@@ -32,16 +32,15 @@ def reference() -> str:
     for key, setting in sorted(SETTINGS.items()):
         if setting.help:
             flag = setting.flag and f"`-{setting.flag}`"
-            lines.append(
-                f"| `{key}` | {setting.help} | {_default(setting)} | {flag} | {'yes' if setting.reload else ''} |"
-            )
+            reload = "yes" if setting.reload else ""
+            lines.append(f"| `{key}` | {setting.help} | {_format_default(setting)} | {flag} | {reload} |")
         elif not setting.fixed:
             block, _, name = key.rpartition(".")
             unused.setdefault(block, []).append(f"`{name}`")
     lines += ["", "## Settings without effect", ""]
     lines += [
         "Most belong to Consul Enterprise, HCP or Circonus, to features that [compatibility](compatibility.md) lists",
-        "as missing, or are obsolete. A warning names those that ask for something. `auto_config.enabled`, and",
+        "as missing, or are obsolete. A warning names those that would change something. `auto_config.enabled`, and",
         "settings that are invalid in their block, are refused.",
         "",
     ]

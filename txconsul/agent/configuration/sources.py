@@ -1,9 +1,9 @@
 """
 Reads all sources of the configuration, and merges them in their order.
 
-From weakest to strongest: defaults, those of C{-dev}, lists given by flags, the caller's own defaults, files in the
-order of the command line (those of a directory in the order of their names), all other flags, C{-hcl} texts, fixed
-settings.
+From lowest to highest priority: defaults, those of C{-dev}, lists given by flags, the caller's own defaults, files
+in the order of the command line (those of a directory in the order of their names), all other flags, C{-hcl} fragments,
+fixed settings.
 
 Source: Consul's documentation of -config-dir, -config-file and -hcl.
 """
@@ -47,7 +47,7 @@ _ENTERPRISE = (
 
 
 @dataclass(frozen=True)
-class _Text:
+class _Source:
     """The text of a file or of a C{-hcl} flag."""
 
     name: str
@@ -56,9 +56,9 @@ class _Text:
 
 
 @dataclass
-class Collected:
+class MergedSources:
     """
-    Everything merged.
+    The result of merging all sources.
 
     @ivar values: nested by key, as in one file.
     @ivar origins: dotted key to the name of what set it last; defaults are not in it.
@@ -77,50 +77,50 @@ class Collected:
             self.origins.update(dict.fromkeys(leaves(values), name))
 
 
-def collect(flags: AgentFlags, own_defaults: Mapping[str, object]) -> Collected:
+def collect(flags: AgentFlags, caller_defaults: Mapping[str, object]) -> MergedSources:
     """
     Read and merge all sources.
 
-    @param own_defaults: the caller's defaults, weaker than files.
+    @param caller_defaults: the caller's defaults, which files override.
     @raise ConfigurationError: a file cannot be read or parsed, or has a key that is not known, or a wrong type.
     """
     if flags.config_format not in ("", "hcl", "json"):
         raise ConfigurationError("config: -config-format must be either 'hcl' or 'json'", file="-config-format")
-    collected = Collected(warnings=list(flags.warnings))
-    collected.add(DEFAULTS)
+    sources = MergedSources(warnings=list(flags.warnings))
+    sources.add(DEFAULTS)
     if flags.dev:
-        collected.add(DEV)
+        sources.add(DEV)
     lists, values = split_lists(flags.values)
-    collected.add(lists)
-    collected.add(fold_single(_checked(own_defaults)))
-    collected.files = [path for path in flags.config_files if os.path.isdir(path)]
+    sources.add(lists)
+    sources.add(fold_single(_decode_defaults(caller_defaults)))
+    sources.files = [path for path in flags.config_files if os.path.isdir(path)]
     # Which files of a directory are the agent's own is known only when all sources are merged.
     listed: dict[str, ConfigurationError | dict[str, object] | None] = {}
     for path in flags.config_files:
         if not os.path.isdir(path):
-            _check_file(path, flags.config_format)
-            _add_file(collected, path, flags.config_format)
+            _validate_file(path, flags.config_format)
+            _add_file(sources, path, flags.config_format)
             continue
         for file in _files_in(path):
             try:
                 has_format = _format_of(file, flags.config_format)
-                listed[file] = _add_file(collected, file, flags.config_format) if has_format else None
+                listed[file] = _add_file(sources, file, flags.config_format) if has_format else None
             except ConfigurationError as error:
                 listed[file] = error
-    _warn_enterprise(flags.values, collected.warnings)
-    collected.add(values)
-    collected.origins.update(flags.origins)
+    _warn_enterprise(flags.values, sources.warnings)
+    sources.add(values)
+    sources.origins.update(flags.origins)
     for index, hcl in enumerate(flags.hcl):
-        _add_text(collected, _Text(f"flags-{index}.hcl", "hcl", hcl))
-    _check_listed_files(collected, listed)
-    collected.add(FIXED)
+        _add_source(sources, _Source(f"flags-{index}.hcl", "hcl", hcl))
+    _validate_listed_files(sources, listed)
+    sources.add(FIXED)
     if flags.dev:
-        collected.add(FIXED_DEV)
-    return collected
+        sources.add(FIXED_DEV)
+    return sources
 
 
-def _check_listed_files(
-    collected: Collected, listed: Mapping[str, ConfigurationError | dict[str, object] | None]
+def _validate_listed_files(
+    sources: MergedSources, listed: Mapping[str, ConfigurationError | dict[str, object] | None]
 ) -> None:
     """
     Report the problems with the files of configuration directories, except with those that the agent has written.
@@ -131,15 +131,15 @@ def _check_listed_files(
     # An invalid file may be the one that sets data_dir, so files with the names of own files come last.
     for file in sorted(listed, key=lambda file: os.path.basename(file) in DATA_FILES):
         outcome = listed[file]
-        if not is_own_file(file, collected.values):
+        if not is_own_file(file, sources.values):
             if isinstance(outcome, ConfigurationError):
                 raise outcome
             if outcome is None:
-                collected.warnings.append(
+                sources.warnings.append(
                     f"skipping file {file}, extension must be .hcl or .json, or config format must be set"
                 )
         elif isinstance(outcome, ConfigurationError):
-            collected.warnings.append(f"skipping file {file}, the agent keeps its own data in it")
+            sources.warnings.append(f"skipping file {file}, the agent keeps its own data in it")
         elif outcome:
             raise ConfigurationError(
                 f"file {file} has settings, but the agent keeps its own data in a file of this name: rename it",
@@ -147,41 +147,41 @@ def _check_listed_files(
             )
 
 
-def _checked(own_defaults: Mapping[str, object]) -> dict[str, object]:
-    decoded = decode(dict(own_defaults), json=False)
+def _decode_defaults(caller_defaults: Mapping[str, object]) -> dict[str, object]:
+    decoded = decode(dict(caller_defaults), json=False)
     if decoded.unknown:
         problem = several([f"invalid config key {key}" for key in decoded.unknown])
         raise ConfigurationError(problem, decoded.unknown[0])
     return decoded.values
 
 
-def _add_text(collected: Collected, text: _Text) -> dict[str, object]:
-    """@return: the values of the text."""
-    if not text.text:
+def _add_source(sources: MergedSources, source: _Source) -> dict[str, object]:
+    """Parse, validate and merge one file or C{-hcl} fragment, and return its values."""
+    if not source.text:
         return {}
 
-    places = KeyLines(text.text)
+    places = KeyLines(source.text)
 
     def place(key: str) -> str:
         line = places.line(key)
         return f" (line {line})" if line else ""
 
     def warn(problem: str) -> None:
-        collected.warnings.append(f"{text.name}: {problem}")
+        sources.warnings.append(f"{source.name}: {problem}")
 
     try:
-        raw = parse_object(text.text, warn) if text.format == "json" else parse_hcl(text.text, warn=warn)
-        decoded = decode(raw, json=text.format == "json", place=place)
+        raw = parse_object(source.text, warn) if source.format == "json" else parse_hcl(source.text, warn=warn)
+        decoded = decode(raw, json=source.format == "json", place=place)
     except (HCLError, BadJSONText) as error:
-        raise ConfigurationError(f"failed to parse {text.name}: {error}", file=text.name) from None
+        raise ConfigurationError(f"failed to parse {source.name}: {error}", file=source.name) from None
     except ConfigurationError as error:
-        raise ConfigurationError(f"failed to parse {text.name}: {error}", error.key, text.name) from None
+        raise ConfigurationError(f"failed to parse {source.name}: {error}", error.key, source.name) from None
     unknown, ignored = [], []
     for key in decoded.unknown:
         if key == "acl_enforce_version_8":
-            collected.warnings.append(f'config key "{key}" is deprecated and should be removed')
+            sources.warnings.append(f'config key "{key}" is deprecated and should be removed')
         elif key.startswith("audit.sink[") and key.endswith("].name"):
-            collected.warnings.append("config key audit.sink[].name is deprecated and should be removed")
+            sources.warnings.append("config key audit.sink[].name is deprecated and should be removed")
         elif key.startswith("snapshot_agent."):  # Consul's agents ignore the whole block
             ignored.append(key)
         else:
@@ -190,48 +190,50 @@ def _add_text(collected: Collected, text: _Text) -> dict[str, object]:
         warn(f"without effect in this release of txconsul: {', '.join(ignored)}")
     if unknown:
         problem = several([f"invalid config key {key}{place(key)}" for key in unknown])
-        raise ConfigurationError(f"failed to parse {text.name}: {problem}", unknown[0], text.name)
+        raise ConfigurationError(f"failed to parse {source.name}: {problem}", unknown[0], source.name)
     values = decoded.values
     moved = move_deprecated(values)
-    _warn_enterprise(values, collected.warnings)
-    collected.warnings.extend(moved)
-    collected.add(fold_single(values), text.name)
+    _warn_enterprise(values, sources.warnings)
+    sources.warnings.extend(moved)
+    sources.add(fold_single(values), source.name)
     return values
 
 
 def _warn_enterprise(values: dict[str, object], warnings: list[str]) -> None:
-    for key, shown in _ENTERPRISE:
+    for key, name in _ENTERPRISE:
         value: object = values
         for step in key.split("."):
             value = value.get(step) if isinstance(value, dict) else None
         if value not in (None, "", []):
-            warnings.append(f'"{shown or key}" is a Consul Enterprise configuration and will have no effect')
+            warnings.append(f'"{name or key}" is a Consul Enterprise configuration and will have no effect')
 
 
 # ---- files ----
 
 
-def _format_of(path: str, forced: str) -> str:
-    if forced:
-        return forced
+def _format_of(path: str, forced_format: str) -> str:
+    if forced_format:
+        return forced_format
     return next((name for name in ("json", "hcl") if path.lower().endswith("." + name)), "")
 
 
-def _add_file(collected: Collected, path: str, forced: str) -> dict[str, object]:
-    """@return: the values of the file."""
-    values = _add_text(collected, _read_file(path, forced, collected.warnings))
-    collected.files.append(path)
+def _add_file(sources: MergedSources, path: str, forced_format: str) -> dict[str, object]:
+    """Read and merge a file, and return its values."""
+    values = _add_source(sources, _read_file(path, forced_format, sources.warnings))
+    sources.files.append(path)
     return values
 
 
-def _check_file(path: str, forced: str) -> None:
+def _validate_file(path: str, forced_format: str) -> None:
     """@raise ConfigurationError: a file of the command line cannot be opened, or has no known format."""
     try:
         with open(path, "rb"):
             pass
     except OSError as error:
-        raise ConfigurationError(f"config: Open failed on {path}. open {path}: {_why(error)}", file=path) from None
-    if not _format_of(path, forced):
+        raise ConfigurationError(
+            f"config: Open failed on {path}. open {path}: {_os_error_message(error)}", file=path
+        ) from None
+    if not _format_of(path, forced_format):
         raise ConfigurationError(
             f"file {path} has unknown extension; must be .hcl or .json, or config format must be set", file=path
         )
@@ -242,7 +244,9 @@ def _files_in(path: str) -> Iterator[str]:
     try:
         names = sorted(os.listdir(path), key=os.fsencode)
     except OSError as error:
-        raise ConfigurationError(f"config: Open failed on {path}. open {path}: {_why(error)}", file=path) from None
+        raise ConfigurationError(
+            f"config: Open failed on {path}. open {path}: {_os_error_message(error)}", file=path
+        ) from None
     for name in names:
         # Go's filepath.Join removes "." too.
         file = os.path.normpath(os.path.join(path, name))
@@ -254,24 +258,26 @@ def _files_in(path: str) -> Iterator[str]:
             yield file
 
 
-def _read_file(path: str, forced: str, warnings: list[str]) -> _Text:
+def _read_file(path: str, forced_format: str, warnings: list[str]) -> _Source:
     try:
         with open(path, "rb") as file:
             data = file.read(FILE_BYTES_MAX + 1)
     except OSError as error:
-        raise ConfigurationError(f"config: failed to read {path}: open {path}: {_why(error)}", file=path) from None
+        raise ConfigurationError(
+            f"config: failed to read {path}: open {path}: {_os_error_message(error)}", file=path
+        ) from None
     if len(data) > FILE_BYTES_MAX:
         raise ConfigurationError(f"config: failed to read {path}: it has more than {FILE_BYTES_MAX} bytes", file=path)
-    form = _format_of(path, forced)
+    form = _format_of(path, forced_format)
     try:
         # HCL must be UTF-8; in JSON, Consul accepts any bytes
         text = decode_text(data, path, warnings.append if form == "json" else None)
     except BadText as error:
         raise ConfigurationError(f"failed to parse {error}", file=path) from None
-    return _Text(path, form, text)
+    return _Source(path, form, text)
 
 
-def _why(error: OSError) -> str:
+def _os_error_message(error: OSError) -> str:
     """The system's error text, with a lower-case first letter as in Go."""
-    words = error.strerror or type(error).__name__
-    return words[:1].lower() + words[1:]
+    message = error.strerror or type(error).__name__
+    return message[:1].lower() + message[1:]

@@ -1,7 +1,7 @@
 """
 Errors that Consul's agent reports only when it starts, not in C{consul validate}.
 
-Source: what Consul's agent answers when it starts.
+Source: the errors of Consul's agent at its start.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ _PROTOCOLS = (2, 3)
 
 def validate_for_start(configuration: Configuration) -> None:
     """
-    Check what only a starting agent checks.
+    Validate the settings that only a starting agent validates, such as the log level and the node ID.
 
-    @raise ConfigurationError: the first thing that is wrong.
+    @raise ConfigurationError: for the first invalid setting.
     """
     values, level = Values({}, dict(configuration.origins)), configuration.log.level
     values.refuse_if(
@@ -36,8 +36,8 @@ def validate_for_start(configuration: Configuration) -> None:
     )
     node_id = configuration.node_id
     if node_id and not _UUID.fullmatch(node_id):
-        why = "uuid string is wrong length" if len(node_id) != _UUID_CHARACTERS else "uuid is improperly formatted"
-        raise values.refusal(f"failed to setup node ID: specified NodeID is invalid: {why}", "node_id")
+        reason = "uuid string is wrong length" if len(node_id) != _UUID_CHARACTERS else "uuid is improperly formatted"
+        raise values.refusal(f"failed to setup node ID: specified NodeID is invalid: {reason}", "node_id")
     if configuration.encrypt:
         length = len(base64.b64decode(configuration.encrypt))
         values.refuse_if(length not in _GOSSIP_KEY_BYTES, "key size must be 16, 24 or 32 bytes", "encrypt")
@@ -70,35 +70,37 @@ def validate_for_start(configuration: Configuration) -> None:
 
 def validate_tls(configuration: Configuration) -> None:
     """
-    Check the TLS settings, including their files.
+    Validate the TLS settings, including their files.
 
-    @raise ConfigurationError: the first thing that is wrong.
+    @raise ConfigurationError: for the first invalid setting.
     """
     values = Values({}, dict(configuration.origins))
     for name in ("internal_rpc", "https", "grpc"):
-        _tls(values, getattr(configuration.tls, name), f"tls.{name}", configuration.tls.automatic)
+        _validate_tls_protocol(values, getattr(configuration.tls, name), f"tls.{name}", configuration.tls.automatic)
 
 
-def _tls(values: Values, protocol: TLSProtocol, section: str, automatic: bool) -> None:
+def _validate_tls_protocol(values: Values, protocol: TLSProtocol, section: str, automatic: bool) -> None:
     has_authority = bool(protocol.ca_file or protocol.ca_path)
     has_pair = bool(protocol.cert_file and protocol.key_file)
     if not has_authority:
         for flag, word in (("verify_incoming", "VerifyIncoming"), ("verify_outgoing", "VerifyOutgoing")):
             values.refuse_if(
-                getattr(protocol, flag), f"{word} set but no CA certificates were provided", *_both(section, flag)
+                getattr(protocol, flag),
+                f"{word} set but no CA certificates were provided",
+                *_key_and_default(section, flag),
             )
     values.refuse_if(
         protocol.verify_incoming and not has_pair and not automatic,
         "VerifyIncoming requires either a Cert and Key pair in the configuration file, or auto_encrypt/auto_config"
         " be enabled",
-        *_both(section, "verify_incoming"),
+        *_key_and_default(section, "verify_incoming"),
     )
     try:
         identity(protocol.cert_file, protocol.key_file, protocol.ca_file, protocol.ca_path)
     except TLSUnusable as error:
-        raise values.refusal(f"{section}: {error}", *_both(section, "cert_file")) from None
+        raise values.refusal(f"{section}: {error}", *_key_and_default(section, "cert_file")) from None
 
 
-def _both(section: str, name: str) -> tuple[str, str]:
+def _key_and_default(section: str, name: str) -> tuple[str, str]:
     """The key in a section, and the one in C{tls.defaults}."""
     return f"{section}.{name}", f"tls.defaults.{name}"

@@ -27,7 +27,7 @@ CIPHER_SUITES = frozenset(
 
 def build_tls(values: Values) -> TLS:
     """
-    Complete the settings of the three protocols by C{tls.defaults}.
+    Build the TLS settings for RPC, HTTPS and gRPC, with missing values taken from C{tls.defaults}.
 
     @raise ConfigurationError: a key that its section does not support.
     """
@@ -46,33 +46,35 @@ def build_tls(values: Values) -> TLS:
     for name in ("defaults", "https", "internal_rpc"):
         key = f"tls.{name}.use_auto_cert"
         values.refuse_if(values.get(key) is not None, "use_auto_cert is only valid in the tls.grpc stanza", key)
-    version = _version(values, "defaults")
-    suites = _suites(values, "defaults", version)
-    internal, https, grpc = (_protocol(values, name, version, suites) for name in ("internal_rpc", "https", "grpc"))
+    version = _read_min_version(values, "defaults")
+    suites = _read_cipher_suites(values, "defaults", version)
+    internal, https, grpc = (
+        _build_protocol(values, name, version, suites) for name in ("internal_rpc", "https", "grpc")
+    )
     automatic = values.flag("auto_encrypt.tls") or values.flag("auto_config.enabled")
     return TLS(automatic=automatic, internal_rpc=internal, https=https, grpc=grpc)
 
 
-def _protocol(values: Values, name: str, version: str, suites: tuple[str, ...]) -> TLSProtocol:
-    def text(key: str) -> str:
-        own = values.get(f"tls.{name}.{key}")
-        return values.text(f"tls.defaults.{key}") if own is None else str(own)
+def _build_protocol(values: Values, name: str, version: str, suites: tuple[str, ...]) -> TLSProtocol:
+    def string(key: str) -> str:
+        value = values.get(f"tls.{name}.{key}")
+        return values.string(f"tls.defaults.{key}") if value is None else str(value)
 
     def flag(key: str) -> bool:
         return values.flag(f"tls.{name}.{key}", values.flag(f"tls.defaults.{key}"))
 
     if values.get(f"tls.{name}.tls_min_version") is not None:
-        version = _version(values, name)
+        version = _read_min_version(values, name)
     if values.get(f"tls.{name}.tls_cipher_suites") is not None:
-        suites = _suites(values, name, version)
+        suites = _read_cipher_suites(values, name, version)
     elif version == "TLSv1_3":
         suites = ()
     verify_hostname = name == "internal_rpc" and flag("verify_server_hostname")
     return TLSProtocol(
-        ca_file=text("ca_file"),
-        ca_path=text("ca_path"),
-        cert_file=text("cert_file"),
-        key_file=text("key_file"),
+        ca_file=string("ca_file"),
+        ca_path=string("ca_path"),
+        cert_file=string("cert_file"),
+        key_file=string("key_file"),
         tls_min_version=version,
         tls_cipher_suites=suites,
         verify_incoming=flag("verify_incoming"),
@@ -83,10 +85,10 @@ def _protocol(values: Values, name: str, version: str, suites: tuple[str, ...]) 
     )
 
 
-def _version(values: Values, name: str) -> str:
+def _read_min_version(values: Values, name: str) -> str:
     key = f"tls.{name}.tls_min_version"
-    version = values.text(key) or "TLS_AUTO"
-    values.wrong_if(
+    version = values.string(key) or "TLS_AUTO"
+    values.add_error_if(
         version not in TLS_VERSIONS,
         key,
         f"{key}: invalid TLS version: no matching TLS version found for {version}, please specify one of"
@@ -95,18 +97,18 @@ def _version(values: Values, name: str) -> str:
     return version
 
 
-def _suites(values: Values, name: str, version: str) -> tuple[str, ...]:
+def _read_cipher_suites(values: Values, name: str, version: str) -> tuple[str, ...]:
     key = f"tls.{name}.tls_cipher_suites"
     text = values.get(key)
     if text is None:
         return ()
     if version == "TLSv1_3":
-        values.wrong(key, f"{key}: TLS 1.3 cipher suites are not configurable")
+        values.add_error(key, f"{key}: TLS 1.3 cipher suites are not configurable")
         return ()
     suites = tuple(text.strip().split(",")) if text.strip() else ()
     for suite in suites:
         if suite not in CIPHER_SUITES:
-            values.wrong(
+            values.add_error(
                 key, f"{key}: invalid TLS cipher suites: no matching Consul Agent TLS cipher suite found for {suite}"
             )
             return ()

@@ -1,9 +1,9 @@
 """
-Checks the configuration as a whole: refuses invalid combinations, and warns about risky ones.
+Validates the configuration as a whole: refuses invalid combinations, and warns about risky ones.
 
-The order of checks is Consul's, so that the same error is reported first.
+The order of the rules is Consul's, so that the same error is reported first.
 
-Source: Consul's "Agent configuration file reference", and what its agent answers.
+Source: Consul's "Agent configuration file reference", and the errors of its agent.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from urllib.parse import urlsplit
 
 from txconsul.agent.configuration.addresses import Address, is_any
@@ -30,16 +30,16 @@ _X509_NAME = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
 _DNS_LABEL = re.compile(r"[A-Za-z0-9-]+")
 _LABEL_CHARACTERS_MAX = 63
 #: Open files besides clients' connections.
-_FILES_BESIDES = 20
+_OTHER_FILES = 20
 _MIB = 1024 * 1024
 
 
 def validate(configuration: Configuration, values: Values, host: HostInfo) -> None:
     """
-    Check everything that can be checked without starting.
+    Validate everything that does not depend on starting the agent.
 
     @param values: collects the warnings, and has the errors of single values.
-    @raise ConfigurationError: the first thing that is wrong.
+    @raise ConfigurationError: for the first invalid setting.
     """
     for index, entry in enumerate(configuration.config_entries):
         try:
@@ -47,48 +47,58 @@ def validate(configuration: Configuration, values: Values, host: HostInfo) -> No
         except RequestRefused as error:
             key = "config_entries.bootstrap"
             raise values.refusal(f"{key}[{index}]: {error}", key) from None
-    for rule in (_basics, _ui, _data_dir, _node_name, _network, _bootstrapping, _numbers, _federation, _raft):
+    for rule in (
+        _validate_basics,
+        _validate_ui,
+        _validate_data_dir,
+        _validate_node_name,
+        _validate_network,
+        _validate_bootstrap,
+        _validate_ranges,
+        _validate_federation,
+        _validate_raft,
+    ):
         rule(configuration, values)
     try:
         replications_of(configuration.kv_replication, configuration.datacenter)
     except InvalidRequest as error:
         raise values.refusal(str(error), "kv_replication") from None
-    _addresses_differ(configuration, values)
+    _refuse_shared_addresses(configuration, values)
     values.raise_errors()
-    _grpc(configuration, values)
-    _definitions(configuration, values)
-    _connect(configuration, values)
-    _warnings(configuration, values)
-    most = configuration.limits.http_max_conns_per_client
+    _validate_grpc(configuration, values)
+    _validate_definitions(configuration, values)
+    _validate_connect(configuration, values)
+    _add_warnings(configuration, values)
+    connections_max = configuration.limits.http_max_conns_per_client
     files = host.descriptors()
     # Consul refuses to start. This agent limits its connections to the available files, so it can start.
     values.warn_if(
-        most > 0 and 0 <= files < most + _FILES_BESIDES,
-        f"limits.http_max_conns_per_client: {most} will not be reached: the system allows a max of {files} file"
-        f" descriptors, and {most + _FILES_BESIDES} would be needed",
+        connections_max > 0 and 0 <= files < connections_max + _OTHER_FILES,
+        f"limits.http_max_conns_per_client: {connections_max} will not be reached: the system allows a max of {files}"
+        f" file descriptors, and {connections_max + _OTHER_FILES} would be needed",
     )
-    _auto_config(configuration, values)
+    _validate_auto_config(configuration, values)
 
 
-def _basic_name(values: Values, key: str, name: str, *, shown: str = "", may_be_empty: bool = True) -> None:
+def _validate_name(values: Values, key: str, name: str, *, label: str = "", may_be_empty: bool = True) -> None:
     if not name and may_be_empty:
         return
-    values.refuse_if(not name, f"{shown or key} cannot be empty", key)
+    values.refuse_if(not name, f"{label or key} cannot be empty", key)
     values.refuse_if(
         not _NAME.fullmatch(name),
-        f"{shown or key} can only contain lowercase alphanumeric, - or _ characters. received: {quote(name)}",
+        f"{label or key} can only contain lowercase alphanumeric, - or _ characters. received: {quote(name)}",
         key,
     )
 
 
-def _basics(configuration: Configuration, values: Values) -> None:
+def _validate_basics(configuration: Configuration, values: Values) -> None:
     values.refuse_if(
         configuration.raft.protocol != 3,
         f"raft_protocol version {configuration.raft.protocol} is not supported by this version of Consul",
         "raft_protocol",
     )
     datacenter = configuration.datacenter
-    _basic_name(values, "datacenter", datacenter, may_be_empty=False)
+    _validate_name(values, "datacenter", datacenter, may_be_empty=False)
     values.warn_if(
         not _X509_NAME.fullmatch(datacenter),
         f"Datacenter : {quote(datacenter)} will not be PKI X.509 compatible due to invalid characters."
@@ -97,7 +107,7 @@ def _basics(configuration: Configuration, values: Values) -> None:
     values.refuse_if(not configuration.data_dir and not configuration.dev_mode, "data_dir cannot be empty", "data_dir")
 
 
-def _ui(configuration: Configuration, values: Values) -> None:
+def _validate_ui(configuration: Configuration, values: Values) -> None:
     path = configuration.ui.content_path
     values.refuse_if(
         not re.fullmatch("[A-Za-z0-9/_-]+", path),
@@ -109,21 +119,21 @@ def _ui(configuration: Configuration, values: Values) -> None:
         f"ui-content-path cannot have 'v[0-9]'. received: {quote(path)}",
         "ui_config.content_path",
     )
-    _basic_name(values, "ui_config.metrics_provider", values.text("ui_config.metrics_provider"))
+    _validate_name(values, "ui_config.metrics_provider", values.string("ui_config.metrics_provider"))
     key = "ui_config.metrics_provider_options_json"
-    options = values.text(key)
+    options = values.string(key)
     values.refuse_if(
         options and not _is_json_object(options),
         f"{key} must be empty or a string containing a valid JSON object. received: {quote(options)}",
         key,
     )
     key = "ui_config.metrics_proxy.base_url"
-    url = values.text(key)
+    url = values.string(key)
     values.refuse_if(
         url and not _is_web_url(url), f"{key} must be a valid http or https URL. received: {quote(url)}", key
     )
     key = "ui_config.metrics_proxy.path_allowlist"
-    for allowed in values.texts(key):
+    for allowed in values.strings(key):
         values.refuse_if(
             not allowed.startswith("/") or allowed.startswith("//") or not _UNESCAPED.isdisjoint(allowed),
             f"{key}: path {quote(allowed)} is not an absolute path",
@@ -131,13 +141,13 @@ def _ui(configuration: Configuration, values: Values) -> None:
         )
     key = "ui_config.dashboard_url_templates"
     for name, url in values.mapping(key).items():
-        _basic_name(values, key, name, shown=f"{key} key names", may_be_empty=False)
+        _validate_name(values, key, name, label=f"{key} key names", may_be_empty=False)
         values.refuse_if(
             not _is_web_url(url), f"{key} values must be a valid http or https URL. received: {quote(url)}", key
         )
 
 
-#: Characters that end a path or begin an escape.
+#: Characters that end a path or start an escape.
 _UNESCAPED = frozenset("?#%")
 
 
@@ -155,24 +165,24 @@ def _is_web_url(text: str) -> bool:
         return False
 
 
-def _data_dir(configuration: Configuration, values: Values) -> None:
+def _validate_data_dir(configuration: Configuration, values: Values) -> None:
     if configuration.dev_mode:
         return
     path = configuration.data_dir
-    values.refuse_if("\0" in path, f"data_dir {quote(path)} is no path", "data_dir")
+    values.refuse_if("\0" in path, f"data_dir {quote(path)} is not a valid path", "data_dir")
     values.refuse_if(
         os.path.lexists(path) and not os.path.isdir(path), f"data_dir {quote(path)} is not a directory", "data_dir"
     )
-    ancient = os.path.join(path, "mdb")  # data of Consul 0.5
+    old_data = os.path.join(path, "mdb")  # data of Consul 0.5
     values.refuse_if(
-        configuration.server and os.path.lexists(ancient),
-        f"CRITICAL: Deprecated data folder found at {quote(ancient)}!",
+        configuration.server and os.path.lexists(old_data),
+        f"CRITICAL: Deprecated data folder found at {quote(old_data)}!",
         "data_dir",
         "server",
     )
 
 
-def _node_name(configuration: Configuration, values: Values) -> None:
+def _validate_node_name(configuration: Configuration, values: Values) -> None:
     name = configuration.node_name
     values.refuse_if(not name, "node_name cannot be empty", "node_name")
     if not _DNS_LABEL.fullmatch(name):
@@ -193,7 +203,7 @@ def _node_name(configuration: Configuration, values: Values) -> None:
     )
 
 
-def _network(configuration: Configuration, values: Values) -> None:
+def _validate_network(configuration: Configuration, values: Values) -> None:
     values.refuse_if(
         is_any(configuration.advertise_address), "Advertise address cannot be 0.0.0.0, :: or [::]", "advertise_addr"
     )
@@ -220,7 +230,7 @@ def _network(configuration: Configuration, values: Values) -> None:
     )
 
 
-def _bootstrapping(configuration: Configuration, values: Values) -> None:
+def _validate_bootstrap(configuration: Configuration, values: Values) -> None:
     server, bootstrap, expect = configuration.server, configuration.bootstrap, configuration.bootstrap_expect
     values.refuse_if(
         bootstrap and not server,
@@ -245,14 +255,14 @@ def _bootstrapping(configuration: Configuration, values: Values) -> None:
     )
 
 
-def _numbers(configuration: Configuration, values: Values) -> None:
+def _validate_ranges(configuration: Configuration, values: Values) -> None:
     values.refuse_if(
         configuration.check_output_max_size < 1,
         "check_output_max_size must be positive, to discard check output use the discard_check_output flag",
         "check_output_max_size",
     )
-    _not_negative(values, "autopilot.max_trailing_logs")
-    _basic_name(values, "primary_datacenter", configuration.primary_datacenter)
+    _refuse_negative(values, "autopilot.max_trailing_logs")
+    _validate_name(values, "primary_datacenter", configuration.primary_datacenter)
     values.refuse_if(
         not configuration.dev_mode and configuration.ui.enabled and configuration.ui.dir,
         "ui_config.enabled serves the web interface of this program, ui_config.dir one of your own: set only one",
@@ -260,7 +270,7 @@ def _numbers(configuration: Configuration, values: Values) -> None:
         "ui_config.enabled",
     )
     for key in ("dns_config.udp_answer_limit", "dns_config.a_record_limit"):
-        _not_negative(values, key)
+        _refuse_negative(values, key)
     problem = metadata_problem(configuration.node_meta)
     values.refuse_if(problem, f"node_meta invalid: {problem}", "node_meta")
     if configuration.encrypt:
@@ -270,12 +280,12 @@ def _numbers(configuration: Configuration, values: Values) -> None:
             raise values.refusal(f"encrypt has invalid key: {error}", "encrypt") from None
 
 
-def _not_negative(values: Values, key: str) -> None:
+def _refuse_negative(values: Values, key: str) -> None:
     number = values.number(key)
     values.refuse_if(number < 0, f"{key} cannot be {number}. Must be greater than or equal to zero", key)
 
 
-def _federation(configuration: Configuration, values: Values) -> None:
+def _validate_federation(configuration: Configuration, values: Values) -> None:
     key = "connect.enable_mesh_gateway_wan_federation"
     if configuration.connect.enable_mesh_gateway_wan_federation:
         values.refuse_if(not configuration.server, f"'{key} = true' requires 'server = true'", key, "server")
@@ -285,7 +295,7 @@ def _federation(configuration: Configuration, values: Values) -> None:
         values.refuse_if(
             configuration.retry_join_wan, f"'retry_join_wan' is incompatible with '{key} = true'", "retry_join_wan", key
         )
-    if values.texts("primary_gateways"):
+    if values.strings("primary_gateways"):
         values.refuse_if(
             not configuration.server, "'primary_gateways' requires 'server = true'", "primary_gateways", "server"
         )
@@ -296,11 +306,11 @@ def _federation(configuration: Configuration, values: Values) -> None:
         )
 
 
-def _raft(configuration: Configuration, values: Values) -> None:
+def _validate_raft(configuration: Configuration, values: Values) -> None:
     if not configuration.server:
         return
     values.refuse_if(
-        values.text("raft_logstore.backend") not in ("", "default", "boltdb", "wal"),
+        values.string("raft_logstore.backend") not in ("", "default", "boltdb", "wal"),
         "raft_logstore.backend must be one of 'boltdb' or 'wal'",
         "raft_logstore.backend",
     )
@@ -309,10 +319,10 @@ def _raft(configuration: Configuration, values: Values) -> None:
     values.refuse_if(configuration.raft.segment_bytes > 1024 * _MIB, f"{key} cannot be greater than 1024 (1GiB)", key)
 
 
-def _addresses_differ(configuration: Configuration, values: Values) -> None:
+def _refuse_shared_addresses(configuration: Configuration, values: Values) -> None:
     """Refuse a configuration in which two listeners have, or advertise, the same address."""
 
-    def named() -> Iterator[tuple[str, str, Address | None]]:
+    def listeners() -> Iterator[tuple[str, str, Address | None]]:
         for name, key, addresses in (
             ("DNS", "dns", configuration.dns_addresses),
             ("HTTP", "http", configuration.http_addresses),
@@ -325,7 +335,7 @@ def _addresses_differ(configuration: Configuration, values: Values) -> None:
         yield "Serf Advertise WAN", "ports.serf_wan", configuration.serf_wan_advertise
 
     used: dict[Address, tuple[str, str]] = {}
-    for name, key, address in named():
+    for name, key, address in listeners():
         if address is None:
             continue
         if address in used:
@@ -334,8 +344,8 @@ def _addresses_differ(configuration: Configuration, values: Values) -> None:
         used[address] = (name, key)
 
 
-def _definitions(configuration: Configuration, values: Values) -> None:
-    kinds: tuple[tuple[str, str, tuple[object, ...], Callable[..., str]], ...] = (
+def _validate_definitions(configuration: Configuration, values: Values) -> None:
+    kinds: tuple[tuple[str, str, tuple[Mapping[str, object], ...], Callable[[Mapping[str, object]], str]], ...] = (
         ("service", "services", configuration.services, definition_problem),
         ("check", "checks", configuration.checks, check_problem),
     )
@@ -343,11 +353,11 @@ def _definitions(configuration: Configuration, values: Values) -> None:
         for definition in definitions:
             problem = problem_of(definition)
             if problem:
-                name = definition.get("name", "")  # type: ignore[attr-defined]
+                name = str(definition.get("name", ""))
                 raise values.refusal(f"{word} {quote(name)}: {problem}", key)
 
 
-def _grpc(configuration: Configuration, values: Values) -> None:
+def _validate_grpc(configuration: Configuration, values: Values) -> None:
     tls = configuration.tls.grpc
     automatic = tls.use_auto_cert and configuration.tls.automatic
     values.refuse_if(
@@ -358,7 +368,7 @@ def _grpc(configuration: Configuration, values: Values) -> None:
     )
 
 
-def _connect(configuration: Configuration, values: Values) -> None:
+def _validate_connect(configuration: Configuration, values: Values) -> None:
     provider = configuration.connect.ca_provider
     primary = configuration.primary_datacenter == configuration.datacenter
     problem = ca_problem(provider, configuration.connect.ca_config, primary) if provider else ""
@@ -387,7 +397,7 @@ def _connect(configuration: Configuration, values: Values) -> None:
         )
 
 
-def _warnings(configuration: Configuration, values: Values) -> None:
+def _add_warnings(configuration: Configuration, values: Values) -> None:
     server, bootstrap, expect = configuration.server, configuration.bootstrap, configuration.bootstrap_expect
     see = "See https://developer.hashicorp.com/docs/internals/consensus.html#deployment-table"
     values.warn_if(
@@ -446,7 +456,7 @@ def _warnings(configuration: Configuration, values: Values) -> None:
 _KEY_SOURCES = ("jwt_validation_pub_keys", "jwks_url", "oidc_discovery_url")
 
 
-def _auto_config(configuration: Configuration, values: Values) -> None:
+def _validate_auto_config(configuration: Configuration, values: Values) -> None:
     enabled, key = values.flag("auto_config.enabled"), "auto_config.enabled"
     values.refuse_if(
         enabled and values.flag("auto_encrypt.tls"),
@@ -485,11 +495,11 @@ def _auto_config(configuration: Configuration, values: Values) -> None:
     )
     values.refuse_if(configuration.server, f"{key} cannot be set to true for server agents.", key, "server")
     values.refuse_if(
-        not values.text("auto_config.intro_token") and not values.text("auto_config.intro_token_file"),
+        not values.string("auto_config.intro_token") and not values.string("auto_config.intro_token_file"),
         "One of auto_config.intro_token, auto_config.intro_token_file or the CONSUL_INTRO_TOKEN environment"
         " variable must be set to enable auto_config",
         key,
     )
     values.refuse_if(
-        not values.texts("auto_config.server_addresses"), f"{key} is set without providing a list of addresses", key
+        not values.strings("auto_config.server_addresses"), f"{key} is set without providing a list of addresses", key
     )

@@ -30,14 +30,16 @@ _KEYS: dict[type[Record], dict[str, str]] = {
 
 
 def from_configuration(record: type[R], values: Mapping[str, object]) -> R:
-    """Convert the definition of a file, which passed the checks of the configuration parser."""
+    """Convert the definition of a file, which the configuration parser has validated."""
     keys = _KEYS.get(record, {})
     fields = {}
     for field in fields_of(record):
         value = values.get(keys.get(field.attribute, field.attribute))
         if value is not None:
             fields[field.attribute] = (
-                parse_duration(value) if field.duration_input and isinstance(value, str) else _in(field.shape, value)
+                parse_duration(value)
+                if field.duration_input and isinstance(value, str)
+                else _from_file_value(field.shape, value)
             )
     if issubclass(record, CheckType):
         fields.setdefault("output_max_size", OUTPUT_SIZE_MAX)
@@ -47,13 +49,13 @@ def from_configuration(record: type[R], values: Mapping[str, object]) -> R:
     return record(**fields)
 
 
-def _in(shape: Shape, value: Any) -> object:
+def _from_file_value(shape: Shape, value: Any) -> object:
     if shape.kind is Kind.RECORD:
         return from_configuration(shape.of, value)
     if shape.kind is Kind.LIST:
-        return tuple([_in(shape.of, item) for item in value])
+        return tuple([_from_file_value(shape.of, item) for item in value])
     if shape.kind is Kind.MAP:
-        return {name: _in(shape.of, item) for name, item in value.items()}
+        return {name: _from_file_value(shape.of, item) for name, item in value.items()}
     return value
 
 
@@ -64,16 +66,16 @@ def as_configured(record: Record) -> dict[str, object]:
     for field in fields_of(type(record)):
         value = getattr(record, field.attribute)
         if value != field.default or type(record) is Weights:
-            shown = format_duration(value) if field.duration_input else _out(value)
-            values[keys.get(field.attribute, field.attribute)] = shown
+            converted = format_duration(value) if field.duration_input else _to_file_value(value)
+            values[keys.get(field.attribute, field.attribute)] = converted
     return values
 
 
-def _out(value: object) -> object:
+def _to_file_value(value: object) -> object:
     if isinstance(value, Record):
         return as_configured(value)
     if isinstance(value, tuple):
-        return [_out(item) for item in value]
+        return [_to_file_value(item) for item in value]
     if isinstance(value, Mapping):
-        return {name: _out(item) for name, item in value.items()}
+        return {name: _to_file_value(item) for name, item in value.items()}
     return value

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from txconsul.agent.definitions.sidecar import as_service, checks_of, listening_checks, sidecar_of
+from txconsul.agent.definitions.sidecar import as_service, checks_of, checks_or_defaults, sidecar_of
 from txconsul.records.catalog.services import CheckType, NodeService, ServiceDefinition
 
 
@@ -39,4 +39,4 @@ def complete_sidecar(sidecar: Registration, port: int, deregister_after: int = 0
     @param deregister_after: nanoseconds after which the default checks remove a critical sidecar; 0 for never.
     """
     service = msgspec.structs.replace(sidecar.service, port=port)
-    return Registration(sidecar.definition, service, listening_checks(service, sidecar.checks, deregister_after))
+    return Registration(sidecar.definition, service, checks_or_defaults(service, sidecar.checks, deregister_after))

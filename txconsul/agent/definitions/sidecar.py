@@ -90,13 +90,13 @@ def sidecar_of(service: NodeService, definition: ServiceDefinition) -> NodeServi
     """Return the sidecar of a service, with the port of its definition."""
     sidecar = as_service(definition)
     proxy = sidecar.proxy
-    changed: dict[str, object] = {}
+    defaults: dict[str, object] = {}
     if not proxy.local_service_socket_path and not (proxy.local_service_address and proxy.local_service_port > 0):
         if service.socket_path:
-            changed["local_service_socket_path"] = service.socket_path
+            defaults["local_service_socket_path"] = service.socket_path
         else:
-            changed["local_service_address"] = proxy.local_service_address or LOOPBACK
-            changed["local_service_port"] = proxy.local_service_port if proxy.local_service_port > 0 else service.port
+            defaults["local_service_address"] = proxy.local_service_address or LOOPBACK
+            defaults["local_service_port"] = proxy.local_service_port if proxy.local_service_port > 0 else service.port
     return msgspec.structs.replace(
         sidecar,
         id=f"{service.id}{SUFFIX}",
@@ -111,7 +111,7 @@ def sidecar_of(service: NodeService, definition: ServiceDefinition) -> NodeServi
             proxy,
             destination_service_name=proxy.destination_service_name or service.service,
             destination_service_id=proxy.destination_service_id or service.id,
-            **changed,
+            **defaults,
         ),
     )
 
@@ -130,15 +130,15 @@ def free_port(low: int, high: int, used: Container[int]) -> int:
     raise InvalidRequest(f"no port provided for sidecar_service and none left in the configured range [{low}, {high}]")
 
 
-def listening_checks(
-    sidecar: NodeService, given: Iterable[CheckType], deregister_after: int = 0
+def checks_or_defaults(
+    sidecar: NodeService, configured: Iterable[CheckType], deregister_after: int = 0
 ) -> tuple[CheckType, ...]:
     """
-    Return the given checks. By default, they are a TCP check of the sidecar's port, and an alias check of its service.
+    Return a sidecar's configured checks; without any, a TCP check of its port and an alias check of its service.
 
     @param deregister_after: nanoseconds after which these remove a critical sidecar; 0 for never.
     """
-    checks = tuple(given)
+    checks = tuple(configured)
     if checks:
         return checks
     host = sidecar.address or LOOPBACK
@@ -149,11 +149,11 @@ def listening_checks(
     )
     if not sidecar.port:
         return (alias,)
-    shown = f"[{host}]" if ":" in host else host
-    listens = CheckType(
+    address = f"[{host}]" if ":" in host else host
+    listening = CheckType(
         name="Connect Sidecar Listening",
-        tcp=f"{shown}:{sidecar.port}",
+        tcp=f"{address}:{sidecar.port}",
         interval=10_000_000_000,
         deregister_critical_service_after=deregister_after,
     )
-    return (listens, alias)
+    return (listening, alias)

@@ -157,14 +157,16 @@ def agent_info(configuration: Configuration, node_id: str) -> AgentInfo:
     )
 
 
-def agent_stats(part: Delegate, pools: Pools, local: LocalState, checks: RunningChecks) -> dict[str, dict[str, str]]:
-    """Return the statistics by topic."""
+def agent_stats(
+    delegate: Delegate, pools: Pools, local: LocalState, checks: RunningChecks
+) -> dict[str, dict[str, str]]:
+    """Return C{Stats} of C{/v1/agent/self}, by topic."""
     return {
         "agent": {
             "check_monitors": str(checks.count(ttl=False)),
             "check_ttls": str(checks.count(ttl=True)),
-            "checks": str(len(local.living_checks())),
-            "services": str(len(local.living_services())),
+            "checks": str(len(local.current_checks())),
+            "services": str(len(local.current_services())),
         },
         "build": {
             "prerelease": f"txconsul{__version__}",  # forks of Consul have their names here, too
@@ -172,13 +174,13 @@ def agent_stats(part: Delegate, pools: Pools, local: LocalState, checks: Running
             "version": CONSUL_VERSION,
             "version_metadata": "",
         },
-        **part.stats(),
-        "runtime": _runtime(),
+        **delegate.stats(),
+        "runtime": _runtime_stats(),
         **pools.stats(),
     }
 
 
-def _runtime() -> dict[str, str]:
+def _runtime_stats() -> dict[str, str]:
     """Return facts about the runtime: Python and its threads, where Consul has Go's."""
     machine = platform.machine()
     return {

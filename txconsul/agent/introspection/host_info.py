@@ -57,22 +57,22 @@ _MEMORY = {
 
 
 def machine(data_path: str = "/") -> dict[str, object]:
-    """Return all facts. C{Errors} lists what could not be read."""
+    """Return the response of C{/v1/agent/host}. Its C{Errors} lists what could not be read."""
     errors: list[str] = []
     document: dict[str, object] = {
-        "Memory": _read_or_note(errors, memory),
-        "CPU": _read_or_note(errors, processors),
-        "Host": _read_or_note(errors, system),
-        "Disk": _read_or_note(errors, lambda: disk(data_path)),
+        "Memory": _read_or_add_error(errors, memory),
+        "CPU": _read_or_add_error(errors, processors),
+        "Host": _read_or_add_error(errors, system),
+        "Disk": _read_or_add_error(errors, lambda: disk(data_path)),
         "CollectionTime": time.time_ns(),
     }
     document["Errors"] = errors or None
     return document
 
 
-def _read_or_note(errors: list[str], ask: Callable[[], object]) -> object:
+def _read_or_add_error(errors: list[str], read: Callable[[], object]) -> object:
     try:
-        return ask()
+        return read()
     except (OSError, ValueError, KeyError, IndexError) as error:
         errors.append(str(error))
         return None
@@ -90,7 +90,7 @@ def memory(text: str | None = None) -> dict[str, float]:
         number, *unit = rest.split()
         lines[name] = int(number) * (_KIB if unit else 1)
     lines["MemTotal"]  # otherwise the file has another format
-    sizes: dict[str, float] = {name: lines.get(theirs, 0) for name, theirs in _MEMORY.items()}
+    sizes: dict[str, float] = {name: lines.get(field, 0) for name, field in _MEMORY.items()}
     sizes["used"] = sizes["total"] - sizes["free"] - sizes["buffers"] - sizes["cached"]
     sizes["usedPercent"] = 100 * sizes["used"] / sizes["total"]
     sizes |= {"wired": 0, "laundry": 0}
@@ -99,7 +99,7 @@ def memory(text: str | None = None) -> dict[str, float]:
 
 
 def processors(text: str | None = None) -> list[dict[str, object]]:
-    """@param text: the content of /proc/cpuinfo, which is read by default."""
+    """Describe each CPU. @param text: the content of /proc/cpuinfo, which is read by default."""
     cpus: list[dict[str, object]] = []
     for block in (Path("/proc/cpuinfo").read_text() if text is None else text).split("\n\n"):
         fields = {
@@ -129,13 +129,13 @@ def processors(text: str | None = None) -> list[dict[str, object]]:
 
 def system() -> dict[str, object]:
     """Return facts about the operating system, and its start time."""
-    up = float(Path("/proc/uptime").read_text().split()[0])
+    uptime = float(Path("/proc/uptime").read_text().split()[0])
     names = os.uname()
-    release = _release()
+    release = _os_release()
     return {
         "hostname": names.nodename,
-        "uptime": int(up),
-        "bootTime": int(time.time() - up),
+        "uptime": int(uptime),
+        "bootTime": int(time.time() - uptime),
         "procs": sum(name.isdigit() for name in os.listdir("/proc")),
         "os": names.sysname.lower(),
         "platform": release.get("ID", ""),
@@ -149,7 +149,7 @@ def system() -> dict[str, object]:
     }
 
 
-def _text_of(path: str) -> str:
+def _read_stripped(path: str) -> str:
     """The content of a file, without spaces around it; empty if it cannot be read."""
     try:
         return Path(path).read_text().strip()
@@ -157,20 +157,20 @@ def _text_of(path: str) -> str:
         return ""
 
 
-def _release() -> dict[str, str]:
-    pairs = (line.partition("=") for line in _text_of("/etc/os-release").splitlines())
+def _os_release() -> dict[str, str]:
+    pairs = (line.partition("=") for line in _read_stripped("/etc/os-release").splitlines())
     return {name: value.strip("\"'") for name, _, value in pairs}
 
 
 def _point_release() -> str:
     """Return Debian's point release, which is missing in os-release; empty on other systems."""
-    text = _text_of("/etc/debian_version")
+    text = _read_stripped("/etc/debian_version")
     return text if text[:1].isdigit() else ""
 
 
 def _host_id() -> str:
     """Return the machine's id in the format of a UUID; empty if there is none."""
-    text = _text_of("/etc/machine-id")
+    text = _read_stripped("/etc/machine-id")
     return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}" if len(text) == 32 else ""
 
 
@@ -183,10 +183,10 @@ def file_system(path: str, mounts: str) -> str:
     """
     mount_point, kind = "", ""
     for line in mounts.splitlines():
-        _, place, its_kind, *_ = line.split(" ")
+        _, place, mount_type, *_ = line.split(" ")
         # Of the longest matching mount points, the last one hides the others.
         if len(place) >= len(mount_point) and Path(path).is_relative_to(place):
-            mount_point, kind = place, its_kind
+            mount_point, kind = place, mount_type
     return "ext2/ext3" if kind in ("ext2", "ext3", "ext4") else kind
 
 
@@ -216,7 +216,7 @@ def disk(path: str) -> DiskFacts:
     used, inodes_used = total - free, usage.f_files - usage.f_ffree
     return {
         "path": path,
-        "fstype": file_system(path, _text_of("/proc/self/mounts")),
+        "fstype": file_system(path, _read_stripped("/proc/self/mounts")),
         "total": total,
         "free": available,
         "used": used,
@@ -252,9 +252,9 @@ class DiskUsage:
         if self._busy or not self._path:
             return succeed(None)
         self._busy = True
-        return self._worker.run(disk, self._path).addErrback(lambda failure: None).addCallback(self._finished)
+        return self._worker.run(disk, self._path).addErrback(lambda failure: None).addCallback(self._store_result)
 
-    def _finished(self, usage: DiskFacts | None) -> None:
+    def _store_result(self, usage: DiskFacts | None) -> None:
         self._busy, self.latest = False, usage
 
     def measure(self) -> Deferred[DiskFacts | None]:
@@ -280,7 +280,7 @@ class CPUTimes:
 
         @param text: the content of /proc/stat, which is read by default.
         """
-        found = {}
+        shares = {}
         for line in (Path("/proc/stat").read_text() if text is None else text).splitlines():
             name, *numbers = line.split()
             if not name.startswith("cpu") or name == "cpu":
@@ -290,14 +290,14 @@ class CPUTimes:
             self._before[name] = times
             user, nice, kernel, idle, waiting = (now - then for now, then in zip(times[:5], before[:5], strict=True))
             whole = sum(times) - sum(before)
-            found[name] = {
+            shares[name] = {
                 "total": _percent(whole - idle - waiting, whole),
                 "user": _percent(user + nice, whole),
                 "idle": _percent(idle, whole),
                 "iowait": _percent(waiting, whole),
                 "system": _percent(kernel, whole),
             }
-        return found
+        return shares
 
 
 def host_gauges(times: CPUTimes, disk_usage: DiskUsage) -> Iterator[Gauge]:

@@ -1,6 +1,6 @@
 """
-Collects what C{txconsul operator doctor} judges: the state of this agent, its connections to the servers, and the
-reports of the servers themselves.
+Collects the data that C{txconsul operator doctor} evaluates: the state of this agent, its connections to the
+servers, and the reports of the servers themselves.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ T = TypeVar("T")
 CONNECT_SECONDS = 3.0
 #: Seconds for a server's report. It tries connections of its own meanwhile.
 REPORT_SECONDS = 2 * CONNECT_SECONDS
-#: Older syncs say nothing of the disk now.
+#: Older syncs of the Raft log are ignored: they say nothing about the disk's current speed.
 _SYNC_AGE_SECONDS = 600.0
 #: Servers of this release of txconsul report. The gossip of Consul's own servers, and of older ones, names no release.
 _REPORTS_SINCE = (0, 1, 0)
@@ -62,7 +62,7 @@ _REFUSED_MAX = 100
 Certificates = Callable[[], Iterator[tuple[str, Certificate]]]
 
 
-class _Closing(Protocol):
+class _CloseOnConnect(Protocol):
     """Closes a connection as soon as it is made."""
 
     def connectionMade(self) -> None:
@@ -93,7 +93,7 @@ class Examiner:
         @param consensus: None in a client agent.
         @param certificates: those of this agent that nothing renews by itself.
         @param refused: see L{AgentReport}.
-        @param syncs: how long each sync of the Raft log took that ended in so many last seconds.
+        @param syncs: for a maximum age in seconds, returns the durations of the Raft log's recent syncs.
         """
         self._configuration = configuration
         self._network = network
@@ -132,19 +132,22 @@ class Examiner:
             disk_full=consensus is not None and consensus.obstacle == NO_SPACE,
             disk_free=space["free"] if space else 0,
             disk_total=space["total"] if space else 0,
-            certificates=tuple([_life(name, one) for name, one in self._certificates()] + self._authority()),
+            certificates=tuple(
+                [_lifetime(name, certificate) for name, certificate in self._certificates()]
+                + self._mesh_root_lifetime()
+            ),
             closed=tuple(closed),
             unanswered=self._silent_members(),
             refused=dict(islice(self._refused.items(), _REFUSED_MAX)),
         )
 
-    def _authority(self) -> list[CertificateLife]:
+    def _mesh_root_lifetime(self) -> list[CertificateLife]:
         """The root certificate of the service mesh, which only the leader reports."""
         context = self._context
         return _active_root(context.store.tables.ca_roots.rows.values()) if context.status.is_leader else []
 
     def _silent_members(self) -> dict[str, int]:
-        """Living members that do not answer pings by UDP."""
+        """Return the number of unanswered UDP pings of each member that is alive."""
         pool = self._pools.lan.core.swim
         silent = {}
         for name, pings in pool.unanswered.items():
@@ -154,43 +157,49 @@ class Examiner:
         return silent
 
     async def _closed_ports(self) -> list[ClosedPort]:
-        tried = []
+        attempts = []
         for server in self._servers():
             if server.name == self._configuration.node_name or server.status is not Status.ALIVE:
                 continue
             peer = Peer(server.short_name, server.address, server.datacenter)
             host = server.host.replace(":", "\\:")
             gossip = f"[{server.host}]" if ":" in server.host else server.host
-            factory = Factory.forProtocol(_Closing)
+            factory = Factory.forProtocol(_CloseOnConnect)
             factory.noisy = False
-            tried += [
-                self._try(server, server.address, "server RPC", self._dialer.dial(peer, FirstByte.RPC, _Closing())),
-                self._try(
+            attempts += [
+                self._probe_port(
+                    server, server.address, "server RPC", self._dialer.dial(peer, FirstByte.RPC, _CloseOnConnect())
+                ),
+                self._probe_port(
                     server,
                     f"{gossip}:{server.lan_join_port}",
                     "gossip",
                     self._network.connect(f"tcp:host={host}:port={server.lan_join_port}", factory),
                 ),
             ]
-        return [port for _, port in await DeferredList(tried) if port is not None]
+        return [port for _, port in await DeferredList(attempts) if port is not None]
 
-    def _try(
+    def _probe_port(
         self, server: ServerParts, address: str, purpose: str, connecting: Deferred[T]
     ) -> Deferred[ClosedPort | None]:
-        """@return: fires with a L{ClosedPort}, or with None if the port is open."""
+        """Wait for a connection attempt. The result is None if the port is open."""
 
         def failed(reason: Failure) -> ClosedPort | None:
             if reason.check(ConnectionDone):
                 return None
-            return ClosedPort(node=server.short_name, address=address, purpose=purpose, error=_words(reason, address))
+            return ClosedPort(
+                node=server.short_name, address=address, purpose=purpose, error=_error_message(reason, address)
+            )
 
         connecting.addTimeout(CONNECT_SECONDS, self._network.clock, _timeout_error(CONNECT_SECONDS))
         return connecting.addCallbacks(lambda _: None, failed)
 
     def _servers(self) -> list[ServerParts]:
         """The servers of this datacenter that have not left."""
-        known = [server_of(member) for member in self._pools.lan.core.members if member.status is not Status.LEFT]
-        return [one for one in known if one is not None and one.datacenter == self._configuration.datacenter]
+        servers = [server_of(member) for member in self._pools.lan.core.members if member.status is not Status.LEFT]
+        return [
+            server for server in servers if server is not None and server.datacenter == self._configuration.datacenter
+        ]
 
     # ---- all servers ----
 
@@ -204,39 +213,41 @@ class Examiner:
 
     async def _examine(self, token: str) -> Examination:
         others = sorted(self._servers(), key=lambda server: server.name)
-        others = [one for one in others if one.name != self._configuration.node_name]
+        others = [server for server in others if server.name != self._configuration.node_name]
         clocks: dict[str, int] = {self._configuration.node_name: 0}
-        asked = [self._ask(server, token, clocks) for server in others]
+        requests = [self._request_report(server, token, clocks) for server in others]
         own = await self.report()
-        answers = [response for _, response in await DeferredList(asked)]
+        responses = [response for _, response in await DeferredList(requests)]
         return Examination(
-            reports=(own, *[one for one in answers if isinstance(one, AgentReport)]),
-            silent=tuple([one for one in answers if isinstance(one, SilentServer)]),
+            reports=(own, *[response for response in responses if isinstance(response, AgentReport)]),
+            silent=tuple([response for response in responses if isinstance(response, SilentServer)]),
             clocks=clocks,
         )
 
-    def _ask(self, server: ServerParts, token: str, clocks: dict[str, int]) -> Deferred[AgentReport | SilentServer]:
-        """@return: fires with the server's report, or with a L{SilentServer}."""
+    def _request_report(
+        self, server: ServerParts, token: str, clocks: dict[str, int]
+    ) -> Deferred[AgentReport | SilentServer]:
+        """Request a server's report, and add its clock offset in nanoseconds to C{clocks}."""
         clock, forwarder = self._network.clock, self._routing.forwarder
         request = DCSpecificRequest(datacenter=server.datacenter)
 
-        def answered(report: AgentReport) -> AgentReport:
+        def record_clock_offset(report: AgentReport) -> AgentReport:
             clocks[report.node] = report.time - self._wall_ns()
             return report
 
         def failed(reason: Failure) -> SilentServer:
             alive = server.status is Status.ALIVE
-            error = _words(reason, server.address)
+            error = _error_message(reason, server.address)
             return SilentServer(node=server.short_name, address=server.address, alive=alive, error=error)
 
         if server.release < _REPORTS_SINCE:
-            asking = Deferred.fromCoroutine(self._ask_consul(server, token))
+            reporting = Deferred.fromCoroutine(self._request_partial_report(server, token))
         else:
-            asking = forwarder.ask(server, "Operator.AgentReport", request, token).addCallback(answered)
-        return asking.addTimeout(REPORT_SECONDS, clock, _timeout_error(REPORT_SECONDS)).addErrback(failed)
+            reporting = forwarder.ask(server, "Operator.AgentReport", request, token).addCallback(record_clock_offset)
+        return reporting.addTimeout(REPORT_SECONDS, clock, _timeout_error(REPORT_SECONDS)).addErrback(failed)
 
-    async def _ask_consul(self, server: ServerParts, token: str) -> AgentReport:
-        """Consul's own servers have no such report, but other methods have a part of it."""
+    async def _request_partial_report(self, server: ServerParts, token: str) -> AgentReport:
+        """Build a partial report of one of Consul's own servers, which have no C{Operator.AgentReport}."""
         forwarder, request = self._routing.forwarder, DCSpecificRequest(datacenter=server.datacenter)
         leader = await forwarder.ask(server, "Status.Leader", request)
         voters = await self._routing.peers(server)
@@ -268,7 +279,7 @@ def _active_root(roots: Iterable[CARoot]) -> list[CertificateLife]:
     ]
 
 
-def _life(name: str, certificate: Certificate) -> CertificateLife:
+def _lifetime(name: str, certificate: Certificate) -> CertificateLife:
     return CertificateLife(
         name=name,
         begins=int(certificate.not_valid_before_utc.timestamp()),
@@ -279,12 +290,12 @@ def _life(name: str, certificate: Certificate) -> CertificateLife:
 def _timeout_error(seconds: float) -> Callable[[object, float], Failure]:
     """For C{Deferred.addTimeout}: the error says how long the other side was silent."""
 
-    def expired(_: object, __: float) -> Failure:
+    def to_failure(_: object, __: float) -> Failure:
         return Failure(Unreachable(f"no answer within {seconds:g} s"))
 
-    return expired
+    return to_failure
 
 
-def _words(reason: Failure, address: str) -> str:
+def _error_message(reason: Failure, address: str) -> str:
     text = dial_error(reason, f"tcp {address}") or reason.getErrorMessage()
     return text.rpartition(f"dial tcp {address}: ")[2].removeprefix("failed to get conn: ")

@@ -60,16 +60,16 @@ class _CPUTimes:
     The samples are taken in a signal handler of the system's timer, which interrupts the main thread. Another thread
     could run only while the main thread waits.
 
-    @ivar found: the number of samples and nanoseconds, by stack.
+    @ivar samples: the number of samples and nanoseconds, by stack.
     """
 
     def __init__(self) -> None:
         """@raise NotProfiled: this is not the main thread."""
-        self.found: dict[tuple[tuple[CodeType, int], ...], list[int]] = defaultdict(lambda: [0, 0])
-        self._taken: dict[int, int] = {}
+        self.samples: dict[tuple[tuple[CodeType, int], ...], list[int]] = defaultdict(lambda: [0, 0])
+        self._cpu_ns: dict[int, int] = {}
         self._ended = False
-        self._look(None)  # the earlier CPU time does not count
-        self.found.clear()
+        self._sample(None)  # the earlier CPU time does not count
+        self.samples.clear()
         try:
             signal.signal(signal.SIGPROF, self._on_timer)
         except ValueError:
@@ -83,24 +83,24 @@ class _CPUTimes:
 
     def _on_timer(self, number: int, frame: FrameType | None) -> None:
         if not self._ended:
-            self._look(frame)
+            self._sample(frame)
 
-    def _look(self, main: FrameType | None) -> None:
+    def _sample(self, main: FrameType | None) -> None:
         frames = sys._current_frames()
         for thread in threading.enumerate():
             frame = main if thread is threading.main_thread() else frames.get(thread.ident or 0)
             if thread.native_id is None:
                 continue
             try:
-                taken = time.clock_gettime_ns(_cpu_clock(thread.native_id))
+                cpu_ns = time.clock_gettime_ns(_cpu_clock(thread.native_id))
             except OSError:  # the thread has just ended
                 continue
-            spent = taken - self._taken.get(thread.native_id, 0)
-            self._taken[thread.native_id] = taken
+            spent = cpu_ns - self._cpu_ns.get(thread.native_id, 0)
+            self._cpu_ns[thread.native_id] = cpu_ns
             if spent > 0 and frame is not None:
-                counted = self.found[tuple(_places(frame))]
-                counted[0] += 1
-                counted[1] += spent
+                totals = self.samples[tuple(_walk_stack(frame))]
+                totals[0] += 1
+                totals[1] += spent
 
 
 def _cpu_clock(native_id: int) -> int:
@@ -108,7 +108,7 @@ def _cpu_clock(native_id: int) -> int:
     return (~native_id << 3) | 6
 
 
-def _places(frame: FrameType | None) -> Iterator[tuple[CodeType, int]]:
+def _walk_stack(frame: FrameType | None) -> Iterator[tuple[CodeType, int]]:
     """Yield the frames of a stack, the innermost first."""
     for _ in range(FRAMES_MAX):
         if frame is None:
@@ -123,6 +123,8 @@ def _frame(code: CodeType, line: int) -> Frame:
 
 class Profiles:
     """
+    Creates the profiles of C{/debug/pprof}.
+
     @param waiting: returns the delayed calls.
     @param now_ns: returns nanoseconds since 1970.
     """
@@ -153,11 +155,11 @@ class Profiles:
             case "symbol":
                 return b"num_symbols: 1\n"
             case "goroutine" | "threadcreate":
-                return self._threads(as_text)
+                return self._profile_threads(as_text)
             case "profile":
-                return self._alone(name, self._cpu(seconds or CPU_SECONDS, as_text))
+                return self._run_exclusively(name, self._profile_cpu(seconds or CPU_SECONDS, as_text))
             case "heap" | "allocs":
-                return self._alone("heap", self._memory(seconds or MEMORY_SECONDS, as_text))
+                return self._run_exclusively("heap", self._profile_memory(seconds or MEMORY_SECONDS, as_text))
             case "trace" | "block" | "mutex":
                 raise NotProfiled(
                     f"{name}: only Go's runtime records this, and this agent is written in Python; there are"
@@ -165,9 +167,9 @@ class Profiles:
                 )
         raise NotFound(f"Unknown profile: {name}; there are {', '.join(_NAMES)}")
 
-    def _alone(self, name: str, making: Coroutine[Deferred[object], object, bytes]) -> Deferred[bytes]:
+    def _run_exclusively(self, name: str, profiling: Coroutine[Deferred[object], object, bytes]) -> Deferred[bytes]:
         if name in self._busy:
-            making.close()
+            profiling.close()
             raise TxconsulError(f"{name}: such a profile is being made already")
         self._busy.add(name)
 
@@ -175,50 +177,44 @@ class Profiles:
             self._busy.discard(name)
             return result
 
-        return Deferred.fromCoroutine(making).addBoth(done)
+        return Deferred.fromCoroutine(profiling).addBoth(done)
 
-    async def _cpu(self, seconds: int, as_text: bool) -> bytes:
+    async def _profile_cpu(self, seconds: int, as_text: bool) -> bytes:
         started, times = self._now_ns(), _CPUTimes()
         try:
             await deferLater(self._clock, seconds)
         finally:
             times.end()
-        samples = {tuple([_frame(*place) for place in stack]): tuple(counted) for stack, counted in times.found.items()}
+        samples = {tuple([_frame(*place) for place in stack]): tuple(totals) for stack, totals in times.samples.items()}
         period = (_CPU[1], int(PERIOD_SECONDS * 1e9))
         duration = self._now_ns() - started
         return _encode("cpu", _CPU, samples, as_text, began_ns=started, duration_ns=duration, period=period)
 
-    async def _memory(self, seconds: int, as_text: bool) -> bytes:
-        """If tracemalloc is already running (C{PYTHONTRACEMALLOC}), the result is available immediately."""
-        started, always = self._now_ns(), tracemalloc.is_tracing()
-        if not always:
+    async def _profile_memory(self, seconds: int, as_text: bool) -> bytes:
+        """Trace allocations for a time. If tracemalloc runs already (C{PYTHONTRACEMALLOC}), return at once."""
+        started, was_tracing = self._now_ns(), tracemalloc.is_tracing()
+        if not was_tracing:
             tracemalloc.start(FRAMES_MAX)
         try:
-            if not always:
+            if not was_tracing:
                 await deferLater(self._clock, seconds)
             statistics = tracemalloc.take_snapshot().statistics("traceback")
         finally:
-            if not always:
+            if not was_tracing:
                 tracemalloc.stop()
-        samples = {
-            tuple(
-                [
-                    Frame(f"{frame.filename}:{frame.lineno}", frame.filename, frame.lineno)
-                    for frame in reversed(trace.traceback)
-                ]
-            ): (
-                trace.count,
-                trace.size,
-            )
-            for trace in statistics
-        }
+        samples = {}
+        for trace in statistics:
+            stack = [
+                Frame(f"{frame.filename}:{frame.lineno}", frame.filename, frame.lineno) for frame in trace.traceback
+            ]
+            samples[tuple(reversed(stack))] = trace.count, trace.size
         return _encode("heap", _MEMORY, samples, as_text, began_ns=started, duration_ns=self._now_ns() - started)
 
-    def _threads(self, as_text: bool) -> bytes:
+    def _profile_threads(self, as_text: bool) -> bytes:
         samples: dict[tuple[Frame, ...], list[int]] = defaultdict(lambda: [0])
         frames = sys._current_frames()
         for thread in threading.enumerate():
-            stack = [_frame(*place) for place in _places(frames.get(thread.ident or 0))]
+            stack = [_frame(*place) for place in _walk_stack(frames.get(thread.ident or 0))]
             samples[(*stack, Frame(f"thread {thread.name}"))][0] += 1
         for call in self._waiting():
             function = getattr(call.func, "f", call.func)  # the function of a LoopingCall

@@ -1,7 +1,7 @@
 r"""
 Parse the settings of cloud auto-join: C{provider=aws tag_key=role tag_value="consul server"}.
 
-Keys and values with spaces, equals signs, quotes or backslashes must be in double quotes. A backslash begins an escape
+Keys and values with spaces, equals signs, quotes or backslashes must be in double quotes. A backslash starts an escape
 there, as in Go's strings.
 
 Source: the documentation of go-discover.
@@ -20,44 +20,44 @@ _QUOTED = re.compile(r'"(?:[^"\\]|\\.)*"', re.DOTALL)
 
 
 class BadSettings(RequestRefused):
-    """The settings have a syntax error. The text has its place."""
+    """The settings have a syntax error. The message names the key."""
 
 
 def parse(text: str) -> dict[str, str]:
     """
-    Return the settings by name, in order.
+    Parse a cloud auto-join string into its settings by name, in order.
 
     @raise BadSettings: the text has a syntax error.
 
     >>> parse('provider=aws tag_value="consul server"')
     {'provider': 'aws', 'tag_value': 'consul server'}
     """
-    found: dict[str, str] = {}
+    settings: dict[str, str] = {}
     text = text.strip()
     at = 0
     while at < len(text):
-        at, key = _token(text, at, "")
-        if key in found:
+        at, key = _parse_token(text, at, "")
+        if key in settings:
             raise BadSettings(f"{key}: duplicate key")
         at = _skip_spaces(text, at)
         if text[at : at + 1] != "=":
             raise BadSettings(f"{key}: missing '='")
-        at, found[key] = _token(text, at + 1, key)
+        at, settings[key] = _parse_token(text, at + 1, key)
         at = _skip_spaces(text, at)
-    return found
+    return settings
 
 
 def format_settings(settings: Mapping[str, str]) -> str:
     """
-    Return a text for L{parse}.
+    Format settings as a string that L{parse} accepts.
 
     >>> print(format_settings({"provider": "aws", "tag_value": "consul server"}))
     provider=aws tag_value="consul server"
     """
-    return " ".join(f"{_quoted(key)}={_quoted(value)}" for key, value in settings.items())
+    return " ".join(f"{_quote_if_needed(key)}={_quote_if_needed(value)}" for key, value in settings.items())
 
 
-def _quoted(text: str) -> str:
+def _quote_if_needed(text: str) -> str:
     """Add quotes if the text needs them."""
     return text if _WORD.fullmatch(text) and text.isprintable() else quote(text)
 
@@ -68,7 +68,7 @@ def _skip_spaces(text: str, at: int) -> int:
     return at
 
 
-def _token(text: str, at: int, key: str) -> tuple[int, str]:
+def _parse_token(text: str, at: int, key: str) -> tuple[int, str]:
     """
     Parse a key or a value.
 
@@ -76,14 +76,14 @@ def _token(text: str, at: int, key: str) -> tuple[int, str]:
     @return: its end, and its text.
     """
     at = _skip_spaces(text, at)
-    lead = f"{key}: " if key else ""
+    prefix = f"{key}: " if key else ""
     if text[at : at + 1] == '"':
         quoted = _QUOTED.match(text, at)
         if quoted is None:
-            raise BadSettings(f"{lead}unbalanced quotes")
+            raise BadSettings(f"{prefix}unbalanced quotes")
         value = unquote(quoted[0])
         if value is None:
-            raise BadSettings(f"{lead}invalid syntax")
+            raise BadSettings(f"{prefix}invalid syntax")
         return quoted.end(), value
     word = _WORD.match(text, at)
     if word is not None:

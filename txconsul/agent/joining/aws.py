@@ -51,18 +51,18 @@ class AwsProvider:
     name = "aws"
 
     def addresses(self, settings: Mapping[str, str], network: INetwork) -> Deferred[list[str]]:
-        """Ask in a thread, since the library blocks. See L{IAddressProvider}."""
+        """Query AWS in a thread, since botocore blocks. See L{IAddressProvider}."""
         if not settings.get("tag_key"):
             raise ValueError("tag_key is missing")
         endpoint = settings.get("endpoint", "")
         if endpoint and not endpoint.lower().startswith(("http://", "https://")):
             raise ValueError(f"endpoint {endpoint} must begin with https:// or http://")
-        service = _choice(settings, "service", ("ec2", "ecs"))
-        address_type = _choice(settings, "addr_type", _ADDRESS_TYPES if service == "ec2" else _ADDRESS_TYPES[:1])
-        return in_thread(network, lambda: _find(service, address_type, settings))
+        service = _read_choice(settings, "service", ("ec2", "ecs"))
+        address_type = _read_choice(settings, "addr_type", _ADDRESS_TYPES if service == "ec2" else _ADDRESS_TYPES[:1])
+        return in_thread(network, lambda: _find_addresses(service, address_type, settings))
 
 
-def _choice(settings: Mapping[str, str], key: str, choices: Sequence[str]) -> str:
+def _read_choice(settings: Mapping[str, str], key: str, choices: Sequence[str]) -> str:
     """The value of a key. The first choice is the default and, as in Consul, also replaces an unknown value."""
     value = settings.get(key) or choices[0]
     if value in choices:
@@ -77,15 +77,19 @@ def _choice(settings: Mapping[str, str], key: str, choices: Sequence[str]) -> st
     return choices[0]
 
 
-def _find(service: str, address_type: str, settings: Mapping[str, str]) -> list[str]:
-    client = _client(service, settings)
+def _find_addresses(service: str, address_type: str, settings: Mapping[str, str]) -> list[str]:
+    client = _create_client(service, settings)
     try:
-        return list(_of_tasks(client, settings) if service == "ecs" else _of_instances(client, address_type, settings))
+        return list(
+            _task_addresses(client, settings)
+            if service == "ecs"
+            else _instance_addresses(client, address_type, settings)
+        )
     finally:
         client.close()
 
 
-def _client(service: str, settings: Mapping[str, str]) -> BaseClient:
+def _create_client(service: str, settings: Mapping[str, str]) -> BaseClient:
     """Return botocore's client. Nothing is sent yet, unless the credentials need a request."""
     try:
         from botocore.config import Config
@@ -94,7 +98,7 @@ def _client(service: str, settings: Mapping[str, str]) -> BaseClient:
         raise ValueError("the library botocore is missing: pip install botocore") from None
     session = Session()
     region = settings.get("region") or os.environ.get("AWS_REGION") or session.get_config_variable("region")
-    has_role = _asks_for_role(settings)
+    has_role = _uses_instance_role(settings)
     if not region and has_role:
         region = _own_region(session)
     if not region:
@@ -148,7 +152,7 @@ def _own_region(session: Session) -> str:
         raise ValueError("region is missing, and the task's metadata has no valid TaskARN") from None
 
 
-def _asks_for_role(settings: Mapping[str, str]) -> bool:
+def _uses_instance_role(settings: Mapping[str, str]) -> bool:
     text = settings.get("instance_role", "false")
     try:
         return parse_bool(text)
@@ -156,14 +160,14 @@ def _asks_for_role(settings: Mapping[str, str]) -> bool:
         raise ValueError(f"instance_role must be true or false, not {text}") from None
 
 
-def _of_instances(client: BaseClient, address_type: str, settings: Mapping[str, str]) -> Iterator[str]:
+def _instance_addresses(client: BaseClient, address_type: str, settings: Mapping[str, str]) -> Iterator[str]:
     """The addresses of running instances of EC2 that have the tag."""
     filters = [
         {"Name": f"tag:{settings['tag_key']}", "Values": [settings.get("tag_value", "")]},
         {"Name": "instance-state-name", "Values": ["running"]},
     ]
     for page in client.get_paginator("describe_instances").paginate(Filters=filters):
-        for instance in (one for reservation in page["Reservations"] for one in reservation["Instances"]):
+        for instance in (item for reservation in page["Reservations"] for item in reservation["Instances"]):
             if address_type == "public_v6":
                 for interface in instance.get("NetworkInterfaces", ()):
                     yield from (address["Ipv6Address"] for address in interface.get("Ipv6Addresses", ()))
@@ -171,25 +175,23 @@ def _of_instances(client: BaseClient, address_type: str, settings: Mapping[str, 
                 yield address
 
 
-def _of_tasks(client: BaseClient, settings: Mapping[str, str]) -> Iterator[str]:
+def _task_addresses(client: BaseClient, settings: Mapping[str, str]) -> Iterator[str]:
     """The private addresses of running tasks of ECS that have the tag."""
     tag = {"key": settings["tag_key"], "value": settings.get("tag_value", "")}
     family = {"family": settings["ecs_family"]} if settings.get("ecs_family") else {}
-    clusters = [settings["ecs_cluster"]] if settings.get("ecs_cluster") else _listed(client, "list_clusters")
+    clusters = [settings["ecs_cluster"]] if settings.get("ecs_cluster") else _list_all(client, "list_clusters")
     for cluster in clusters:
-        tasks = _listed(client, "list_tasks", cluster=cluster, desiredStatus="RUNNING", **family)
+        tasks = _list_all(client, "list_tasks", cluster=cluster, desiredStatus="RUNNING", **family)
         for start in range(0, len(tasks), _TASKS_MAX):
-            some = tasks[start : start + _TASKS_MAX]
-            for task in client.describe_tasks(cluster=cluster, tasks=some, include=["TAGS"])["tasks"]:
+            batch = tasks[start : start + _TASKS_MAX]
+            for task in client.describe_tasks(cluster=cluster, tasks=batch, include=["TAGS"])["tasks"]:
                 if tag in task.get("tags", ()) and task.get("desiredStatus") == "RUNNING":
-                    details = (
-                        one for attachment in task.get("attachments", ()) for one in attachment.get("details", ())
-                    )
-                    addresses = [one.get("value") for one in details if one.get("name") == "privateIPv4Address"]
+                    details = (item for entry in task.get("attachments", ()) for item in entry.get("details", ()))
+                    addresses = [item.get("value") for item in details if item.get("name") == "privateIPv4Address"]
                     yield from [*filter(None, addresses)][:1]
 
 
-def _listed(client: BaseClient, operation: str, **parameters: str) -> list[str]:
+def _list_all(client: BaseClient, operation: str, **parameters: str) -> list[str]:
     """All names that a list operation returns, of all pages."""
     pages = client.get_paginator(operation).paginate(**parameters)
     return [name for page in pages for name in page["clusterArns" if operation == "list_clusters" else "taskArns"]]

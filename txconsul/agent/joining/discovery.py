@@ -35,7 +35,7 @@ _PROVIDER = "provider="
 
 
 class CannotDiscover(Unavailable):
-    """No addresses could be found. The text has the reason."""
+    """No addresses could be found. The message has the reason."""
 
 
 def displayed(text: str) -> str:
@@ -75,12 +75,14 @@ class Discovery:
         """
         Return the addresses for one entry.
 
-        @return: a Deferred firing with texts for L{parse}; it fails with L{CannotDiscover}.
+        @return: a Deferred firing with strings for L{parse}; it fails with L{CannotDiscover}.
         """
-        return Deferred.fromCoroutine(self._by_program(text) if text.startswith(_PROGRAM) else self._ask(text))
+        return Deferred.fromCoroutine(
+            self._run_program(text) if text.startswith(_PROGRAM) else self._call_provider(text)
+        )
 
-    async def _ask(self, text: str) -> list[str]:
-        """Call a provider."""
+    async def _call_provider(self, text: str) -> list[str]:
+        """Return the addresses that the plugin of a C{provider=NAME} entry finds."""
         try:
             settings = parse_settings(text)
         except BadSettings as error:
@@ -100,8 +102,8 @@ class Discovery:
             reason = " ".join(str(error).split()) or type(error).__name__
             raise CannotDiscover(f"discover-{name}: {reason}") from error
 
-    async def _by_program(self, text: str) -> list[str]:
-        """Run a program, and parse its output."""
+    async def _run_program(self, text: str) -> list[str]:
+        """Return the addresses that the program of an C{exec=PROGRAM} entry prints."""
         arguments = text.removeprefix(_PROGRAM).split()
         if not arguments:
             raise CannotDiscover("exec= names no program")
@@ -111,7 +113,7 @@ class Discovery:
                 program = self._start(arguments, output, stderr=errors)
             except CannotStart as error:
                 raise CannotDiscover(f"Error retrieving addresses on running the executable. {error}") from None
-            code = await self._ended(program)
+            code = await self._wait_for_exit(program)
             errors.seek(0)
             problem = errors.read(ERROR_BYTES_MAX).decode("utf-8", "replace").strip()
         if code != 0:
@@ -121,23 +123,23 @@ class Discovery:
             raise CannotDiscover(f"Error retrieving addresses on running the executable. Details: {problem}")
         if output.size > OUTPUT_BYTES_MAX:
             raise CannotDiscover(f"executable printed more than {OUTPUT_BYTES_MAX} bytes")
-        found = [word[1:-1] if word[0] == word[-1] == '"' else word for word in output.text().split()]
-        if not found:
+        addresses = [word[1:-1] if word[0] == word[-1] == '"' else word for word in output.text().split()]
+        if not addresses:
             raise CannotDiscover("Error retrieving addresses. The executable printed none")
-        for word in found:
+        for word in addresses:
             if not _is_address(word):
                 raise CannotDiscover(f"executable returned invalid IP address: {word}")
-        return found
+        return addresses
 
-    async def _ended(self, program: Program) -> int | None:
+    async def _wait_for_exit(self, program: Program) -> int | None:
         """Return the exit code when the program has ended. A program that exceeds the timeout is terminated."""
         ended: Deferred[int | None] = Deferred(lambda _: program.kill())
         program.ended.addCallback(lambda code: None if ended.called else ended.callback(code))
-        late = self._network.clock.callLater(SECONDS_MAX, ended.cancel)
+        timeout = self._network.clock.callLater(SECONDS_MAX, ended.cancel)
         code = await ended
-        if not late.active():
+        if not timeout.active():
             raise CannotDiscover(f"executable took longer than {SECONDS_MAX:.0f} s")
-        late.cancel()
+        timeout.cancel()
         return code
 
 

@@ -36,16 +36,16 @@ class KubernetesProvider:
     name = "k8s"
 
     def addresses(self, settings: Mapping[str, str], network: INetwork) -> Deferred[list[str]]:
-        """Ask in a thread, since the library blocks. See L{IAddressProvider}."""
+        """Query Kubernetes in a thread, since the library blocks. See L{IAddressProvider}."""
         text = settings.get("host_network", "false")
         try:
             host_network = parse_bool(text)
         except ValueError:
             raise ValueError(f"host_network must be true or false, not {text}") from None
-        return in_thread(network, lambda: addresses_of(_pods(settings), host_network))
+        return in_thread(network, lambda: addresses_of(_list_pods(settings), host_network))
 
 
-def _pods(settings: Mapping[str, str]) -> list[dict[str, object]]:
+def _list_pods(settings: Mapping[str, str]) -> list[dict[str, object]]:
     """Ask the API server for the pods that match the selectors."""
     try:
         from kubernetes import client
@@ -58,7 +58,7 @@ def _pods(settings: Mapping[str, str]) -> list[dict[str, object]]:
     with client.ApiClient(configuration) as connection:
         connection.rest_client.pool_manager.connection_pool_kw["ssl_context"] = _tls_context(configuration)
         try:
-            answer: Any = client.CoreV1Api(connection).list_namespaced_pod(
+            response: Any = client.CoreV1Api(connection).list_namespaced_pod(
                 settings.get("namespace") or "default",
                 label_selector=settings.get("label_selector", ""),
                 field_selector=settings.get("field_selector", ""),
@@ -69,7 +69,7 @@ def _pods(settings: Mapping[str, str]) -> list[dict[str, object]]:
             raise ValueError(f"error listing pods: {_reason(error)}") from None
         except HTTPError as error:
             raise ValueError(f"error listing pods: {error}") from None
-        pods: list[dict[str, object]] = json.loads(answer.data).get("items") or []
+        pods: list[dict[str, object]] = json.loads(response.data).get("items") or []
         return pods
 
 
@@ -88,7 +88,7 @@ def _tls_context(configuration: Configuration) -> ssl.SSLContext:
 
 
 def _reason(error: ApiException) -> str:
-    """Return the API server's explanation, which names a missing right, or the status if there is none."""
+    """Return the API server's explanation, which names a missing permission, or the status if there is none."""
     try:
         return str(json.loads(error.body or "")["message"])
     except (LookupError, TypeError, ValueError):  # not from the API server
@@ -101,9 +101,9 @@ def _configure(configuration: Configuration, path: str) -> None:
     from kubernetes.config.kube_config import KubeConfigLoader, KubeConfigMerger
     from yaml import YAMLError
 
-    found = path or os.environ.get("KUBECONFIG") or os.path.join("~", ".kube", "config")
+    kubeconfig = path or os.environ.get("KUBECONFIG") or os.path.join("~", ".kube", "config")
     try:
-        merged = KubeConfigMerger(found)
+        merged = KubeConfigMerger(kubeconfig)
         if merged.config is None:
             raise ConfigException("there is no such file")
         loader = KubeConfigLoader(merged.config, get_google_credentials=_no_google_credentials)
@@ -115,7 +115,7 @@ def _configure(configuration: Configuration, path: str) -> None:
             load_incluster_config(client_configuration=configuration)
         except ConfigException as other:
             raise ValueError(
-                f"error loading kubeconfig {found}: {error}; error loading in-cluster config: {other}"
+                f"error loading kubeconfig {kubeconfig}: {error}; error loading in-cluster config: {other}"
             ) from None
 
 
@@ -131,28 +131,30 @@ def addresses_of(pods: Iterable[Mapping[str, Any]], host_network: bool) -> list[
     @param pods: as in the API's JSON.
     @param host_network: return the addresses and ports of the pods' hosts.
     """
-    found = []
+    addresses = []
     for pod in pods:
         status = pod.get("status") or {}
         address = status.get("hostIP" if host_network else "podIP")
-        ready = all(one.get("status") == "True" for one in status.get("conditions") or () if one.get("type") == "Ready")
+        ready = all(
+            item.get("status") == "True" for item in status.get("conditions") or () if item.get("type") == "Ready"
+        )
         if status.get("phase") != "Running" or not ready or not address:
             continue
-        wanted = (pod["metadata"].get("annotations") or {}).get(_PORT_ANNOTATION)
-        if wanted:
-            port = _port(pod, wanted, host_network)
+        port_name = (pod["metadata"].get("annotations") or {}).get(_PORT_ANNOTATION)
+        if port_name:
+            port = _find_port(pod, port_name, host_network)
             if port is None:
                 continue
             address = f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
-        found.append(address)
-    return found
+        addresses.append(address)
+    return addresses
 
 
-def _port(pod: Mapping[str, Any], wanted: str, host_network: bool) -> int | None:
+def _find_port(pod: Mapping[str, Any], port_name: str, host_network: bool) -> int | None:
     """The port with this name or number; None if there is none."""
     for container in pod["spec"].get("containers") or ():
         for port in container.get("ports") or ():
             number: int | None = port.get("hostPort" if host_network else "containerPort")
-            if port.get("name") == wanted and number:
+            if port.get("name") == port_name and number:
                 return number
-    return int(wanted) if wanted.isascii() and wanted.isdigit() and 0 < int(wanted) < 65536 else None
+    return int(port_name) if port_name.isascii() and port_name.isdigit() and 0 < int(port_name) < 65536 else None

@@ -13,10 +13,7 @@ from txconsul.storage.disk_thread import DiskThread
 
 def installed(name: str) -> IAddressProvider | None:
     """Return the provider with this name, or None."""
-    found: IAddressProvider | None = next(
-        (provider for provider in getPlugins(IAddressProvider) if provider.name == name), None
-    )
-    return found
+    return next((provider for provider in getPlugins(IAddressProvider) if provider.name == name), None)
 
 
 def names() -> list[str]:
@@ -27,6 +24,6 @@ def names() -> list[str]:
 def in_thread(network: INetwork, work: Callable[[], list[str]]) -> Deferred[list[str]]:
     """Do blocking work in a thread of its own. The process can end without waiting for it."""
     thread = DiskThread(network.clock, "discovery")
-    found = thread.run(work)
+    addresses = thread.run(work)
     thread.close()
-    return found
+    return addresses

@@ -90,19 +90,19 @@ class RetryJoin(Service):
         self._is_lost = is_lost
         self._clock = clock
         self._exhausted = exhausted
-        self._trying: Deferred[None] | None = None
+        self._joining: Deferred[None] | None = None
 
     def startService(self) -> None:
         """Start joining, if there are addresses."""
         super().startService()
         if self._settings.addresses and not self.joined:
-            self._trying = Deferred.fromCoroutine(self._stay_joined())
-            self._trying.addErrback(self._ended)
+            self._joining = Deferred.fromCoroutine(self._stay_joined())
+            self._joining.addErrback(self._ended)
 
     def stopService(self) -> None:
         """Stop joining."""
         super().stopService()
-        cancel(self._trying)
+        cancel(self._joining)
 
     def _ended(self, reason: Failure) -> None:
         if self.running:
@@ -111,14 +111,14 @@ class RetryJoin(Service):
             reason.trap(CancelledError)  # cancelled during a pause
 
     async def _stay_joined(self) -> None:
-        await self._try_on()
+        await self._join_with_retries()
         while self.running:
             await deferLater(self._clock, self._settings.interval)
             if self._is_lost():
                 self._log.warn("The {pool} pool has no other server, or no leader", pool=self._settings.pool)
-                await self._try_on()
+                await self._join_with_retries()
 
-    async def _try_on(self) -> None:
+    async def _join_with_retries(self) -> None:
         settings = self._settings
         self._log.info(
             "Joining the {pool} by {addresses}; addresses may also come from exec=PROGRAM{providers()}",
@@ -127,10 +127,10 @@ class RetryJoin(Service):
             # Plugins are loaded only if this message is shown.
             providers=lambda: "".join(f", provider={name}" for name in names()),
         )
-        retries, soon = 0, FIRST_PAUSE_SECONDS
+        retries, backoff = 0, FIRST_PAUSE_SECONDS
         while True:
             try:
-                count = await self._once()
+                count = await self._join_once()
             except Exception as error:
                 if not self.running:  # cancelled
                     return
@@ -139,8 +139,8 @@ class RetryJoin(Service):
                         "The {pool} cannot be joined: {error}", pool=settings.pool, error=" ".join(str(error).split())
                     )
                     raise RetriesExhausted(f"agent: max join {settings.pool} retry exhausted, exiting") from error
-                pause = settings.interval if settings.retries_max else min(settings.interval, soon)
-                retries, soon = retries + 1, 2 * pause
+                pause = settings.interval if settings.retries_max else min(settings.interval, backoff)
+                retries, backoff = retries + 1, 2 * pause
                 self._log.warn(
                     "The {pool} cannot be joined, which is tried again in {interval}: {error}",
                     pool=settings.pool,
@@ -153,7 +153,7 @@ class RetryJoin(Service):
                 self.joined = True
                 return
 
-    async def _once(self) -> int:
+    async def _join_once(self) -> int:
         """Find the addresses, and join."""
         addresses: list[str] = []
         for entry in self._settings.addresses:
@@ -161,7 +161,7 @@ class RetryJoin(Service):
                 addresses.append(entry)
                 continue
             try:
-                found = await self._find(entry)
+                discovered = await self._find(entry)
             except CannotDiscover as error:
                 if not self.running:  # cancelled
                     raise
@@ -169,11 +169,11 @@ class RetryJoin(Service):
                     "Cannot find the addresses of an entry entry={entry}: {error}", entry=displayed(entry), error=error
                 )
                 continue
-            addresses += found
+            addresses += discovered
             self._log.info(
                 "Found the addresses of an entry entry={entry} addresses={found}",
                 entry=displayed(entry),
-                found=" ".join(found) or "none",
+                found=" ".join(discovered) or "none",
             )
         if not addresses:
             raise NoServers

@@ -1,5 +1,5 @@
 """
-What C{retry_join} and C{retry_join_wan} ask for: services that join the pools, and the addresses of servers for RPC
+Creates the services for C{retry_join} and C{retry_join_wan}, and finds the addresses of servers for RPC
 before gossip has found any.
 
 Source: Consul's "Agent configuration file reference". C{auto_encrypt} needs C{retry_join}.
@@ -63,8 +63,8 @@ def configured_joins(
             interval=configuration.retry_interval_wan,
             retries_max=max(configuration.retry_max_wan, 0),
         )
-        join, is_lost_there = partial(pools.join, wan=True), partial(pools.is_lost, wan=True)
-        RetryJoin(settings, find, join, is_lost_there, clock, exhausted).setServiceParent(joins)
+        join, is_wan_lost = partial(pools.join, wan=True), partial(pools.is_lost, wan=True)
+        RetryJoin(settings, find, join, is_wan_lost, clock, exhausted).setServiceParent(joins)
     return joins
 
 
@@ -76,13 +76,13 @@ async def server_addresses(configuration: Configuration, network: INetwork, star
     @param start: starts programs; see L{Discovery}.
     """
     find = Discovery(network, start).find
-    found: dict[str, None] = {}
+    addresses: dict[str, None] = {}
     for entry in configuration.retry_join:
         try:
             for text in await find(entry) if is_discovered(entry) else [entry]:
                 host = parse(text, 0).host
                 for address, port in await resolve(network, host, configuration.ports.server):
-                    found[format_address(address, port)] = None
+                    addresses[format_address(address, port)] = None
         except TxconsulError as error:
             _log.warn("Cannot find the servers of an entry entry={entry}: {error}", entry=displayed(entry), error=error)
-    return list(found)
+    return list(addresses)

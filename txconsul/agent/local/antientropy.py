@@ -76,9 +76,6 @@ def scale(nodes: int) -> int:
     return 1 if nodes <= SCALE_NODES else math.ceil(math.log2(nodes / SCALE_NODES)) + 1
 
 
-# ---- finding the differences ----
-
-
 class AntiEntropy(Service):
     """
     Keeps the catalog up to date with the agent's services and checks.
@@ -111,12 +108,12 @@ class AntiEntropy(Service):
         self._nodes = nodes
         self._tokens = tokens
         self._slices = TimeSlicer(clock, SLICE_SECONDS)
-        self._under_way: Deferred[None] | None = None
+        self._round: Deferred[None] | None = None
         #: Deferreds that wait for the current round, and for the next one.
-        self._settling: list[Deferred[None]] = []
-        self._settling_next: list[Deferred[None]] = []
+        self._waiters: list[Deferred[None]] = []
+        self._next_waiters: list[Deferred[None]] = []
         self._call: IDelayedCall | None = None
-        self._whole_at = 0.0
+        self._full_sync_at = 0.0
         self._changed = False
         self._failures = 0
         self._unreachable = False
@@ -135,24 +132,24 @@ class AntiEntropy(Service):
         """Start with a full comparison."""
         super().startService()
         self._stop_watching = self._local.watch(EVERYTHING, self._on_change)
-        self._whole_at = self._clock.seconds()
-        self._arm()
+        self._full_sync_at = self._clock.seconds()
+        self._schedule()
 
     def change_node(self, node: RegisterRequest) -> None:
-        """Replace the node's part of registrations."""
+        """Replace the node's name, addresses and metadata, and sync them to the catalog."""
         self._node = node
         self._local.node_in_sync = False
         self._on_change()
 
     def leader_changed(self) -> None:
         """There is a new leader, which may miss some data: do a full comparison after a short random time."""
-        self._whole_at = min(self._whole_at, self._clock.seconds() + LEADER_SECONDS * self._rng.random())
-        self._arm()
+        self._full_sync_at = min(self._full_sync_at, self._clock.seconds() + LEADER_SECONDS * self._rng.random())
+        self._schedule()
 
     def compare_soon(self) -> None:
         """Do a full comparison soon, since refused requests may be allowed now."""
-        self._whole_at = self._clock.seconds()
-        self._arm()
+        self._full_sync_at = self._clock.seconds()
+        self._schedule()
 
     def stopService(self) -> Deferred[None] | None:
         """Stop the synchronization."""
@@ -161,31 +158,33 @@ class AntiEntropy(Service):
         if self._stop_watching is not None:
             self._stop_watching()
         cancel(self._call)
-        cancel(self._under_way)
+        cancel(self._round)
         return None
 
-    def settled(self) -> Deferred[None] | None:
+    def when_synced(self) -> Deferred[None] | None:
         """
         Return a Deferred that fires when the catalog has all changes up to now; None if it has them already. It fires
         after L{SETTLE_SECONDS} in any case, so that clients do not wait for unreachable servers.
         """
-        if not self.running or self._unreachable or (self._under_way is None and not self._changed):
+        if not self.running or self._unreachable or (self._round is None and not self._changed):
             return None
         waiting: Deferred[None] = Deferred()
-        (self._settling_next if self._changed else self._settling).append(waiting)
+        (self._next_waiters if self._changed else self._waiters).append(waiting)
         return waiting.addTimeout(SETTLE_SECONDS, self._clock, lambda *_: None)
+
+    settled = when_synced
 
     def _on_change(self) -> None:
         if not self._changed:
             self._changed = True
-            self._arm()
+            self._schedule()
 
-    def _arm(self) -> None:
+    def _schedule(self) -> None:
         """Set the timer for the next action."""
-        if not self.running or self._under_way is not None:
+        if not self.running or self._round is not None:
             return
         now = self._clock.seconds()
-        due = self._whole_at
+        due = self._full_sync_at
         if self._unreachable:
             pass  # the pending full comparison will include every change
         elif self._changed:
@@ -194,61 +193,61 @@ class AntiEntropy(Service):
             output_due = self._local.next_deadline()
             due = due if output_due is None else min(due, output_due)
         cancel(self._call)
-        self._call = self._clock.callLater(max(due - now, 0.0), self._wake)
+        self._call = self._clock.callLater(max(due - now, 0.0), self._start_round)
 
-    def _wake(self) -> None:
+    def _start_round(self) -> None:
         self._call = None
         now = self._clock.seconds()
         self._changed = False
-        self._settling, self._settling_next = self._settling_next, []
+        self._waiters, self._next_waiters = self._next_waiters, []
         self._local.wake(now)
-        whole = now >= self._whole_at or self._name_is_taken
-        self._under_way = under_way = Deferred.fromCoroutine(self._sync(whole))
-        under_way.addCallback(self._synced, whole)
+        is_full = now >= self._full_sync_at or self._name_is_taken
+        self._round = sync_round = Deferred.fromCoroutine(self._sync(is_full))
+        sync_round.addCallback(self._on_success, is_full)
         # The next round must follow also after an error.
-        under_way.addErrback(self._failed)
-        under_way.addBoth(self._next)
+        sync_round.addErrback(self._on_failure)
+        sync_round.addBoth(self._finish_round)
 
-    def _next(self, _: object) -> None:
-        self._under_way = None
-        waiting, self._settling = self._settling, []
+    def _finish_round(self, _: object) -> None:
+        self._round = None
+        waiting, self._waiters = self._waiters, []
         for waiter in waiting:
             if not waiter.called:
                 waiter.callback(None)
-        self._arm()
+        self._schedule()
 
-    def _synced(self, _: object, whole: bool) -> None:
+    def _on_success(self, _: object, is_full: bool) -> None:
         self._failures = 0
         self._unreachable = False
         self._local.set_sending(at_once=True)
-        if whole:
+        if is_full:
             interval = INTERVAL_SECONDS * scale(self._nodes())
-            self._whole_at = self._clock.seconds() + interval * (1 + self._rng.random())
+            self._full_sync_at = self._clock.seconds() + interval * (1 + self._rng.random())
             if self._name_is_taken or (self._node_is_missing and self.refused):
-                self._whole_at = min(self._whole_at, self._clock.seconds() + next(self._node_retries, math.inf))
+                self._full_sync_at = min(self._full_sync_at, self._clock.seconds() + next(self._node_retries, math.inf))
         if self._compare_again:
             self._compare_again = False
-            self._whole_at = self._clock.seconds() + RETRY_SECONDS_MIN
+            self._full_sync_at = self._clock.seconds() + RETRY_SECONDS_MIN
         if self._addresses_due:
             self._addresses_due = False
-            self._whole_at = min(self._whole_at, self._clock.seconds() + ADDRESSES_SECONDS)
+            self._full_sync_at = min(self._full_sync_at, self._clock.seconds() + ADDRESSES_SECONDS)
 
-    def _failed(self, reason: Failure) -> None:
+    def _on_failure(self, reason: Failure) -> None:
         if reason.check(CancelledError) and not self.running:
             return
         wait = min(RETRY_SECONDS_MIN * 2**self._failures, RETRY_SECONDS_MAX) * (1 + self._rng.random())
         self._failures = min(self._failures + 1, DOUBLINGS_MAX)
         self._unreachable = not reason.check(RequestRefused)
         self._local.set_sending(at_once=not self._unreachable)
-        self._whole_at = self._clock.seconds() + wait
+        self._full_sync_at = self._clock.seconds() + wait
         self._log.warn(
             "Cannot update the catalog, retry in {wait:.1f} s: {error}",
             wait=wait,
             error=reason.getErrorMessage(),
         )
 
-    async def _sync(self, whole: bool) -> None:
-        if whole:
+    async def _sync(self, is_full: bool) -> None:
+        if is_full:
             await self._compare()
             self.refused.clear()
         refused: RequestRefused | None = None
@@ -256,11 +255,11 @@ class AntiEntropy(Service):
         denied: list[RegisterRequest] = []
         for batch in repairs(self._local, node, self._tokens):
             # With concurrent requests, the leader needs only one disk sync.
-            responses = DeferredList([self._ask(*repair[:3]) for repair in batch], consumeErrors=True)
+            responses = DeferredList([self._send(*repair[:3]) for repair in batch], consumeErrors=True)
             failed: Failure | None = None
             for repair, (succeeded, response) in zip(batch, await responses, strict=True):
                 if succeeded:
-                    self._done(repair)
+                    self._mark_done(repair)
                 elif isinstance(response.value, PermissionDenied):
                     self._handle_denial(repair, response.value)
                     if isinstance(repair.request, RegisterRequest):
@@ -290,13 +289,13 @@ class AntiEntropy(Service):
         for request in entries:
             for removal in obstacles(request, services, checks_by_id):
                 try:
-                    await self._ask("Catalog.Deregister", removal, self._agent_token)
+                    await self._send("Catalog.Deregister", removal, self._agent_token)
                 except PermissionDenied:
                     return  # the denied registration is logged already
                 self._log.info("{text}", text=describe(removal))
                 self._compare_again = True
 
-    def _done(self, repair: Repair) -> None:
+    def _mark_done(self, repair: Repair) -> None:
         repair.done(self._clock.seconds())
         request = repair.request
         self._log.info("{text}", text=describe(request))
@@ -323,8 +322,8 @@ class AntiEntropy(Service):
     async def _read_catalog(self) -> tuple[Node | None, dict[str, NodeService], list[HealthCheck]]:
         """Return the node, its services by id, and its checks."""
         request = NodeSpecificRequest(datacenter=self._node.datacenter, node=self._node.node)
-        node_services = (await self._ask("Catalog.NodeServices", request, self._agent_token)).value
-        checks = (await self._ask("Health.NodeChecks", request, self._agent_token)).value
+        node_services = (await self._send("Catalog.NodeServices", request, self._agent_token)).value
+        checks = (await self._send("Health.NodeChecks", request, self._agent_token)).value
         return (None, {}, checks) if node_services is None else (node_services[0], node_services[1], checks)
 
     def _is_other_node(self, node: Node | None) -> bool:
@@ -341,5 +340,5 @@ class AntiEntropy(Service):
         self._local.node_in_sync = node is not None and same_node(self._node, node)
         await self._slices.run(compare(self._local, services, checks))
 
-    def _ask(self, method: str, request: object, token: str) -> Deferred[Any]:
+    def _send(self, method: str, request: object, token: str) -> Deferred[Any]:
         return maybeDeferred(self._door.call, method, request, Context(token=token, source="anti-entropy"))

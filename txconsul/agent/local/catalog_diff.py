@@ -43,25 +43,25 @@ KINDS = (
 SERVERS_SERVICE = "consul"
 
 
-def same_service(here: NodeService, there: NodeService) -> bool:
+def same_service(own: NodeService, in_catalog: NodeService) -> bool:
     """
     Return whether the catalog's service is the same as the agent's, ignoring indexes and different forms of empty
     values.
     """
-    return _same(_plain_service(here), _plain_service(there))
+    return _are_equal(_normalize_service(own), _normalize_service(in_catalog))
 
 
-def same_check(here: HealthCheck, there: HealthCheck, with_output: bool) -> bool:
+def same_check(own: HealthCheck, in_catalog: HealthCheck, with_output: bool) -> bool:
     """Return whether the checks are the same; without their output if that may be sent later."""
-    return _same(_plain_check(here, with_output), _plain_check(there, with_output))
+    return _are_equal(_normalize_check(own, with_output), _normalize_check(in_catalog, with_output))
 
 
-def _same(value: NodeService | HealthCheck, other: NodeService | HealthCheck) -> bool:
+def _are_equal(value: NodeService | HealthCheck, other: NodeService | HealthCheck) -> bool:
     # Settings without a declared type may have become other sequence types in the log.
     return value == other or json.encode(value) == json.encode(other)
 
 
-def _plain_service(service: NodeService) -> NodeService:
+def _normalize_service(service: NodeService) -> NodeService:
     return msgspec.structs.replace(
         service,
         create_index=0,
@@ -74,7 +74,7 @@ def _plain_service(service: NodeService) -> NodeService:
     )
 
 
-def _plain_check(check: HealthCheck, with_output: bool) -> HealthCheck:
+def _normalize_check(check: HealthCheck, with_output: bool) -> HealthCheck:
     return msgspec.structs.replace(
         check,
         create_index=0,
@@ -105,53 +105,53 @@ def compare(local: LocalState, services: Mapping[str, NodeService], checks: Iter
             if id not in local.services and id != SERVERS_SERVICE:
                 local.services[id] = LocalService(service, deleted=True, only_in_catalog=True)
         yield
-    known = {check.check_id: check for check in checks}
+    catalog_checks = {check.check_id: check for check in checks}
     for ids in in_steps([*local.checks]):
         for id in ids:
-            _compare_check(local, id, known.get(id))
+            _compare_check(local, id, catalog_checks.get(id))
         yield
-    for unknown in in_steps(known.items()):
-        for id, check in unknown:
+    for check_batch in in_steps(catalog_checks.items()):
+        for id, check in check_batch:
             if id not in local.checks and id != SERF_HEALTH:
                 local.checks[id] = LocalCheck(check, deleted=True, only_in_catalog=True)
         yield
 
 
-def _on_both_sides(entries: Entries[E], id: str, there: object) -> E | None:
-    """The entry if it is here and C{there}. On one side only, or removed here, it differs in any case."""
+def _entry_to_compare(entries: Entries[E], id: str, in_catalog: object) -> E | None:
+    """Return a local entry if the catalog has it too. If it is only local, or deleted, mark it as out of sync."""
     entry = entries.get(id)
-    if entry is None or (there is not None and not entry.deleted):
+    if entry is None or (in_catalog is not None and not entry.deleted):
         return entry
     entry.in_sync = False
-    if there is None and entry.deleted:
+    if in_catalog is None and entry.deleted:
         del entries[id]
     return None
 
 
-def _compare_service(local: LocalState, id: str, there: NodeService | None) -> None:
-    entry = _on_both_sides(local.services, id, there)
-    if entry is not None and there is not None:
-        entry.service = _with_theirs(entry.service, there)
-        entry.in_sync = same_service(entry.service, there)
+def _compare_service(local: LocalState, id: str, in_catalog: NodeService | None) -> None:
+    entry = _entry_to_compare(local.services, id, in_catalog)
+    if entry is not None and in_catalog is not None:
+        entry.service = _with_catalog_values(entry.service, in_catalog)
+        entry.in_sync = same_service(entry.service, in_catalog)
 
 
-def _compare_check(local: LocalState, id: str, there: HealthCheck | None) -> None:
-    entry = _on_both_sides(local.checks, id, there)
-    if entry is not None and there is not None:
+def _compare_check(local: LocalState, id: str, in_catalog: HealthCheck | None) -> None:
+    entry = _entry_to_compare(local.checks, id, in_catalog)
+    if entry is not None and in_catalog is not None:
         owner = local.services.get(entry.check.service_id)
         if owner is not None and owner.service.enable_tag_override:
-            entry.check = msgspec.structs.replace(entry.check, service_tags=there.service_tags)
-        entry.in_sync = same_check(entry.check, there, with_output=entry.deferred_until is None)
+            entry.check = msgspec.structs.replace(entry.check, service_tags=in_catalog.service_tags)
+        entry.in_sync = same_check(entry.check, in_catalog, with_output=entry.deferred_until is None)
 
 
-def _with_theirs(here: NodeService, there: NodeService) -> NodeService:
+def _with_catalog_values(own: NodeService, in_catalog: NodeService) -> NodeService:
     """
     Return the agent's service with the values that come from the catalog: overridden tags, and the addresses that the
     servers added.
     """
-    if here.enable_tag_override and (here.tags or ()) != (there.tags or ()):
-        here = msgspec.structs.replace(here, tags=there.tags)
-    return with_servers_addresses(here, there)
+    if own.enable_tag_override and (own.tags or ()) != (in_catalog.tags or ()):
+        own = msgspec.structs.replace(own, tags=in_catalog.tags)
+    return with_servers_addresses(own, in_catalog)
 
 
 def kind_of(request: RegisterRequest | DeregisterRequest) -> str:
@@ -186,7 +186,7 @@ def repairs(local: LocalState, node: RegisterRequest, tokens: AgentTokens | None
     @param tokens: for the requests; None without ACLs.
     """
     if tokens is not None and not local.node_in_sync:  # a token for a service may have no permission for the node
-        yield [_put(local, node, None, [], tokens.agent)]
+        yield [_register(local, node, None, [], tokens.agent)]
     tokens = tokens or AgentTokens()
     former_spellings = _remove_former_spellings(local, node, tokens.agent)
     while batch := list(islice(former_spellings, REPAIRS_AT_ONCE)):
@@ -199,7 +199,7 @@ def repairs(local: LocalState, node: RegisterRequest, tokens: AgentTokens | None
             yield batch
             size = REPAIRS_AT_ONCE
     if not local.node_in_sync:
-        yield [_put(local, node, None, [], tokens.agent)]
+        yield [_register(local, node, None, [], tokens.agent)]
 
 
 def _token_of(entry: LocalService | LocalCheck, tokens: AgentTokens) -> str:
@@ -209,7 +209,7 @@ def _token_of(entry: LocalService | LocalCheck, tokens: AgentTokens) -> str:
     return entry.token or (tokens.registration if entry.configured else "") or tokens.default
 
 
-def _living(entries: Entries[E], id: str) -> E | None:
+def _current_entry(entries: Entries[E], id: str) -> E | None:
     """Return the entry that a deregistration of this ID would remove too, since the catalog ignores letter case."""
     return next((entry for entry in entries.in_any_case(id) if not entry.deleted), None)
 
@@ -220,10 +220,10 @@ def _remove_former_spellings(local: LocalState, node: RegisterRequest, token: st
     registration, whose token may have no permission to replace it.
     """
     for id, entry in [item for item in local.services.items() if item[1].only_in_catalog]:
-        if (service := _living(local.services, id)) is not None and service.service.id != id:
+        if (service := _current_entry(local.services, id)) is not None and service.service.id != id:
             yield _remove_service(local, node, id, entry, [], token)
     for id, stored in [item for item in local.checks.items() if item[1].only_in_catalog]:
-        if (check := _living(local.checks, id)) is not None and check.check.check_id != id:
+        if (check := _current_entry(local.checks, id)) is not None and check.check.check_id != id:
             yield _remove_check(local, node, id, stored, token)
 
 
@@ -234,14 +234,16 @@ def _service_repairs(local: LocalState, node: RegisterRequest, tokens: AgentToke
             continue
         if checks is None:  # computed once, since there may be many services
             checks = _checks_by_service(local)
-        if entry.deleted and (other := _living(local.services, id)) is not None:  # it takes the place in the catalog
+        if (
+            entry.deleted and (other := _current_entry(local.services, id)) is not None
+        ):  # it takes the place in the catalog
             del local.services[id]
             other.in_sync = False
-            yield _put_service(local, node, other, checks.get(other.service.id, []), tokens)
+            yield _register_service(local, node, other, checks.get(other.service.id, []), tokens)
         elif entry.deleted:
             yield _remove_service(local, node, id, entry, checks.get(id, []), tokens.agent)
         else:
-            yield _put_service(local, node, entry, checks.get(id, []), tokens)
+            yield _register_service(local, node, entry, checks.get(id, []), tokens)
 
 
 def _checks_by_service(local: LocalState) -> dict[str, list[str]]:
@@ -262,17 +264,19 @@ def _check_repairs(
         owner = local.services.get(check.check.service_id)
         if not (check.deleted or owner is None or owner.in_sync or services.get(owner.service.id) is owner):
             continue
-        if check.deleted and (other := _living(local.checks, id)) is not None:  # it takes the place in the catalog
+        if (
+            check.deleted and (other := _current_entry(local.checks, id)) is not None
+        ):  # it takes the place in the catalog
             del local.checks[id]
             other.in_sync = False
-            yield _put(local, node, None, [other], _token_of(other, tokens))
+            yield _register(local, node, None, [other], _token_of(other, tokens))
         elif check.deleted:
             yield _remove_check(local, node, id, check, tokens.agent)
         elif not check.in_sync:
-            yield _put(local, node, None, [check], _token_of(check, tokens))
+            yield _register(local, node, None, [check], _token_of(check, tokens))
 
 
-def _put_service(
+def _register_service(
     local: LocalState, node: RegisterRequest, entry: LocalService, check_ids: list[str], tokens: AgentTokens
 ) -> Repair:
     token = _token_of(entry, tokens)
@@ -281,7 +285,7 @@ def _put_service(
         for check in _checks_of(local, entry.service.id, check_ids)
         if not check.deleted and not check.in_sync and _token_of(check, tokens) == token
     ]
-    return _put(local, node, entry, checks, token)
+    return _register(local, node, entry, checks, token)
 
 
 def _checks_of(local: LocalState, service_id: str, check_ids: list[str]) -> list[LocalCheck]:
@@ -290,7 +294,7 @@ def _checks_of(local: LocalState, service_id: str, check_ids: list[str]) -> list
     return [entry for entry in entries if entry is not None and entry.check.service_id == service_id]
 
 
-def _put(
+def _register(
     local: LocalState, node: RegisterRequest, entry: LocalService | None, checks: list[LocalCheck], token: str
 ) -> Repair:
     service = None if entry is None else entry.service
@@ -348,7 +352,7 @@ def obstacles(
     removals = []
     service = request.service
     stored = None if service is None or service.id == SERVERS_SERVICE else services.get(service.id)
-    if service is not None and stored is not None and _names(service) != _names(stored):
+    if service is not None and stored is not None and _acl_names(service) != _acl_names(stored):
         removals.append(msgspec.structs.replace(removal, service_id=service.id))
     for check in request.checks or ():
         stored_check = None if check.check_id == SERF_HEALTH else checks.get(check.check_id)
@@ -357,7 +361,7 @@ def obstacles(
     return removals
 
 
-def _names(service: NodeService) -> tuple[str, str]:
+def _acl_names(service: NodeService) -> tuple[str, str]:
     return service.service, service.proxy.destination_service_name if service.kind == "connect-proxy" else ""
 
 
@@ -374,13 +378,13 @@ def describe(request: RegisterRequest | DeregisterRequest) -> str:
     return "Synced node info"
 
 
-def same_node(node: RegisterRequest, there: Node) -> bool:
+def same_node(node: RegisterRequest, in_catalog: Node) -> bool:
     """Return whether the catalog has the node as it registers itself."""
     return (
-        node.id == there.id
-        and node.address == there.address
-        and (node.tagged_addresses or {}) == (there.tagged_addresses or {})
-        and (node.node_meta or {}) == (there.meta or {})
+        node.id == in_catalog.id
+        and node.address == in_catalog.address
+        and (node.tagged_addresses or {}) == (in_catalog.tagged_addresses or {})
+        and (node.node_meta or {}) == (in_catalog.meta or {})
     )
 
 

@@ -13,26 +13,26 @@ from txconsul.net.dialing import OutgoingTLS
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, identity
 
 
-def check_identity(configuration: Configuration, given: Identity = ANONYMOUS) -> tuple[Identity, str]:
+def check_identity(configuration: Configuration, issued: Identity = ANONYMOUS) -> tuple[Identity, str]:
     """
     Return the client certificate for checks, and the default server name. That is empty: a check verifies the host of
     its address.
 
-    @param given: the certificate that the servers issued for this client, which is preferred.
+    @param issued: the certificate that the servers issued for this client, which is preferred.
     @raise TLSUnusable: a file is invalid.
     """
     if not configuration.enable_agent_tls_for_checks:
         return ANONYMOUS, ""
     own = configuration.tls.internal_rpc
-    shown = identity(own.cert_file, own.key_file, own.ca_file, own.ca_path)
-    if given.chain:
-        shown = given._replace(trusted=(*shown.trusted, *given.trusted))
-    return shown, ""
+    loaded = identity(own.cert_file, own.key_file, own.ca_file, own.ca_path)
+    if issued.chain:
+        loaded = issued._replace(trusted=(*loaded.trusted, *issued.trusted))
+    return loaded, ""
 
 
 def check_environment(configuration: Configuration, network: INetwork) -> CheckEnvironment:
     """
-    Return the clients that checks use.
+    Create what checks need from the agent: network, TLS settings, programs and plugins.
 
     @raise TLSUnusable: a file is invalid.
     """

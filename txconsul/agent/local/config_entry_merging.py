@@ -33,29 +33,31 @@ FETCH_SECONDS = 5.0
 _WAIT_SECONDS = 600
 
 
-class _Followed:
+class _Registration:
     """
     One registration.
 
     @ivar service: the registered service; C{resolved}: the values from the entries, as far as they are known.
-    @ivar asking: the running query, until it is cancelled; None before the agent runs.
+    @ivar query: the running query, until it is cancelled; None before the agent runs.
     """
 
     def __init__(self, service: NodeService, token: str, datacenter: str) -> None:
         self.service = service
         self.token = token
-        asked = asked_for(service.service, service.kind, service.proxy)
-        self.request = replace(asked, datacenter=datacenter)
+        request = asked_for(service.service, service.kind, service.proxy)
+        self.request = replace(request, datacenter=datacenter)
         self.resolved = resolve(self.request, lambda kind, name: None)
-        self.asking: Deferred[None] | None = None
+        self.query: Deferred[None] | None = None
 
-    def merged(self) -> NodeService:
+    def merged_service(self) -> NodeService:
         """Return the service with the values of the entries."""
         return replace(self.service, proxy=merged_proxy(self.service.proxy, self.resolved))
 
 
 class ServiceEntries(Service):
     """
+    Merges C{service-defaults} and C{proxy-defaults} into the agent's services.
+
     @ivar changed: called with the merged service when the entries have changed.
     @param enabled: whether configuration entries are used at all.
     """
@@ -68,61 +70,61 @@ class ServiceEntries(Service):
         self._clock = clock
         self._enabled = enabled
         self.changed: Callable[[NodeService], object] = lambda service: None
-        self._followed: dict[str, _Followed] = {}
+        self._registrations: dict[str, _Registration] = {}
         #: Registrations without a first response, and Deferreds that wait until there are none.
-        self._pending: set[_Followed] = set()
+        self._pending: set[_Registration] = set()
         self._waiting: list[Deferred[None]] = []
 
     def startService(self) -> None:
         """Start the queries for earlier registrations."""
         super().startService()
-        for registration in [*self._followed.values()]:
+        for registration in [*self._registrations.values()]:
             before = registration.resolved
-            self._ask(registration)
+            self._start_query(registration)
             if registration.resolved != before:
-                self.changed(registration.merged())
+                self.changed(registration.merged_service())
 
     def stopService(self) -> None:
         """Stop all queries."""
         super().stopService()
-        for registration in [*self._followed.values()]:
-            self._stop(registration)
+        for registration in [*self._registrations.values()]:
+            self._cancel_query(registration)
 
     def follow(self, service: NodeService, token: str) -> NodeService:
         """
-        Start the query for a service.
+        Start a blocking query for the configuration entries of a service.
 
         @return: the merged service, as far as the entries are known.
         """
-        before = self._followed.get(service.id)
+        before = self._registrations.get(service.id)
         self.forget(service.id)
         if not self._enabled or not is_merged(service.kind, service.proxy):
             return service
-        registration = self._followed[service.id] = _Followed(service, token, self._datacenter)
+        registration = self._registrations[service.id] = _Registration(service, token, self._datacenter)
         if before is not None and before.request == registration.request:
             registration.resolved = before.resolved
         if self.running:
-            self._ask(registration)
-        return registration.merged()
+            self._start_query(registration)
+        return registration.merged_service()
 
     def unmerged(self, id: str) -> NodeService | None:
         """Return a service as it was registered; None if no entries apply to it."""
-        registration = self._followed.get(id)
+        registration = self._registrations.get(id)
         return None if registration is None else registration.service
 
     def forget(self, id: str) -> None:
-        """A service was removed."""
-        registration = self._followed.pop(id, None)
+        """Stop the query for a service that was removed."""
+        registration = self._registrations.pop(id, None)
         if registration is not None:
-            self._stop(registration)
+            self._cancel_query(registration)
 
-    def _stop(self, registration: _Followed) -> None:
-        asking, registration.asking = registration.asking, None
-        if asking is not None:
-            asking.cancel()
+    def _cancel_query(self, registration: _Registration) -> None:
+        query, registration.query = registration.query, None
+        if query is not None:
+            query.cancel()
         self._response_received(registration)
 
-    def fetched(self) -> Deferred[None] | None:
+    def when_fetched(self) -> Deferred[None] | None:
         """
         Return a Deferred that fires when there is a response, or an error, for each service; None if this is the case
         already.
@@ -133,7 +135,9 @@ class ServiceEntries(Service):
         self._waiting.append(waiting)
         return waiting.addTimeout(FETCH_SECONDS, self._clock, lambda *_: None)
 
-    def _response_received(self, registration: _Followed) -> None:
+    fetched = when_fetched
+
+    def _response_received(self, registration: _Registration) -> None:
         self._pending.discard(registration)
         if not self._pending:
             waiting, self._waiting = self._waiting, []
@@ -141,12 +145,12 @@ class ServiceEntries(Service):
                 if not done.called:  # it has timed out
                     done.callback(None)
 
-    def _ask(self, registration: _Followed) -> None:
+    def _start_query(self, registration: _Registration) -> None:
         self._pending.add(registration)
-        registration.asking = Deferred.fromCoroutine(self._go_on_asking(registration))
-        registration.asking.addErrback(self._ended, registration)
+        registration.query = Deferred.fromCoroutine(self._query_repeatedly(registration))
+        registration.query.addErrback(self._query_failed, registration)
 
-    def _ended(self, reason: Failure, registration: _Followed) -> None:
+    def _query_failed(self, reason: Failure, registration: _Registration) -> None:
         if not reason.check(CancelledError):
             self._log.failure(
                 "The query for a service's configuration entries stopped service={id}",
@@ -155,9 +159,9 @@ class ServiceEntries(Service):
             )
             self._response_received(registration)
 
-    async def _go_on_asking(self, registration: _Followed) -> None:
+    async def _query_repeatedly(self, registration: _Registration) -> None:
         index, reported = 0, ""
-        while self.running and self._followed.get(registration.service.id) is registration:
+        while self.running and self._registrations.get(registration.service.id) is registration:
             options = QueryOptions(min_query_index=index, max_query_time=_WAIT_SECONDS * SECOND)
             request = replace(registration.request, options=options)
             try:
@@ -179,9 +183,9 @@ class ServiceEntries(Service):
             resolved = replace(response.value, index=0, last_contact=0, known_leader=False)
             if resolved != registration.resolved:
                 registration.resolved = resolved
-                # Without a Deferred, the response came at once, and the caller of _ask() uses it.
-                if registration.asking is not None:
-                    self.changed(registration.merged())
+                # Without a Deferred, the response came at once, and the caller of _start_query() uses it.
+                if registration.query is not None:
+                    self.changed(registration.merged_service())
             self._response_received(registration)
             if response.index <= index:  # avoid a busy loop
                 await deferLater(self._clock, PAUSE_SECONDS)

@@ -1,4 +1,4 @@
-"""Convert the definitions of configuration files to records, and check them before any of them takes effect."""
+"""Convert the definitions of configuration files to records, and validate them before any of them takes effect."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from txconsul.records.catalog.services import CheckType, ServiceDefinition
 T = TypeVar("T")
 
 
-class Configured(NamedTuple):
+class FileDefinitions(NamedTuple):
     """
     Services with their checks and sidecars, and separate checks.
 
@@ -32,30 +32,30 @@ class Configured(NamedTuple):
 def configured(
     services: Iterable[Mapping[str, object]],
     checks: Iterable[Mapping[str, object]],
-    elsewhere: Collection[str],
+    other_service_ids: Collection[str],
     validate_check: Callable[[CheckType], object],
     warn: Callable[[str], object] | None = None,
-) -> Configured:
-    """Run L{convert_in_steps} at once."""
-    return finish(convert_in_steps(services, checks, elsewhere, validate_check, warn))
+) -> FileDefinitions:
+    """Convert and validate the definitions of configuration files; see L{convert_in_steps}."""
+    return finish(convert_in_steps(services, checks, other_service_ids, validate_check, warn))
 
 
 def convert_in_steps(
     services: Iterable[Mapping[str, object]],
     checks: Iterable[Mapping[str, object]],
-    elsewhere: Collection[str],
+    other_service_ids: Collection[str],
     validate_check: Callable[[CheckType], object],
     warn: Callable[[str], object] | None = None,
-) -> Generator[None, None, Configured]:
+) -> Generator[None, None, FileDefinitions]:
     """
-    Convert definitions that passed the checks of the configuration parser, one in each step.
+    Convert definitions that the configuration parser has accepted to records, one in each step.
 
-    @param elsewhere: ids of other existing services, which checks may belong to.
+    @param other_service_ids: ids of other existing services, which checks may belong to.
     @param validate_check: raises L{TxconsulError} for an invalid check.
     @param warn: called for each check whose service does not exist, which is left out; without it, this is an error.
-    @raise TxconsulError: of the same class, or L{InvalidRequest} for a service; the text has its name and the reason.
+    @raise TxconsulError: of the same class, or L{InvalidRequest} for a service; the message names the definition.
     """
-    result = Configured([], [], set())
+    result = FileDefinitions([], [], set())
     service_ids, check_ids = _UniqueIDs("service"), _UniqueIDs("check")
     for values in services:
         yield
@@ -78,7 +78,7 @@ def convert_in_steps(
         if (
             separate.service_id
             and separate.service_id not in result.service_ids
-            and separate.service_id not in elsewhere
+            and separate.service_id not in other_service_ids
         ):
             problem = f"Failed to register {subject}: ServiceID {quote(separate.service_id)} does not exist"
             if warn is None:

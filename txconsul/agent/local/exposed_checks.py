@@ -18,7 +18,7 @@ from txconsul.records.catalog.services import CheckType, NodeService
 from txconsul.records.health import HealthCheck
 
 
-def _host(address: str) -> str:
+def _bracket_ipv6(address: str) -> str:
     return f"[{address}]" if ":" in address and not address.startswith("[") else address
 
 
@@ -36,7 +36,7 @@ def through_http(url: str, address: str, port: int) -> str:
     if parts.scheme not in ("http", "https") or not parts.netloc:
         return url
     user, at, _ = parts.netloc.rpartition("@")
-    return urlunsplit(parts._replace(netloc=f"{user}{at}{_host(address)}:{port}"))
+    return urlunsplit(parts._replace(netloc=f"{user}{at}{_bracket_ipv6(address)}:{port}"))
 
 
 def through_grpc(target: str, address: str, port: int) -> str:
@@ -47,7 +47,7 @@ def through_grpc(target: str, address: str, port: int) -> str:
     '[fd00::1]:21500/pay'
     """
     _, slash, service = target.partition("/")
-    return f"{_host(address)}:{port}{slash}{service}"
+    return f"{_bracket_ipv6(address)}:{port}{slash}{service}"
 
 
 def destination_of(proxy: NodeService) -> tuple[str, str]:
@@ -72,25 +72,25 @@ class ExposedChecks:
 
     def put(self, proxy: NodeService) -> bool:
         """
-        Add a registered service.
+        Record a registered service, if it is a proxy that exposes checks.
 
         @return: whether this changes the route of another service's checks.
         """
         if proxy.kind != "connect-proxy" or not proxy.proxy.destination_service_id or not proxy.proxy.expose.checks:
             return self.drop(proxy)
-        here = (proxy.id, proxy.address)
-        changed = self._proxies.get(destination_of(proxy)) != here
-        self._proxies[destination_of(proxy)] = here
+        id_and_address = (proxy.id, proxy.address)
+        changed = self._proxies.get(destination_of(proxy)) != id_and_address
+        self._proxies[destination_of(proxy)] = id_and_address
         return changed
 
     def drop(self, proxy: NodeService) -> bool:
         """
-        Remove a service.
+        Forget a proxy that exposes checks.
 
         @return: as L{put}.
         """
-        known = self._proxies.get(destination_of(proxy))
-        if known is None or known[0] != proxy.id:
+        exposing = self._proxies.get(destination_of(proxy))
+        if exposing is None or exposing[0] != proxy.id:
             return False
         del self._proxies[destination_of(proxy)]
         return True
@@ -99,7 +99,7 @@ class ExposedChecks:
         """Release the port of a removed check."""
         self._ports.pop(check_id, None)
 
-    def routed(self, check: HealthCheck, definition: CheckType) -> tuple[CheckType, int]:
+    def route(self, check: HealthCheck, definition: CheckType) -> tuple[CheckType, int]:
         """
         Return a definition with the address that the check uses, and the port; 0 for a check without a proxy.
 
@@ -108,7 +108,7 @@ class ExposedChecks:
         http, grpc, port = "", "", 0
         proxy = self._proxies.get((check.service_id, check.service_name))
         if proxy is not None and (definition.http or definition.grpc) and definition.interval > 0:
-            port = self._port(check.check_id)
+            port = self._assign_port(check.check_id)
             if definition.http:
                 http = through_http(definition.http, proxy[1], port)
             else:
@@ -117,7 +117,7 @@ class ExposedChecks:
             self.forget(check.check_id)
         return msgspec.structs.replace(definition, proxy_http=http, proxy_grpc=grpc), port
 
-    def _port(self, check_id: str) -> int:
+    def _assign_port(self, check_id: str) -> int:
         if check_id not in self._ports:
             taken = set(self._ports.values())
             port = next((number for number in self._range if number not in taken), 0)

@@ -40,7 +40,7 @@ class Permissions:
         authorizer: Authorizer,
         resolve: Callable[[str], Authorizer],
     ) -> None:
-        """A sidecar with a token of its own is registered with that token."""
+        """Authorize the registration of a service. A sidecar with its own token is authorized by that token."""
         registration = plan_registration(definition)
         self._require_registration(registration, replace_checks, authorizer)
         if registration.sidecar is not None:
@@ -60,25 +60,25 @@ class Permissions:
         self._require_checks(ids, authorizer)
 
     def deregister_service(self, id: str, authorizer: Authorizer) -> None:
-        """The service's checks and its sidecar are removed with it."""
+        """Authorize the deregistration of a service, with its checks and its sidecar."""
         for service in with_sidecars(id, self._local.service):
             self._require_services(service.id, authorizer)
             self._require_checks([check.check_id for check in self._local.checks_of(service.id)], authorizer)
 
     def register_check(self, definition: CheckDefinition, authorizer: Authorizer) -> None:
-        """The check may replace one of another service, or of the node."""
+        """Authorize the registration of a check, which may replace one of another service or of the node."""
         id = definition.id or definition.name
         self._require_owner(definition.service_id, authorizer)
         self._require_reserved([id], definition.service_id, authorizer)
         self._require_checks([id], authorizer)
 
     def change_check(self, id: str, authorizer: Authorizer) -> None:
-        """Update or deregister a check."""
+        """Authorize the update or deregistration of a check."""
         if self._local.check(id) is not None:
             self._require_checks([id], authorizer)
 
     def set_maintenance(self, service_id: str, authorizer: Authorizer) -> None:
-        """Maintenance mode is a check."""
+        """Authorize a change of the maintenance mode of a service, or of the node if the ID is empty."""
         self._require_owner(service_id, authorizer)
         self._require_checks([maintenance_id(service_id)], authorizer)
 
@@ -111,7 +111,7 @@ class Permissions:
                 authorizer.require("write", "service", entry.service.service)
 
     def _require_reserved(self, ids: Iterable[str], service_id: str, authorizer: Authorizer) -> None:
-        """The IDs of the node's health and of others' maintenance mode belong to the node, also while not in use."""
+        """Require C{node:write} for the reserved IDs: C{serfHealth}, and the maintenance checks of others."""
         own = maintenance_id(service_id).lower()
         for id in map(str.lower, ids):
             if id == SERF_HEALTH.lower() or (is_maintenance_id(id) and id != own):

@@ -6,11 +6,12 @@ Source: Consul's documentation of the agent's HTTP API, service registration.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from ipaddress import ip_address
 
 import msgspec
 
+from txconsul.agent.configuration.addresses import is_any
 from txconsul.agent.configuration.definition_validation import check_problem, metadata_problem, weight_problem
 from txconsul.agent.definitions.conversion import as_configured
 from txconsul.agent.definitions.plan import Registration
@@ -20,32 +21,29 @@ from txconsul.records.catalog.services import CheckType, NodeService, ServiceAdd
 from txconsul.records.health import CRITICAL, PASSING, WARNING
 
 STATUSES = (PASSING, WARNING, CRITICAL)
-_ANY_ADDRESSES = frozenset({"0.0.0.0", "::", "[::]"})
-#: With this key, a mesh gateway is used for WAN federation.
-_MESH_GATEWAY_KEYS = frozenset({"consul-wan-federation"})
 
 
 def validate_service(registration: Registration) -> None:
     """
     Validate a definition from the HTTP API.
 
-    @raise BadRequest: it is invalid. The text has the reason.
+    @raise BadRequest: it is invalid. The message has the reason.
     """
     definition, service, checks, sidecar = registration
     if not definition.name:
         raise BadRequest("Missing service name")
-    if definition.address in _ANY_ADDRESSES:
+    if is_any(definition.address):
         raise BadRequest("Invalid service address")
     if definition.weights is not None:
         _refuse("Invalid Weights", weight_problem(definition.weights.passing, definition.weights.warning))
-    _refuse("Invalid Service Meta", _meta_problem(definition.kind, definition.meta))
+    _refuse("Invalid Service Meta", metadata_problem(definition.meta or {}, definition.kind))
     if definition.connect is not None:
         service = msgspec.structs.replace(service, connect=definition.connect)
     _refuse("Validation failed", service_problem(service))
     _validate_checks(checks, "Invalid check")
     if sidecar is not None:
         _validate_checks(sidecar.checks, "Invalid check in sidecar_service")
-        _refuse("Invalid SidecarService", _meta_problem(sidecar.definition.kind, sidecar.definition.meta))
+        _refuse("Invalid SidecarService", metadata_problem(sidecar.definition.meta or {}, sidecar.definition.kind))
         _refuse("Failed Validation", service_problem(sidecar.service, complete=False))
 
 
@@ -80,10 +78,6 @@ def _validate_checks(checks: Sequence[CheckType], prefix: str) -> None:
     for check in checks:
         if check.status and check.status not in STATUSES:
             raise BadRequest("Status for checks must 'passing', 'warning', 'critical'")
-
-
-def _meta_problem(kind: str, meta: Mapping[str, str] | None) -> str:
-    return metadata_problem(meta or {}, _MESH_GATEWAY_KEYS if kind == "mesh-gateway" else frozenset())
 
 
 def tagged_addresses(service: NodeService) -> dict[str, ServiceAddress] | None:

@@ -22,7 +22,7 @@ from txconsul.agent.definitions.conversion import as_configured
 from txconsul.agent.definitions.plan import Registration, complete_sidecar, plan_registration
 from txconsul.agent.definitions.sidecar import SUFFIX, free_port, ids_of, with_sidecars
 from txconsul.agent.local.config_entry_merging import ServiceEntries
-from txconsul.agent.local.config_file_definitions import Configured, convert_in_steps
+from txconsul.agent.local.config_file_definitions import FileDefinitions, convert_in_steps
 from txconsul.agent.local.exposed_checks import ExposedChecks, destination_of
 from txconsul.agent.local.maintenance import maintenance_check, maintenance_id
 from txconsul.agent.local.permissions import Permissions
@@ -190,7 +190,7 @@ class Registrations(PeriodicService):
         finally:
             self._files.commit_unobserved()
 
-    def _replace(self, definitions: Configured) -> Generator[None, None, None]:
+    def _replace(self, definitions: FileDefinitions) -> Generator[None, None, None]:
         old_checks = {id: registered for id, registered in self._checks.items() if registered.configured}
         gone = {id: old for id, old in self._services.items() if old.configured and id not in definitions.service_ids}
         # Their ports are free for new sidecars. Their checks may move to another service.
@@ -220,19 +220,19 @@ class Registrations(PeriodicService):
         checks: Iterable[Mapping[str, object]],
         stored: Iterable[PersistedService],
         warn: Callable[[str], object] | None = None,
-    ) -> Generator[None, None, Configured]:
+    ) -> Generator[None, None, FileDefinitions]:
         by_api = {id for id, registered in self._services.items() if not registered.configured}
         by_api.update(persisted.service.id for persisted in stored)
         return convert_in_steps(
             services, checks, by_api, lambda check: self._running.validate(check, configured=True), warn
         )
 
-    def _load_services(self, definitions: Configured) -> Generator[None, None, None]:
+    def _load_services(self, definitions: FileDefinitions) -> Generator[None, None, None]:
         for registration in definitions.services:
             self._apply(registration, registration.definition.token, replace_checks=False, configured=True)
             yield
 
-    def _load_checks(self, definitions: Configured) -> Generator[None, None, None]:
+    def _load_checks(self, definitions: FileDefinitions) -> Generator[None, None, None]:
         for definition in definitions.checks:
             if definition.service_id and definition.service_id not in self._services:
                 continue  # a request has deregistered its service since the validation
@@ -352,7 +352,7 @@ class Registrations(PeriodicService):
 
     def services(self) -> dict[str, NodeService]:
         """Return all services, by id."""
-        return self._local.living_services()
+        return self._local.current_services()
 
     def unmerged(self, service_id: str) -> NodeService | None:
         """Return a proxy without the values of config entries; None if no entries apply to it."""
@@ -398,7 +398,7 @@ class Registrations(PeriodicService):
         before = self._local.service(id)
         if before is not None and low <= before.port <= high:
             return before.port
-        return free_port(low, high, {service.port for service in self._local.living_services().values()})
+        return free_port(low, high, {service.port for service in self._local.current_services().values()})
 
     def _add_service(self, registration: Registration, token: str, replace_checks: bool, configured: bool) -> None:
         service, checks = registration.service, registration.checks
@@ -505,7 +505,7 @@ class Registrations(PeriodicService):
 
     def checks(self) -> dict[str, HealthCheck]:
         """Return all checks, by id."""
-        return self._local.living_checks()
+        return self._local.current_checks()
 
     def register_check(self, definition: CheckDefinition, token: str) -> Stored:
         """
@@ -583,7 +583,7 @@ class Registrations(PeriodicService):
             self._running.stop(id)
             self._local.add_check(check, self._clock.seconds(), registered.token, registered.configured)
             return check
-        routed, port = self._exposure.routed(check, definition)
+        routed, port = self._exposure.route(check, definition)
         check = msgspec.structs.replace(check, exposed_port=port)
         ttl, left = definition.ttl / SECOND, None
         if ttl > 0 and self._loading:

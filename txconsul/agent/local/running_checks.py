@@ -51,12 +51,14 @@ class Limits(NamedTuple):
     scripts_local: bool = False
 
 
-def validate_check(definition: CheckType, surroundings: CheckEnvironment, limits: Limits, configured: bool) -> None:
+def validate_check(definition: CheckType, environment: CheckEnvironment, limits: Limits, configured: bool) -> None:
     """
+    Validate that this agent can run a check, and that its settings allow it.
+
     @param configured: the definition is from a file, not from the HTTP API.
     @raise TxconsulError: this kind of check is not allowed or not possible here.
     """
-    if runs_programs(definition, surroundings):
+    if runs_programs(definition, environment):
         if configured and not limits.scripts_local:
             raise InvalidRequest(
                 "Scripts are disabled on this agent; to enable, configure 'enable_script_checks' or"
@@ -67,11 +69,11 @@ def validate_check(definition: CheckType, surroundings: CheckEnvironment, limits
                 "Scripts are disabled on this agent from remote calls; to enable, configure"
                 " 'enable_script_checks' to true"
             )
-    validate_type(definition, surroundings)
+    validate_type(definition, environment)
 
 
 class RunningChecks:
-    """@param changed: called with C{(check_id, status, output)} for each change of a result."""
+    """Starts and stops checks. @param changed: called with C{(check_id, status, output)} for each new result."""
 
     _log = Logger("txconsul.agent")
 
@@ -79,7 +81,7 @@ class RunningChecks:
         self,
         local: LocalState,
         door: ICaller,
-        surroundings: CheckEnvironment,
+        environment: CheckEnvironment,
         datacenter: str,
         rng: Random,
         limits: Limits,
@@ -87,8 +89,8 @@ class RunningChecks:
     ) -> None:
         self._local = local
         self._door = door
-        self._surroundings = surroundings
-        self._clock: IReactorTime = surroundings.network.clock
+        self._environment = environment
+        self._clock: IReactorTime = environment.network.clock
         self._datacenter = datacenter
         self._rng = rng
         self._limits = limits
@@ -99,17 +101,17 @@ class RunningChecks:
 
     def validate(self, definition: CheckType, configured: bool) -> None:
         """@raise TxconsulError: this kind of check is not allowed or not possible here."""
-        validate_check(definition, self._surroundings, self._limits, configured)
+        validate_check(definition, self._environment, self._limits, configured)
 
     def runs(self, check: HealthCheck, definition: CheckType, token: str) -> bool:
         """Return whether the check runs already, and L{start} would only reset its timer and its counts."""
         return self._behaviours.get(check.check_id) == _behaviour(check, definition, token)
 
-    def start(self, check: HealthCheck, definition: CheckType, token: str, left: float | None = None) -> None:
+    def start(self, check: HealthCheck, definition: CheckType, token: str, ttl_left: float | None = None) -> None:
         """
         Start a check, and stop an earlier one with the same id.
 
-        @param left: the remaining seconds of a TTL check.
+        @param ttl_left: the remaining seconds of a TTL check.
         """
         id = check.check_id
         self.stop(id)
@@ -128,10 +130,12 @@ class RunningChecks:
         if kind == "ttl":
             ttl = TTLCheck(definition.ttl / SECOND, self._clock, notify)
             self._running[id] = ttl
-            ttl.start(left)
+            ttl.start(ttl_left)
             return
         running = (
-            self._alias(definition, token, notify) if kind == "alias" else self._periodic_runner(definition, notify, id)
+            self._make_alias(definition, token, notify)
+            if kind == "alias"
+            else self._periodic_runner(definition, notify, id)
         )
         self._running[id] = running
         running.start()
@@ -145,7 +149,7 @@ class RunningChecks:
         else:
             self._log.warn("Check is now {status}: check={id}", status=status, id=id)
 
-    def _alias(self, definition: CheckType, token: str, notify: Callable[[str, str], None]) -> _Running:
+    def _make_alias(self, definition: CheckType, token: str, notify: Callable[[str, str], None]) -> _Running:
         service = definition.alias_service
         if definition.alias_node:
             node = definition.alias_node
@@ -161,8 +165,8 @@ class RunningChecks:
         thresholds = Thresholds(
             definition.success_before_passing, definition.failures_before_warning or critical, critical
         )
-        check = make(definition, self._surroundings, self._sizes[id])
-        # The built-in checks report their own timeout first, with a better text than the runner has.
+        check = make(definition, self._environment, self._sizes[id])
+        # The built-in checks report their own timeout first, with a better message than the runner has.
         timeout = timeout_of(definition) + (0 if runs_as(definition) == "plugin" else TIMEOUT_GRACE_SECONDS)
         return CheckRunner(check, definition.interval / SECOND, timeout, thresholds, self._clock, self._rng, notify)
 

@@ -24,7 +24,7 @@ ROTATE_SECONDS = 24 * 3600.0
 
 
 class CannotLog(TxconsulError):
-    """The log file cannot be written. The text has its path and the reason."""
+    """The log file cannot be written. The message has its path and the reason."""
 
 
 def log_path(configured: str) -> str:
@@ -58,9 +58,9 @@ class LogFile:
         """
         @param rotate_bytes: rotate at this size; 0 for no limit.
         @param rotate_seconds: rotate at this age; 0 for a day.
-        @param archives: the number of rotated files that are kept; 0 keeps all, and a negative number none.
+        @param archives: the number of rotated files to keep; 0 keeps all, and a negative number none.
         @param mode: the permissions of the files; by default 0640 without those that the umask forbids.
-        @param setting: what names the file, for the error.
+        @param setting: the name of the setting, for errors.
         @raise CannotLog: the file cannot be written.
         """
         self.path = log_path(path)
@@ -78,14 +78,14 @@ class LogFile:
 
     def _open(self) -> None:
         file = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o640)
-        found = os.fstat(file)
+        status = os.fstat(file)
         # C{/dev/stdout} may be a file, but it must not be renamed
-        self._is_file = stat.S_ISREG(found.st_mode) and not self.path.startswith(("/dev/", "/proc/"))
+        self._is_file = stat.S_ISREG(status.st_mode) and not self.path.startswith(("/dev/", "/proc/"))
         if self._mode is not None and self._is_file:
             os.fchmod(file, self._mode)
         self._file = file
         self._since = self._now_ns()
-        self._written = found.st_size
+        self._written = status.st_size
 
     def write(self, text: str) -> None:
         """Write a line. See L{append}."""
@@ -153,6 +153,6 @@ class LogFile:
         if not self._archives:
             return
         stem, extension = os.path.splitext(self.path)
-        found = sorted(glob.glob(f"{glob.escape(stem)}-[0-9]*{glob.escape(extension or '.log')}"))
-        for path in found[: len(found) - max(self._archives, 0)]:
+        archives = sorted(glob.glob(f"{glob.escape(stem)}-[0-9]*{glob.escape(extension or '.log')}"))
+        for path in archives[: len(archives) - max(self._archives, 0)]:
             os.remove(path)

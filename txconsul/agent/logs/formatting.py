@@ -38,7 +38,7 @@ LEVELS = {
 }
 
 #: The text of each level, with a fixed width.
-_SHOWN = {
+_LEVEL_LABELS = {
     LogLevel.debug: ("[DEBUG]", "debug"),
     LogLevel.info: ("[INFO] ", "info"),
     LogLevel.warn: ("[WARN] ", "warn"),
@@ -58,12 +58,12 @@ def _module(event: LogEvent) -> str:
     return part if part == "agent" else f"agent.{part}"
 
 
-def _time(event: LogEvent) -> str:
+def _format_time(event: LogEvent) -> str:
     at = datetime.fromtimestamp(event.get("log_time") or 0.0, UTC)
     return at.strftime("%Y-%m-%dT%H:%M:%S.") + f"{at.microsecond // 1000:03d}Z"
 
 
-def _text(event: LogEvent) -> str:
+def _format_message(event: LogEvent) -> str:
     text = formatEvent(event)
     failure = event.get("log_failure")
     # An error that was raised deliberately needs no traceback.
@@ -71,12 +71,12 @@ def _text(event: LogEvent) -> str:
 
 
 def _traceback(event: LogEvent) -> str:
-    """Return the traceback of an unexpected error; otherwise an empty text."""
+    """Return the traceback of an unexpected error; otherwise an empty string."""
     failure = event.get("log_failure")
     return "" if failure is None or isinstance(failure.value, TxconsulError) else failure.getTraceback()
 
 
-def _escaped(text: str) -> str:
+def _escape(text: str) -> str:
     """
     Escape line breaks and control characters. Clients control parts of the text, and must not be able to forge log
     lines or send commands to a terminal.
@@ -91,27 +91,27 @@ def text_line(event: LogEvent) -> str:
     Format an event as C{2026-01-02T03:04:05.678Z [INFO]  agent.http: what happened}, with a line break. A traceback is
     indented.
     """
-    level, _ = _SHOWN.get(event.get("log_level"), _SHOWN[LogLevel.info])
-    return f"{_time(event)} {level} {text_message(event)}\n"
+    level, _ = _LEVEL_LABELS.get(event.get("log_level"), _LEVEL_LABELS[LogLevel.info])
+    return f"{_format_time(event)} {level} {text_message(event)}\n"
 
 
 def text_message(event: LogEvent) -> str:
-    """The part of L{text_line} behind the level."""
-    lines = [f"{_module(event)}: {_escaped(_text(event))}"]
-    lines += [f"  {_escaped(line)}" for line in _traceback(event).split("\n") if line]
+    """Format an event's module and message, without time and level."""
+    lines = [f"{_module(event)}: {_escape(_format_message(event))}"]
+    lines += [f"  {_escape(line)}" for line in _traceback(event).split("\n") if line]
     return "\n".join(lines)
 
 
 def json_line(event: LogEvent) -> str:
     """Format an event as a JSON object with hclog's names, with a line break."""
-    _, level = _SHOWN.get(event.get("log_level"), _SHOWN[LogLevel.info])
+    _, level = _LEVEL_LABELS.get(event.get("log_level"), _LEVEL_LABELS[LogLevel.info])
     traceback = _traceback(event)
-    text = f"{_text(event)}\n{traceback}" if traceback else _text(event)
+    text = f"{_format_message(event)}\n{traceback}" if traceback else _format_message(event)
     line = {
         "@level": level,
         "@message": text.encode("utf-8", "backslashreplace").decode(),
         "@module": _module(event),
-        "@timestamp": _time(event),
+        "@timestamp": _format_time(event),
     }
     return msgspec.json.encode(line).decode() + "\n"
 
@@ -159,7 +159,7 @@ def begin(level: str, json: bool, file: Out | None = None, syslog: ILogObserver 
     if syslog is not None:
         observers.append(syslog)
     globalLogBeginner.beginLoggingTo(
-        [FilteringLogObserver(one, [threshold]) for one in observers], redirectStandardIO=False
+        [FilteringLogObserver(observer, [threshold]) for observer in observers], redirectStandardIO=False
     )
 
     def change(to: str) -> None:

@@ -63,12 +63,12 @@ class LogStreams:
         @raise BadRequest: the log level does not exist.
         @raise Unavailable: there are too many clients.
         """
-        least = LEVELS.get(level.lower())
-        if least is None:
+        minimum = LEVELS.get(level.lower())
+        if minimum is None:
             raise BadRequest(f"Unknown log level: {level}")
         if len(self._open) >= STREAMS_MAX:
             raise Unavailable(f"{STREAMS_MAX} clients watch the log already")
-        stream = LogStream(least, json_line if json else text_line, self._ended)
+        stream = LogStream(minimum, json_line if json else text_line, self._ended)
         self._open.append(stream)
         self._publisher.addObserver(stream)
         self.changed()
@@ -87,6 +87,6 @@ class LogStreams:
             self._log.warn("Dropped logs during monitor request: dropped_count={count}", count=stream.dropped)
 
     def end(self) -> None:
-        """The agent stops."""
+        """End all streams, because the agent stops."""
         for stream in list(self._open):
             stream.end()

@@ -84,7 +84,7 @@ class Syslog:
         self._lost += self._send_event(event, at)
 
     def _send_event(self, event: LogEvent, at: float) -> int:
-        """@return: the number of its lines that are lost."""
+        """Send an event line by line, and return the number of lost lines."""
         severity = _SEVERITIES.get(event.get("log_level"), 5)
         return sum([not self.send(line, severity, at) for line in self._message(event).splitlines()])
 
@@ -92,8 +92,8 @@ class Syslog:
         """
         Send a line, now or later. @param at: its time, in seconds since 1970. @return: False if it is dropped.
         """
-        shown = time.strftime("%b %e %H:%M:%S", time.localtime(at))
-        text = f"<{self._facility * 8 + severity}>{shown} {self._tag}[{os.getpid()}]: {line}"
+        timestamp = time.strftime("%b %e %H:%M:%S", time.localtime(at))
+        text = f"<{self._facility * 8 + severity}>{timestamp} {self._tag}[{os.getpid()}]: {line}"
         return self._sender.send(text.encode("utf-8", "backslashreplace")[:LINE_BYTES_MAX])
 
     def close(self) -> None:

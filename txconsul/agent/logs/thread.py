@@ -38,7 +38,7 @@ class LogThread:
         self._queued: list[str] = []
         self._size = self._dropped = 0
         self._writing = self._is_slow = self._closed = False
-        self._thread = Thread(target=self._serve, name="log", daemon=True)
+        self._thread = Thread(target=self._write_queued, name="log", daemon=True)
         self._thread.start()
 
     def write(self, text: str, /) -> None:
@@ -67,7 +67,7 @@ class LogThread:
     def _is_idle(self) -> bool:
         return not (self._queued or self._writing)
 
-    def _serve(self) -> None:
+    def _write_queued(self) -> None:
         unreported = 0
         while True:
             with self._changed:
@@ -79,13 +79,13 @@ class LogThread:
                     return
                 lines, unreported = self._queued, unreported + self._dropped
                 self._queued, self._size, self._dropped, self._writing = [], 0, 0, True
-            unreported += sum(not self._put(line) for line in lines)
-            if unreported and self._put(self._describe_loss(unreported)):
+            unreported += sum(not self._write_line(line) for line in lines)
+            if unreported and self._write_line(self._describe_loss(unreported)):
                 unreported = 0
             with suppress(OSError, ValueError):
                 self._out.flush()
 
-    def _put(self, line: str) -> bool:
+    def _write_line(self, line: str) -> bool:
         try:
             self._out.write(line)
         except (OSError, ValueError):  # the disk is full, or the pipe is closed

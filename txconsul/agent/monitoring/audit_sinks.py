@@ -29,7 +29,7 @@ FLUSH_SECONDS, FLUSH_BYTES = 0.1, 1 << 18
 BUSY_SECONDS = 0.005
 #: Seconds before another attempt, if a sink cannot write.
 RETRY_SECONDS = 1.0
-#: Bytes of events that are kept for a sink. The oldest are lost first.
+#: Maximum bytes of events that are buffered for a sink. The oldest are lost first.
 BYTES_KEPT = 8 << 20
 #: The name of the program in syslog's lines, and their severity, "notice".
 _SYSLOG_TAG, _SYSLOG_SEVERITY = "consul-audit", 5
@@ -127,12 +127,12 @@ class _Sink:
             self._bytes += len(events)
         if now >= self._retry_at:
             try:
-                self._put()
+                self._write_batches()
             except (OSError, CannotLog) as error:
                 self._retry_at = now + RETRY_SECONDS
-                self._fail(getattr(error, "strerror", None) or str(error))
+                self._log_failure(getattr(error, "strerror", None) or str(error))
         while self._bytes > BYTES_KEPT:
-            self._fail("there are more events than it takes")
+            self._log_failure("there are more events than it takes")
             dropped = self._batches.popleft()
             self._bytes -= len(dropped)
             self._lost += dropped.count(b"\n")
@@ -143,7 +143,7 @@ class _Sink:
             self._failed, self._lost = False, 0
         return 0.0
 
-    def _put(self) -> None:
+    def _write_batches(self) -> None:
         if self._destination is None:
             self._destination = self._open()
         while self._batches:
@@ -155,7 +155,7 @@ class _Sink:
                 return
             self._batches.popleft()
 
-    def _fail(self, reason: str) -> None:
+    def _log_failure(self, reason: str) -> None:
         if not self._failed:
             self._failed = True
             self._log.error(
@@ -211,7 +211,7 @@ class AuditSinks:
         self._flush()
 
     def write(self, event: bytes) -> None:
-        """Write an event soon."""
+        """Queue an encoded event. It is written with the next batch."""
         self._events.append(event)
         self._bytes += len(event)
         if self._writes:
@@ -243,9 +243,9 @@ class AuditSinks:
         self._writes += 1
         written = self._worker.run(_write_to, self._sinks, events, lost, reopen, self._clock.seconds())
         written.addErrback(lambda reason: self._log.failure("Cannot write audit events", reason))
-        written.addCallback(self._written)
+        written.addCallback(self._write_finished)
 
-    def _written(self, wait: float | None) -> None:
+    def _write_finished(self, wait: float | None) -> None:
         self._writes -= 1
         while self._logged:
             self._log.observer(self._logged.popleft())
@@ -256,7 +256,7 @@ class AuditSinks:
 
 
 def _write_to(sinks: list[_Sink], events: bytes, lost: int, reopen: bool, now: float) -> float | None:
-    """@return: seconds until the next attempt; None if nothing is left."""
+    """Write events to all sinks. Return the seconds until the next attempt; None if nothing is left."""
     waits = [wait for sink in sinks if (wait := sink.write(events, lost, now))]
     for sink in sinks if reopen else ():
         sink.reopen()

@@ -32,10 +32,10 @@ _HARMLESS = frozenset(
 _ABSENT: dict[Kind, object] = {BOOL: False, DURATION: "0s", FLOAT: 0, INT: 0, STRING: ""}
 
 
-def _duration(value: object) -> object:
-    """Format seconds, a text, or a map of seconds as Go formats durations."""
+def _format_durations(value: object) -> object:
+    """Format seconds, a string, or a map of seconds as Go formats durations."""
     if isinstance(value, Mapping):
-        return {name: _duration(item) for name, item in value.items()}
+        return {name: _format_durations(item) for name, item in value.items()}
     if isinstance(value, str):
         try:
             return format_duration(parse_duration(value))
@@ -45,15 +45,15 @@ def _duration(value: object) -> object:
     return format_duration(round(value * SECOND))
 
 
-def _shown(value: object) -> object:
+def _to_json(value: object) -> object:
     if value is None:
         return ""
     if isinstance(value, Address):
         return f"unix://{value.path}" if value.is_unix else f"tcp://{value}"
     if isinstance(value, Mapping):
-        return {name: _shown(item) for name, item in value.items()}
+        return {name: _to_json(item) for name, item in value.items()}
     if isinstance(value, tuple | list):
-        return [_shown(item) for item in value]
+        return [_to_json(item) for item in value]
     return -1 if isinstance(value, float) and math.isinf(value) else value  # JSON has no infinity
 
 
@@ -72,7 +72,7 @@ def without_secrets(value: object, name: str = "") -> Any:
         return [without_secrets(item, name) for item in value]
     if isinstance(value, str):
         if name in ("RetryJoinLAN", "RetryJoinWAN"):
-            return " ".join(_word(word) for word in value.split())
+            return " ".join(_hide_secret_part(word) for word in value.split())
         if name not in _HARMLESS and _is_secret(name):
             return HIDDEN
     return value
@@ -83,7 +83,7 @@ def _is_secret(name: str) -> bool:
     return any(word in lower for word in _SECRET)
 
 
-def _word(word: str) -> str:
+def _hide_secret_part(word: str) -> str:
     """Hide the value of one C{key=value} part of a cloud auto-join entry, if needed."""
     return f"{word.partition('=')[0]}={HIDDEN}" if _is_secret(word) else word
 
@@ -91,7 +91,7 @@ def _word(word: str) -> str:
 def debug_config(configuration: Configuration, node_id: str) -> dict[str, object]:
     """Return all settings, nested as in Consul, sorted by name."""
     soa = configuration.dns.soa
-    found: dict[str, Any] = {
+    config: dict[str, Any] = {
         "ACLResolverSettings": {
             "ACLsEnabled": configuration.acl.enabled,
             "Datacenter": configuration.datacenter,
@@ -123,11 +123,11 @@ def debug_config(configuration: Configuration, node_id: str) -> dict[str, object
         else:
             value = configuration.raw.get(setting.key, _ABSENT[kind] if isinstance(kind, Scalar) else [])
         *blocks, name = setting.debug.split(".")
-        within = found
+        block_values = config
         for block in blocks:
-            within = within.setdefault(block, {})
-        within[name] = _duration(value) if setting.type.durations or kind == DURATION else _shown(value)
-    found["DNSAddrs"] = [
+            block_values = block_values.setdefault(block, {})
+        block_values[name] = _format_durations(value) if setting.type.durations or kind == DURATION else _to_json(value)
+    config["DNSAddrs"] = [
         f"{scheme}://{address}" for address in configuration.dns_addresses for scheme in ("tcp", "udp")
     ]
-    return {name: without_secrets(value, name) for name, value in sorted(found.items())}
+    return {name: without_secrets(value, name) for name, value in sorted(config.items())}

@@ -86,17 +86,17 @@ def log_age_gauge(server: Server, now: float) -> Gauge:
 def authority_gauges(server: Server, now: float) -> Iterator[Gauge]:
     """Seconds until the mesh's certificates expire. @param now: in seconds since 1970."""
     root = next((root for root in server.store.tables.ca_roots.rows.values() if root.active), None)
-    ends = signing_ends = nan
+    root_expiry = signing_expiry = nan
     if root is not None:
-        ends = signing_ends = unpack_time(root.not_after) / SECOND
+        root_expiry = signing_expiry = unpack_time(root.not_after) / SECOND
         if root.intermediate_certs:
-            signing_ends = _end_of(root.intermediate_certs[-1])
-    yield Gauge("mesh.active-root-ca.expiry", ends - now)
-    yield Gauge("mesh.active-signing-ca.expiry", signing_ends - now)
+            signing_expiry = _expiry_of(root.intermediate_certs[-1])
+    yield Gauge("mesh.active-root-ca.expiry", root_expiry - now)
+    yield Gauge("mesh.active-signing-ca.expiry", signing_expiry - now)
 
 
 @lru_cache(maxsize=4)
-def _end_of(certificate: str) -> float:
+def _expiry_of(certificate: str) -> float:
     """When a certificate in PEM format expires, in seconds since 1970."""
     return load_pem_x509_certificate(certificate.encode()).not_valid_after_utc.timestamp()
 

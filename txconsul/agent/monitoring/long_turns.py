@@ -82,7 +82,7 @@ class TurnTimer:
         if started is None or self._seconds() - started < SAMPLE_SECONDS / 2:
             return
         sampled, stacks = self._samples
-        stack = _stack(sys._current_frames().get(self._thread))
+        stack = _format_stack(sys._current_frames().get(self._thread))
         self._samples = started, Counter([stack]) + (stacks if sampled == started else Counter())
 
     def _report(self, started: float) -> None:
@@ -98,7 +98,7 @@ class TurnTimer:
         )
 
 
-def _stack(frame: FrameType | None) -> str:
+def _format_stack(frame: FrameType | None) -> str:
     """The innermost function, and its callers in this turn that are not Twisted's."""
     names: list[str] = []
     while frame is not None and len(names) < FRAMES_MAX and frame.f_code.co_name != "mainLoop":

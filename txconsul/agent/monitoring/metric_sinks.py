@@ -50,7 +50,7 @@ _log = Logger("txconsul.agent")
 def statsd_lines(reported: Iterable[Reported]) -> Iterator[bytes]:
     """The lines for statsd and statsite. Values of labels become parts of the name."""
     for metric in reported:
-        name = _clean(".".join([metric.name, *[value for _, value in metric.labels]]))
+        name = _replace_separators(".".join([metric.name, *[value for _, value in metric.labels]]))
         share = f"|@{metric.share:.6f}" if metric.share < 1 else ""
         for value in metric.values:
             if not math.isnan(value):
@@ -60,18 +60,21 @@ def statsd_lines(reported: Iterable[Reported]) -> Iterator[bytes]:
 def dogstatsd_lines(reported: Iterable[Reported], tags: Sequence[str]) -> Iterator[bytes]:
     """The lines for DogStatsD. Labels become tags; names do not contain the host name."""
     for metric in reported:
-        name = _clean(metric.name_without_host)
-        own = [f"{_clean(key)}:{_clean(value)}" if value else _clean(key) for key, value in metric.labels]
+        name = _replace_separators(metric.name_without_host)
+        labels = [
+            f"{_replace_separators(key)}:{_replace_separators(value)}" if value else _replace_separators(key)
+            for key, value in metric.labels
+        ]
         ending = f"|@{metric.share:.6f}" if metric.share < 1 else ""
-        if tags or own:
-            ending += f"|#{','.join([*tags, *own])}"
+        if tags or labels:
+            ending += f"|#{','.join([*tags, *labels])}"
         for value in metric.values:
             if not math.isnan(value):
                 text = f"{value:f}" if metric.kind == "ms" else f"{value:.6f}".rstrip("0").rstrip(".")
                 yield f"{name}:{text}|{metric.kind}{ending}\n".encode()
 
 
-def _clean(text: str) -> str:
+def _replace_separators(text: str) -> str:
     return _SEPARATORS.sub("_", text)
 
 
@@ -135,9 +138,9 @@ class MetricSink(ABC):
     def connect(self) -> Deferred[None]:
         """@return: a Deferred that fails with L{Unavailable} if the address is wrong or cannot be reached."""
         self._running = Deferred.fromCoroutine(self._open())
-        return self._running.addBoth(self._connected)
+        return self._running.addBoth(self._raise_if_failed)
 
-    def _connected(self, result: Failure | None) -> None:
+    def _raise_if_failed(self, result: Failure | None) -> None:
         self._running = None
         if isinstance(result, Failure) and not result.check(CancelledError):
             raise Unavailable(
@@ -150,7 +153,7 @@ class MetricSink(ABC):
         if self._running is not None:
             return
         sending = self._running = Deferred.fromCoroutine(self._send(reported))
-        sending.addCallbacks(self._sent, self._failed)
+        sending.addCallbacks(self._on_success, self._on_failure)
 
     async def _send(self, reported: list[Reported]) -> None:
         await self._open()
@@ -167,13 +170,13 @@ class MetricSink(ABC):
     def _write(self, packet: bytes) -> None:
         """Send some lines over the open connection. @raise Unavailable: they are dropped."""
 
-    def _sent(self, _: object) -> None:
+    def _on_success(self, _: object) -> None:
         self._running = None
         if self._error:
             self._error = ""
             _log.info("metrics are sent again: sink={kind} address={address}", kind=self.kind, address=self._address)
 
-    def _failed(self, failure: Failure) -> None:
+    def _on_failure(self, failure: Failure) -> None:
         """Log an error, but not again the same one every ten seconds."""
         self._running = None
         if failure.check(CancelledError):
@@ -205,22 +208,22 @@ class DatagramSink(MetricSink):
         self.kind = kind
         self._port: IListeningPort | None = None
         self._sender = _Sender()
-        self._to = ("", 0)
+        self._destination = ("", 0)
 
     async def _open(self) -> None:
         """Look up the host each time, because its address can change."""
         name, port = host_and_port(self._address)
         host = await self._network.resolve(name)
-        if self._port is None or (":" in host) != (":" in self._to[0]):
+        if self._port is None or (":" in host) != (":" in self._destination[0]):
             if self._port is not None:
                 self._port.stopListening()
             interface = r"\:\:" if ":" in host else "0.0.0.0"
             self._port = await self._network.datagrams(f"udp:0:interface={interface}", self._sender)
-        self._to = (host, port)
+        self._destination = (host, port)
 
     def _write(self, packet: bytes) -> None:
         assert self._sender.transport is not None
-        self._sender.transport.write(packet, self._to)
+        self._sender.transport.write(packet, self._destination)
 
     def close(self) -> None:
         """See L{MetricSink.close}."""
@@ -325,7 +328,7 @@ class _Connection(Protocol):
 
 
 def sinks_for(settings: Settings, network: INetwork) -> list[MetricSink]:
-    """The configured sinks."""
+    """Create the statsite, statsd and DogStatsD sinks of the configuration."""
     sinks: list[MetricSink] = []
     if settings.statsite_address:
         sinks.append(StreamSink(network, settings.statsite_address, statsd_lines))

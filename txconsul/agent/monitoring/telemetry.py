@@ -85,7 +85,7 @@ class Telemetry(Service):
         """Start the intervals."""
         super().startService()
         self._collector_callbacks.append(self._collects)
-        self._arm(INTERVAL_SECONDS - self._now_utc() % INTERVAL_SECONDS)
+        self._schedule(INTERVAL_SECONDS - self._now_utc() % INTERVAL_SECONDS)
 
     def stopService(self) -> None:
         """Stop the intervals, and end all streams."""
@@ -102,32 +102,32 @@ class Telemetry(Service):
         for sink in self._sinks:
             await sink.connect()
 
-    def _arm(self, seconds: float) -> None:
-        self._next = self._clock.callLater(seconds, self._roll)
+    def _schedule(self, seconds: float) -> None:
+        self._next = self._clock.callLater(seconds, self._end_interval)
 
-    def _roll(self) -> None:
+    def _end_interval(self) -> None:
         now = self._now_utc()
-        begins = round(now / INTERVAL_SECONDS) * INTERVAL_SECONDS  # the two clocks may differ a little
-        self._arm(begins + INTERVAL_SECONDS - now)  # first, in case an error occurs below
+        start = round(now / INTERVAL_SECONDS) * INTERVAL_SECONDS  # the two clocks may differ a little
+        self._schedule(start + INTERVAL_SECONDS - now)  # first, in case an error occurs below
         if self._sinks:
             reported = self.metrics.reported()
             for sink in self._sinks:
                 sink.send(reported)
-        finished = self.metrics.roll(begins)
+        finished = self.metrics.roll(start)
         if self._followers:
             text = (json.indent(json.encode(finished)) + b"\n").decode()
             for follower in list(self._followers):
                 follower.put(lambda: text)
 
     def _collects(self, phase: str, _: dict[str, int]) -> None:
-        """A garbage collection begins or has ended."""
+        """Measure the pause of a garbage collection; a callback for C{gc.callbacks}."""
         now = self._clock.seconds()
         if phase == "start":
             self._collecting_since = now
         elif self._collecting_since is not None:
-            taken = (now - self._collecting_since) * 1e9
-            self._pauses.add(taken)
-            self.collected_ns += int(taken)
+            duration_ns = (now - self._collecting_since) * 1e9
+            self._pauses.add(duration_ns)
+            self.collected_ns += int(duration_ns)
 
     def follow(self) -> EventStream:
         """

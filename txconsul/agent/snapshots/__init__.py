@@ -1,1 +1,1 @@
-"""Snapshots that the leader takes on a schedule, proves, and stores outside of the data directory."""
+"""Snapshots that the leader takes on a schedule, verifies, and stores outside of the data directory."""

@@ -1,5 +1,5 @@
 """
-Proves an archive: restores it into an empty state, in a process of its own.
+Verifies a snapshot archive: restores it into an empty state, in a process of its own.
 
 That process needs as much memory as the server's state. It runs with low priority, so that requests do not wait for it.
 """
@@ -28,8 +28,8 @@ from txconsul.state.snapshot_restore import load
 from txconsul.state.store import Store
 from txconsul.storage.snapshot_archive import open_archive
 
-#: Seconds between two looks whether the proof is still wanted.
-_LOOK_SECONDS = 0.2
+#: Seconds between two checks whether the verification was cancelled.
+_POLL_SECONDS = 0.2
 _NICENESS = 10
 _PIECE_BYTES = 1 << 20
 _KILLED = 9
@@ -37,7 +37,7 @@ _KILLED = 9
 
 class Restored(msgspec.Struct, frozen=True):
     """
-    What an archive has.
+    The contents of a verified archive.
 
     @ivar index: of its last log entry.
     @ivar records: all records.
@@ -52,10 +52,10 @@ class Restored(msgspec.Struct, frozen=True):
 
 
 class Unproven(TxconsulError):
-    """The archive could not be restored. The text has the reason."""
+    """The archive could not be restored. The message has the reason."""
 
 
-#: Proves the archive with this path; it may end early when the event is set. It raises L{Unproven}.
+#: Verifies the archive with this path; it may end early when the event is set. It raises L{Unproven}.
 Prove = Callable[[str, Event], Restored]
 
 
@@ -73,20 +73,20 @@ def restore(path: str) -> Restored:
         for _ in load(store, state):
             pass
         state.seek(0)
-        index, expected = _counted(iter(lambda: state.read(_PIECE_BYTES), b""))
-    restored_index, found = _counted(freeze(store))
+        index, expected = _count_records(iter(lambda: state.read(_PIECE_BYTES), b""))
+    restored_index, counts = _count_records(freeze(store))
     if restored_index != index:
         raise Corrupt(f"the restored state has the index {restored_index}, not {index}")
-    for type_ in sorted(expected | found):
-        if expected[type_] != found[type_]:
-            raise Corrupt(f"the restored state has {found[type_]} records of type {type_}, not {expected[type_]}")
-    return Restored(meta.index, found.total(), found[Command.KVS], size)
+    for type_ in sorted(expected | counts):
+        if expected[type_] != counts[type_]:
+            raise Corrupt(f"the restored state has {counts[type_]} records of type {type_}, not {expected[type_]}")
+    return Restored(meta.index, counts.total(), counts[Command.KVS], size)
 
 
-def _counted(pieces: Iterator[bytes]) -> tuple[int, Counter[int]]:
+def _count_records(pieces: Iterator[bytes]) -> tuple[int, Counter[int]]:
     """The last index of a state, and its number of records by type. The state is a header, then types and values."""
     values = msgpack.Unpacker(raw=True, strict_map_key=False, max_buffer_size=MESSAGE_BYTES_MAX)
-    index, type_, found = -1, -1, Counter[int]()
+    index, type_, counts = -1, -1, Counter[int]()
     for piece in pieces:
         values.feed(piece)
         with suppress(msgpack.OutOfData):
@@ -96,13 +96,13 @@ def _counted(pieces: Iterator[bytes]) -> tuple[int, Counter[int]]:
                 if type_ < 0:
                     type_ = values.unpack()
                 values.skip()
-                found[type_] += 1
+                counts[type_] += 1
                 type_ = -1
-    return index, found
+    return index, counts
 
 
 def prove_here(path: str, stopped: Event) -> Restored:
-    """Prove an archive in this process. See L{Prove}."""
+    """Verify an archive in this process. See L{Prove}."""
     try:
         return restore(path)
     except (Corrupt, OSError) as error:
@@ -110,7 +110,7 @@ def prove_here(path: str, stopped: Event) -> Restored:
 
 
 def prove_in_child(path: str, stopped: Event) -> Restored:
-    """Prove an archive in a process of its own. See L{Prove}."""
+    """Verify an archive in a process of its own. See L{Prove}."""
     modules = os.pathsep.join(filter(None, sys.path))
     process = start_program(
         [sys.executable, "-P", "-m", __name__, path],
@@ -120,7 +120,7 @@ def prove_in_child(path: str, stopped: Event) -> Restored:
     )
     while True:
         try:
-            output, errors = process.communicate(timeout=_LOOK_SECONDS)
+            output, errors = process.communicate(timeout=_POLL_SECONDS)
             break
         except subprocess.TimeoutExpired:
             if stopped.is_set():
@@ -133,18 +133,18 @@ def prove_in_child(path: str, stopped: Event) -> Restored:
 
 
 def main(path: str) -> int:
-    """Prove an archive, and print what it has. @return: the exit status."""
+    """Verify an archive, and print a summary as JSON. @return: the exit status."""
     os.nice(_NICENESS)
     gc.disable()  # nothing becomes garbage before the end
     try:
-        found = restore(path)
+        restored = restore(path)
     except (Corrupt, OSError) as error:
         print(error, file=sys.stderr)
         return 1
     except MemoryError:
         print("there is not enough memory to restore it", file=sys.stderr)
         return 1
-    print(msgspec.json.encode(found).decode())
+    print(msgspec.json.encode(restored).decode())
     return 0
 
 

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 #: Timeouts of a request in seconds, and the number of attempts.
 _CONNECT_SECONDS, _READ_SECONDS, _ATTEMPTS = 10, 60, 3
 _PIECE_BYTES = 1 << 20
-#: L{Bucket.purge} ends after this many locked files. It begins with the oldest, so the rest is probably locked too.
+#: L{Bucket.purge} ends after this many locked files. It starts with the oldest, so the rest is probably locked too.
 _LOCKED_MAX = 10
 
 
@@ -92,8 +92,8 @@ class Bucket:
         )
 
     @contextmanager
-    def _calling(self) -> Iterator[BaseClient]:
-        """The client. Its errors become L{StorageFailed}."""
+    def _use_client(self) -> Iterator[BaseClient]:
+        """Provide the S3 client, and convert its errors to L{StorageFailed}."""
         from botocore.exceptions import BotoCoreError, ClientError
 
         try:
@@ -101,19 +101,19 @@ class Bucket:
         except (BotoCoreError, ClientError, ValueError) as error:  # the last is for an invalid URL
             raise StorageFailed(f"bucket {self._settings.s3_bucket}: {error}") from error
 
-    def _at(self, name: str) -> dict[str, str]:
+    def _location_of(self, name: str) -> dict[str, str]:
         return {"Bucket": self._settings.s3_bucket, "Key": self._prefix + name}
 
     def sizes(self) -> Mapping[str, int]:
         """See L{Storage<txconsul.agent.snapshots.storage.Storage>}. Only of objects directly below the prefix."""
-        with self._calling() as client:
+        with self._use_client() as client:
             pages = client.get_paginator("list_objects_v2").paginate(
                 Bucket=self._settings.s3_bucket, Prefix=self._prefix, Delimiter="/"
             )
             return {
-                found["Key"].removeprefix(self._prefix): found["Size"]
+                item["Key"].removeprefix(self._prefix): item["Size"]
                 for page in pages
-                for found in page.get("Contents", ())
+                for item in page.get("Contents", ())
             }
 
     def put(self, name: str, pieces: Iterable[bytes]) -> None:
@@ -124,31 +124,34 @@ class Bucket:
                 file.write(piece)
                 checksum.update(piece)
             file.seek(0)
-            with self._calling() as client:
+            with self._use_client() as client:
                 client.put_object(
-                    **self._at(name), Body=file, ContentMD5=b64encode(checksum.digest()).decode(), **self._encryption
+                    **self._location_of(name),
+                    Body=file,
+                    ContentMD5=b64encode(checksum.digest()).decode(),
+                    **self._encryption,
                 )
 
     @contextmanager
     def read(self, name: str) -> Iterator[str]:
         """See L{Storage<txconsul.agent.snapshots.storage.Storage>}."""
         with tempfile.NamedTemporaryFile(dir=self._scratch, prefix="txconsul-") as file:
-            with self._calling() as client:
-                for piece in client.get_object(**self._at(name))["Body"].iter_chunks(_PIECE_BYTES):
+            with self._use_client() as client:
+                for piece in client.get_object(**self._location_of(name))["Body"].iter_chunks(_PIECE_BYTES):
                     file.write(piece)
             file.flush()
             yield file.name
 
     def rename(self, old: str, new: str) -> None:
         """See L{Storage<txconsul.agent.snapshots.storage.Storage>}."""
-        with self._calling() as client:
-            client.copy_object(**self._at(new), CopySource=self._at(old), **self._encryption)
+        with self._use_client() as client:
+            client.copy_object(**self._location_of(new), CopySource=self._location_of(old), **self._encryption)
         self.delete(old)
 
     def delete(self, name: str) -> None:
         """See L{Storage<txconsul.agent.snapshots.storage.Storage>}."""
-        with self._calling() as client:
-            self._has_versions = client.delete_object(**self._at(name)).get("DeleteMarker", False)
+        with self._use_client() as client:
+            self._has_versions = client.delete_object(**self._location_of(name)).get("DeleteMarker", False)
 
     def purge(self, is_obsolete: Callable[[str], bool]) -> None:
         """
@@ -157,7 +160,7 @@ class Bucket:
         """
         if not self._has_versions:
             return
-        with self._calling() as client:
+        with self._use_client() as client:
             locked = 0
             for name, versions in sorted(self._versions_of_deleted(client).items()):
                 if is_obsolete(name) and not all(self._delete_version(client, name, id) for id in versions):
@@ -180,11 +183,11 @@ class Bucket:
         return {key.removeprefix(self._prefix): of_key for key, of_key in ids.items()}
 
     def _delete_version(self, client: BaseClient, name: str, id: str) -> bool:
-        """@return: False if it is locked."""
+        """Delete one version of an object. Return False if Object Lock protects it."""
         from botocore.exceptions import ClientError
 
         try:
-            client.delete_object(**self._at(name), VersionId=id)
+            client.delete_object(**self._location_of(name), VersionId=id)
         except ClientError as error:
             # Amazon has the same error code for a lock and for a missing permission. "WORM" is MinIO's word.
             if not any(words in str(error).lower() for words in ("object lock", "worm")):

@@ -1,8 +1,8 @@
 """
-Takes snapshots on a schedule while this server leads, proves them, and deletes old ones.
+Takes snapshots on a schedule while this server leads, verifies them, and deletes old ones.
 
-A file gets its final name only after its proof. Names have the time, so each leader knows from the storage when the
-last snapshot was taken.
+A file gets its final name only after its verification. Names have the time, so each leader knows from the storage
+when the last snapshot was taken.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from txconsul.errors import TxconsulError
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.storage.disk_thread import Worker
 
-#: Longest time until the next try after a failure, in seconds. It is at most half of the interval.
+#: Longest time until the next attempt after a failure, in seconds. It is at most half of the interval.
 RETRY_SECONDS = 300.0
-#: The age at which a file without a proof is deleted, in seconds. Until then, another server may be writing it.
+#: The age at which an unverified file is deleted, in seconds. Until then, another server may be writing it.
 ABANDONED_SECONDS = 86400
-_PROVEN, _UNPROVEN = ".snap", ".unproven"
+_VERIFIED, _UNVERIFIED = ".snap", ".unproven"
 _TIME = "%Y%m%dT%H%M%SZ"
 
 
@@ -48,65 +48,65 @@ class Names:
         self._datacenter = datacenter
         self._pattern = re.compile(rf"consul-{re.escape(datacenter)}-(\d{{8}}T\d{{6}}Z)(\.\w+)")
 
-    def name(self, taken: int, ending: str = _PROVEN) -> str:
-        """@param taken: in seconds since 1970."""
+    def name(self, taken: int, ending: str = _VERIFIED) -> str:
+        """Return the file name for a snapshot. @param taken: its time, in seconds since 1970."""
         return f"consul-{self._datacenter}-{time.strftime(_TIME, time.gmtime(taken))}{ending}"
 
-    def times(self, names: Mapping[str, int], ending: str = _PROVEN) -> dict[int, str]:
+    def times(self, names: Mapping[str, int], ending: str = _VERIFIED) -> dict[int, str]:
         """The names with this ending by their times, the oldest first."""
-        found = {}
+        by_time = {}
         for name in sorted(names):
             match = self._pattern.fullmatch(name)
             if match and match[2] == ending:
                 try:
-                    found[calendar.timegm(time.strptime(match[1], _TIME))] = name
+                    by_time[calendar.timegm(time.strptime(match[1], _TIME))] = name
                 except ValueError:
                     continue  # the 31st of February
-        return found
+        return by_time
 
 
 class Archiving(NamedTuple):
-    """The blocking part: it runs in a thread."""
+    """Stores and deletes the archives of one destination. Its methods block, so they run in a thread."""
 
     storage: Storage
     names: Names
-    prove: Prove
+    verify: Prove
     retain: int
 
     def store(self, saved: Saved, taken: int, stopped: Event) -> Restored:
         """
-        Store an archive, prove it, and give it its final name.
+        Store an archive, verify it, and give it its final name.
 
-        @raise Exception: it does not count, and its file is deleted.
+        @raise Exception: a step failed. The file is deleted.
         """
-        unproven = self.names.name(taken, _UNPROVEN)
+        unverified = self.names.name(taken, _UNVERIFIED)
         try:
-            self.storage.put(unproven, _until(stopped, saved.pieces))
-            with self.storage.read(unproven) as path:
-                restored = self.prove(path, stopped)
+            self.storage.put(unverified, _until_stopped(stopped, saved.pieces))
+            with self.storage.read(unverified) as path:
+                restored = self.verify(path, stopped)
             if restored.index != saved.index:
-                raise Unproven(f"{unproven} has the index {restored.index}, but {saved.index} was written")
-            self.storage.rename(unproven, self.names.name(taken))
+                raise Unproven(f"{unverified} has the index {restored.index}, but {saved.index} was written")
+            self.storage.rename(unverified, self.names.name(taken))
         except BaseException:
-            self._delete([unproven])
+            self._delete([unverified])
             raise
         return restored
 
     def clean(self, now: float) -> list[str]:
-        """Delete what is too old. @return: what could not be deleted, with the reasons."""
+        """Delete the archives beyond C{retain}, and abandoned files. @return: the errors."""
         try:
             sizes = self.storage.sizes()
         except (TxconsulError, OSError) as error:
             return [str(error)]
-        proven, unproven = self.names.times(sizes), self.names.times(sizes, _UNPROVEN)
-        old = list(proven.values())[: -self.retain] if self.retain else []
-        problems = self._delete(old + [name for taken, name in unproven.items() if taken < now - ABANDONED_SECONDS])
-        oldest_kept = list(proven)[-self.retain] if 0 < self.retain <= len(proven) else 0
+        verified, unverified = self.names.times(sizes), self.names.times(sizes, _UNVERIFIED)
+        old = list(verified.values())[: -self.retain] if self.retain else []
+        problems = self._delete(old + [name for taken, name in unverified.items() if taken < now - ABANDONED_SECONDS])
+        oldest_kept = list(verified)[-self.retain] if 0 < self.retain <= len(verified) else 0
 
         def is_obsolete(name: str) -> bool:
-            """A recent archive that someone else has deleted is not: its versions exist to undo that."""
+            """Whether a deleted file's versions may go. Those of a recent archive stay, to undo its deletion."""
             file = {name: 0}
-            return bool(self.names.times(file, _UNPROVEN)) or any(at < oldest_kept for at in self.names.times(file))
+            return bool(self.names.times(file, _UNVERIFIED)) or any(at < oldest_kept for at in self.names.times(file))
 
         try:
             self.storage.purge(is_obsolete)
@@ -130,7 +130,7 @@ class _Stopped(Exception):
     """This server does not lead any more."""
 
 
-def _until(stopped: Event, pieces: Iterator[bytes]) -> Iterator[bytes]:
+def _until_stopped(stopped: Event, pieces: Iterator[bytes]) -> Iterator[bytes]:
     for piece in pieces:
         if stopped.is_set():
             raise _Stopped
@@ -169,14 +169,14 @@ class ScheduledSnapshots(Service):
         metrics.gauges(self._gauges)
 
     def startService(self) -> None:
-        """Leadership was gained."""
+        """Start the schedule; this server has become the leader."""
         super().startService()
         self._stopped = Event()
         for archiving in self._destinations:
-            self._look(archiving, self._stopped)
+            self._check_schedule(archiving, self._stopped)
 
     def stopService(self) -> None:
-        """Leadership was lost, or the server stops. What a thread is doing ends early."""
+        """Stop the schedule and cancel a running snapshot; leadership was lost, or the server stops."""
         super().stopService()
         self._stopped.set()
         self._newest.clear()
@@ -184,22 +184,22 @@ class ScheduledSnapshots(Service):
             cancel(call)
 
     def _gauges(self) -> Iterator[Gauge]:
-        """Of the destination that is furthest behind, so that one alert covers all."""
+        """Report the last snapshot of the destination that is furthest behind, so that one alert covers all."""
         is_known = len(self._newest) == len(self._destinations)
         taken, size = min(self._newest.values()) if is_known else (nan, nan)
         yield Gauge("snapshot_agent.last_success", taken)
         yield Gauge("snapshot_agent.size", size)
 
-    def _look(self, archiving: Archiving, stopped: Event) -> None:
+    def _check_schedule(self, archiving: Archiving, stopped: Event) -> None:
         taking = self._one_at_a_time.run(lambda: Deferred.fromCoroutine(self._take_if_due(archiving, stopped)))
-        taking.addErrback(self._failed, stopped).addCallback(self._look_later, archiving, stopped)
+        taking.addErrback(self._log_failure, stopped).addCallback(self._check_later, archiving, stopped)
 
-    def _look_later(self, seconds: float, archiving: Archiving, stopped: Event) -> None:
+    def _check_later(self, seconds: float, archiving: Archiving, stopped: Event) -> None:
         if not stopped.is_set():
-            self._next[archiving] = self._clock.callLater(seconds, self._look, archiving, stopped)
+            self._next[archiving] = self._clock.callLater(seconds, self._check_schedule, archiving, stopped)
 
-    def _failed(self, reason: Failure, stopped: Event) -> float:
-        """Log a failure. @return: seconds until the next try."""
+    def _log_failure(self, reason: Failure, stopped: Event) -> float:
+        """Log a failure. @return: seconds until the next attempt."""
         seconds = min(RETRY_SECONDS, self._interval / 2)
         if stopped.is_set():
             return seconds
@@ -222,16 +222,16 @@ class ScheduledSnapshots(Service):
             self._newest[archiving] = last, sizes[times[last]]
         if last <= now < last + self._interval:  # a time in the future says nothing: a clock was wrong
             return last + self._interval - now
-        began, taken = self._clock.seconds(), max(int(now), last + 1)
+        started, taken = self._clock.seconds(), max(int(now), last + 1)
         saved = await self._archives.save()
         restored = await self._worker.run(archiving.store, saved, taken, stopped)
         if stopped.is_set():
             return 0.0
-        seconds = self._clock.seconds() - began
+        seconds = self._clock.seconds() - started
         self._newest[archiving] = taken, restored.size
         self._durations.add(seconds * 1000)
         self._log.info(
-            "Stored and proved {name}: index={index} records={records} keys={keys} bytes={size}",
+            "Stored and verified {name}: index={index} records={records} keys={keys} bytes={size}",
             name=archiving.names.name(taken),
             index=restored.index,
             records=restored.records,

@@ -1,5 +1,5 @@
 """
-Where archives of scheduled snapshots are kept: a directory, or a bucket (L{txconsul.agent.snapshots.bucket}).
+Where archives of scheduled snapshots are stored: a directory, or a bucket (L{txconsul.agent.snapshots.bucket}).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from txconsul.storage.file_system import Files, write_all
 
 
 class StorageFailed(TxconsulError):
-    """The storage cannot be used. The text has the reason."""
+    """The storage cannot be used. The message has the reason."""
 
 
 class Storage(Protocol):
@@ -62,7 +62,7 @@ class Directory:
 
     def put(self, name: str, pieces: Iterable[bytes]) -> None:
         """See L{Storage}."""
-        descriptor = self._files.open(self._in(name), os.O_WRONLY | os.O_CREAT | os.O_EXCL)
+        descriptor = self._files.open(self._path_of(name), os.O_WRONLY | os.O_CREAT | os.O_EXCL)
         try:
             size = 0
             for piece in pieces:
@@ -77,19 +77,19 @@ class Directory:
     @contextmanager
     def read(self, name: str) -> Iterator[str]:
         """See L{Storage}."""
-        yield self._in(name)
+        yield self._path_of(name)
 
     def rename(self, old: str, new: str) -> None:
         """See L{Storage}."""
-        self._files.rename(self._in(old), self._in(new))
+        self._files.rename(self._path_of(old), self._path_of(new))
         self._files.sync_directory(self._path)
 
     def delete(self, name: str) -> None:
         """See L{Storage}."""
-        self._files.unlink(self._in(name))
+        self._files.unlink(self._path_of(name))
 
     def purge(self, is_obsolete: Callable[[str], bool]) -> None:
         """See L{Storage}. A directory has no versions."""
 
-    def _in(self, name: str) -> str:
+    def _path_of(self, name: str) -> str:
         return os.path.join(self._path, name)

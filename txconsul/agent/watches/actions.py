@@ -36,15 +36,15 @@ _log = Logger("txconsul.agent.watch")
 def handler_of(watch: ConfiguredWatch, start: Start, network: INetwork) -> Handler:
     """Return the handler of a configured watch."""
     if watch.plan.http is not None:
-        return _requesting(watch.plan.http, network)
+        return _http_handler(watch.plan.http, network)
     words = list(watch.program)
     if watch.shell:
         words = [os.environ.get("SHELL") or "/bin/sh", "-c", *words]
-    return _running(words, start)
+    return _program_handler(words, start)
 
 
-def _running(words: list[str], start: Start) -> Handler:
-    shown = " ".join(words)
+def _program_handler(words: list[str], start: Start) -> Handler:
+    command = " ".join(words)
 
     async def run(change: Change) -> bool:
         output = OutputTail(OUTPUT_BYTES_MAX)
@@ -53,7 +53,7 @@ def _running(words: list[str], start: Start) -> Handler:
                 program = start(words, output, stdin=stdin, environment={"CONSUL_INDEX": str(change.index)})
             except CannotStart as error:
                 _log.error(
-                    "Failed to run watch handler: watch_handler={handler} error={error}", handler=shown, error=error
+                    "Failed to run watch handler: watch_handler={handler} error={error}", handler=command, error=error
                 )
                 return False
         try:
@@ -62,17 +62,21 @@ def _running(words: list[str], start: Start) -> Handler:
             program.end()
             raise
         if code != 0:
-            why = "a signal" if code is None else f"exit status {code}"
-            _log.error("Failed to run watch handler: watch_handler={handler} error={error}", handler=shown, error=why)
+            reason = "a signal" if code is None else f"exit status {code}"
+            _log.error(
+                "Failed to run watch handler: watch_handler={handler} error={error}", handler=command, error=reason
+            )
         _log.debug(
-            "watch handler output: watch_handler={handler} output={output}", handler=shown, output=output.remarked()
+            "watch handler output: watch_handler={handler} output={output}",
+            handler=command,
+            output=output.text_with_note(),
         )
         return code == 0
 
     return run
 
 
-def _requesting(handler: HTTPHandler, network: INetwork) -> Handler:
+def _http_handler(handler: HTTPHandler, network: INetwork) -> Handler:
     async def request(change: Change) -> bool:
         headers = {
             "User-Agent": ("txconsul",),
@@ -98,9 +102,9 @@ def _requesting(handler: HTTPHandler, network: INetwork) -> Handler:
             result = await check.run()
         finally:
             check.stop()
-        well = result.status == PASSING
-        log = _log.debug if well else _log.error
+        succeeded = result.status == PASSING
+        log = _log.debug if succeeded else _log.error
         log("http watch handler: watch={url} {output}", url=handler.url, output=result.output)
-        return well
+        return succeeded
 
     return request

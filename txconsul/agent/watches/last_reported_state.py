@@ -42,8 +42,8 @@ class Cursors:
 
     def forget_others(self, keys: Iterable[str]) -> None:
         """Delete the cursors of watches that do not exist any more."""
-        wanted = set(keys)
-        others = [key for key in self._cursors if key not in wanted]
+        current = set(keys)
+        others = [key for key in self._cursors if key not in current]
         for key in others:
             del self._cursors[key]
         if others:

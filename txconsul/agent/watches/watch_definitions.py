@@ -22,7 +22,7 @@ class ConfiguredWatch:
     """
     @ivar key: identifies the watch by its configuration, also after a restart.
     @ivar program: the command, unless the plan has an HTTP handler.
-    @ivar shell: C{program} is a single text for a shell.
+    @ivar shell: C{program} is a single string for a shell.
     """
 
     key: str
@@ -40,19 +40,19 @@ def configured_watches(values: Iterable[Mapping[str, object]]) -> list[Configure
     watches: list[ConfiguredWatch] = []
     keys: set[str] = set()
     for value in values:
-        key = _key(value)
+        key = _hash_definition(value)
         while key in keys:  # an identical watch
             key += "+"
         keys.add(key)
-        watches.append(_watch(key, value))
+        watches.append(_parse_watch(key, value))
     return watches
 
 
-def _key(values: Mapping[str, object]) -> str:
+def _hash_definition(values: Mapping[str, object]) -> str:
     return hashlib.sha256(json.dumps(values, sort_keys=True, default=str).encode()).hexdigest()
 
 
-def _watch(key: str, values: Mapping[str, object]) -> ConfiguredWatch:
+def _parse_watch(key: str, values: Mapping[str, object]) -> ConfiguredWatch:
     kind, type = values.get("handler_type", "script"), values.get("type")
     if kind not in ("http", "script"):
         raise BadWatch(f"Handler type '{kind}' not recognized")
@@ -62,18 +62,18 @@ def _watch(key: str, values: Mapping[str, object]) -> ConfiguredWatch:
     try:
         plan = parse({**rest, "handler_type": kind})
     except BadWatch as error:
-        shown = json.dumps(
+        definition = json.dumps(
             {name: value for name, value in values.items() if name != "token"}, sort_keys=True, default=str
         )
-        raise BadWatch(f"Failed to parse watch ({shown}): {error}") from None
+        raise BadWatch(f"Failed to parse watch ({definition}): {error}") from None
     handler, args = values.get("handler"), values.get("args")
     if handler is not None and not isinstance(handler, str):
         raise BadWatch("Watch handler must be a string")
-    words = None if args is None else _words(args)
-    ways = sum((handler is not None, words is not None, plan.http is not None))
-    if ways > 1:
+    words = None if args is None else _parse_args(args)
+    handlers = sum((handler is not None, words is not None, plan.http is not None))
+    if handlers > 1:
         raise BadWatch("Only one watch handler allowed")
-    if not ways:
+    if not handlers:
         raise BadWatch("Must define a watch handler")
     if handler is not None:
         return ConfiguredWatch(key, plan, (handler,), True)
@@ -82,8 +82,8 @@ def _watch(key: str, values: Mapping[str, object]) -> ConfiguredWatch:
     return ConfiguredWatch(key, plan, words or ())
 
 
-def _words(args: object) -> tuple[str, ...]:
-    """HCL returns a list with one element as that element."""
+def _parse_args(args: object) -> tuple[str, ...]:
+    """Return a handler's C{args} as strings. HCL returns a list with one element as that element."""
     words = (args,) if isinstance(args, str) else args
     if not isinstance(words, list | tuple) or not all(isinstance(word, str) for word in words):
         raise BadWatch("Watch args must be a list of strings")

@@ -41,22 +41,20 @@ class Watcher:
         self._cursors = cursors
         self._clock = clock
         self._progress = Progress(watch.plan, cursors.find(watch.key))
-        self._under_way: Deferred[None] | None = None
+        self._task: Deferred[None] | None = None
 
     def start(self) -> None:
         """Start the watch."""
-        self._under_way = in_background(
-            self._run(), self._log, "A watch ended: type={type}", type=self._watch.plan.type
-        )
+        self._task = in_background(self._run(), self._log, "A watch ended: type={type}", type=self._watch.plan.type)
 
     def stop(self) -> None:
         """Stop the watch. A running handler is terminated."""
-        cancel(self._under_way)
+        cancel(self._task)
 
     async def _run(self) -> None:
         while True:
             try:
-                change = await self._change()
+                change = await self._wait_for_change()
             except BadAnswer as error:
                 seconds = self._progress.failed()
                 self._log.error(
@@ -70,18 +68,18 @@ class Watcher:
             if change is not None and await self._handler(change):
                 self._cursors.keep(self._watch.key, change.cursor)
 
-    async def _change(self) -> Change | None:
+    async def _wait_for_change(self) -> Change | None:
         plan = self._watch.plan
-        query = urlencode(self._progress.question(), doseq=True)
+        query = urlencode(self._progress.next_params(), doseq=True)
         target = plan.path + (f"?{query}" if query else "")
         headers = {b"x-consul-token": plan.token.encode("latin-1", "replace")} if plan.token else {}
         result = self._ask(Request(b"GET", target.encode("ascii"), headers, "watch"))
         response = await result if isinstance(result, Deferred) else result
         body = response.body if isinstance(response.body, bytes) else b""
-        return self._progress.answered(response.status, _index(response.head), body)
+        return self._progress.response_received(response.status, _consul_index(response.head), body)
 
 
-def _index(head: bytes) -> int:
+def _consul_index(head: bytes) -> int:
     for line in head.split(b"\r\n"):
         name, _, value = line.partition(b":")
         if name.lower() == b"x-consul-index" and value.strip().isdigit():
@@ -99,13 +97,13 @@ class Watchers(Service):
     def __init__(self, cursors: Cursors, make: Callable[[ConfiguredWatch], Watcher]) -> None:
         self._cursors = cursors
         self._make = make
-        self._wanted: list[ConfiguredWatch] = []
+        self._watches: list[ConfiguredWatch] = []
         self._watchers: dict[str, Watcher] = {}
 
     def change(self, watches: Iterable[ConfiguredWatch]) -> None:
         """Replace the watches. Those that have not changed keep running."""
-        self._wanted = list(watches)
-        self._cursors.forget_others(watch.key for watch in self._wanted)
+        self._watches = list(watches)
+        self._cursors.forget_others(watch.key for watch in self._watches)
         if self.running:
             self._apply()
 
@@ -122,10 +120,10 @@ class Watchers(Service):
         self._watchers.clear()
 
     def _apply(self) -> None:
-        keys = {watch.key for watch in self._wanted}
+        keys = {watch.key for watch in self._watches}
         for key in [key for key in self._watchers if key not in keys]:
             self._watchers.pop(key).stop()
-        for watch in self._wanted:
+        for watch in self._watches:
             if watch.key not in self._watchers:
                 self._watchers[watch.key] = watcher = self._make(watch)
                 watcher.start()

@@ -16,7 +16,7 @@ _BREAKS = "\r\n"
 
 
 class BadBase64(ValueError):
-    """The text is not valid base64; the message has the offset of the first wrong character."""
+    """The string is not valid base64; the message has the offset of the first wrong character."""
 
 
 def decode_base64(text: str) -> bytes:
@@ -33,8 +33,8 @@ def decode_base64(text: str) -> bytes:
 
 
 def _raise_offset(text: str) -> NoReturn:
-    """Find the error. As in Go, the offset is in bytes."""
-    data = _bytes(text).decode("latin-1")
+    """Raise L{BadBase64} with the offset of the first invalid character; in bytes, as in Go."""
+    data = _encode(text).decode("latin-1")
     quantum: list[int] = []  # the offsets of the characters in the present group of four
     at = 0
     while at < len(data):
@@ -48,12 +48,12 @@ def _raise_offset(text: str) -> NoReturn:
             continue
         if char != _PAD or len(quantum) not in (2, 3):
             raise BadBase64(f"illegal base64 data at input byte {at}")
-        wanted = 4 - len(quantum)
-        while at < len(data) and wanted:
+        padding = 4 - len(quantum)
+        while at < len(data) and padding:
             if data[at] not in _BREAKS:
                 if data[at] != _PAD:
                     break
-                wanted -= 1
+                padding -= 1
             at += 1
         while at < len(data) and data[at] in _BREAKS:
             at += 1
@@ -61,7 +61,7 @@ def _raise_offset(text: str) -> NoReturn:
     raise BadBase64(f"illegal base64 data at input byte {quantum[0] if 0 < len(quantum) < 4 else len(data)}")
 
 
-def _bytes(text: str) -> bytes:
+def _encode(text: str) -> bytes:
     """The bytes as Go counts them. A surrogate that does not represent a byte has three."""
     try:
         return text.encode("utf-8", "surrogateescape")

@@ -7,7 +7,7 @@ Consul's command line.
 
 Flags are declared in a table, and one call parses the arguments::
 
-    FLAGS = (Flag("stale", BOOL, "Allow any server to answer."), Flag("wait", DURATION, "How long to wait."))
+    FLAGS = (Flag("stale", BOOL, "Allow any server to respond."), Flag("wait", DURATION, "How long to wait."))
     parsed = parse(FLAGS, ["-stale", "-wait=5s", "key"])
     parsed["stale"], parsed["wait"], parsed.rest     # True, 5000000000, ["key"]
 
@@ -27,7 +27,7 @@ from txconsul.language.go.strconv import NumError, atoi, parse_bool, parse_float
 
 
 class FlagError(TxconsulError):
-    """The arguments are invalid. C{str(error)} is Go's text."""
+    """The arguments are invalid. C{str(error)} is Go's message."""
 
 
 class HelpWanted(TxconsulError):
@@ -40,7 +40,7 @@ class BadValue(ValueError):
     """The value of a flag is invalid. The message becomes the end of the user's error message."""
 
 
-def _standard(read: Callable[[str], object]) -> Callable[[str], object]:
+def _with_go_errors(read: Callable[[str], object]) -> Callable[[str], object]:
     """Return a parser with the errors of Go's own flag types, which do not give the cause."""
 
     def value(text: str) -> object:
@@ -57,7 +57,7 @@ class Kind:
     """
     The type of a flag's value.
 
-    @ivar read: converts text to a value; raises L{ValueError} with the end of the error message.
+    @ivar read: converts a string to a value; raises L{ValueError} with the end of the error message.
     @ivar word: the placeholder for the value in the list of flags.
     @ivar zero: the default where the flag declares none. It is not shown.
     @ivar boolean: the flag needs no value.
@@ -84,19 +84,19 @@ class Kind:
         return str(value)
 
 
-def _key_value(text: str) -> tuple[str, str]:
+def _parse_key_value(text: str) -> tuple[str, str]:
     key, equals, value = text.partition("=")
     if not equals:
         raise BadValue(f'Missing "=" value in argument: {text}')
     return key, value
 
 
-def _pair(text: str) -> tuple[str, str]:
+def _parse_pair(text: str) -> tuple[str, str]:
     key, _, value = text.partition(":")
     return key, value
 
 
-def _duration(text: str) -> int:
+def _parse_duration(text: str) -> int:
     try:
         return parse_duration(text)
     except BadDuration:
@@ -104,19 +104,19 @@ def _duration(text: str) -> int:
         raise BadValue(f"parse error{unit}") from None
 
 
-BOOL = Kind(_standard(parse_bool), "", zero=False, boolean=True)
+BOOL = Kind(_with_go_errors(parse_bool), "", zero=False, boolean=True)
 STRING = Kind(str, "string", zero="")
-INT = Kind(_standard(parse_int), "int", zero=0)
-UINT = Kind(_standard(parse_uint), "uint", zero=0)
-FLOAT = Kind(_standard(parse_float), "float", zero=0.0)
+INT = Kind(_with_go_errors(parse_int), "int", zero=0)
+UINT = Kind(_with_go_errors(parse_uint), "uint", zero=0)
+FLOAT = Kind(_with_go_errors(parse_float), "float", zero=0.0)
 #: Nanoseconds.
-DURATION = Kind(_duration, "duration", zero=0)
+DURATION = Kind(_parse_duration, "duration", zero=0)
 #: A list; the flag may be repeated.
 LIST = Kind(str, "value", zero=[], gather=lambda old, new: [*old, new])
 #: A dict from C{key:value}; the flag may be repeated.
-PAIRS = Kind(_pair, "value", zero={}, gather=lambda old, new: {**old, new[0]: new[1]})
+PAIRS = Kind(_parse_pair, "value", zero={}, gather=lambda old, new: {**old, new[0]: new[1]})
 #: A dict from C{key=value}; the flag may be repeated.
-KEY_VALUES = Kind(_key_value, "value", zero={}, gather=lambda old, new: {**old, new[0]: new[1]})
+KEY_VALUES = Kind(_parse_key_value, "value", zero={}, gather=lambda old, new: {**old, new[0]: new[1]})
 #: Flags whose value is None if they were not given.
 OPTIONAL_BOOL = Kind(parse_bool, "", boolean=True)
 OPTIONAL_STRING = Kind(str, "value")
@@ -235,8 +235,8 @@ def unquoted(flag: Flag) -> tuple[str, str]:
     >>> unquoted(Flag("node", STRING, "The `name` of a node."))
     ('name', 'The name of a node.')
     """
-    before, opening, behind = flag.usage.partition("`")
-    word, closing, after = behind.partition("`")
+    before, opening, rest = flag.usage.partition("`")
+    word, closing, after = rest.partition("`")
     if opening and closing:
         return word, before + word + after
     return flag.kind.word, flag.usage

@@ -28,7 +28,7 @@ def plain(value: object) -> str:
     if isinstance(value, float):
         return format_float(value)
     if value is not None and not isinstance(value, int | str):
-        raise ValueError("only texts, numbers and truth values can be shown")
+        raise ValueError("only strings, numbers and booleans can be printed")
     return "<nil>" if value is None else str(value)
 
 
@@ -49,17 +49,17 @@ def sprintf(form: str, values: Sequence[object]) -> str:
     >>> sprintf("%s:%04d %q", ["a", 7, "b"]), sprintf("%d", ["x"]), sprintf("%d", [])
     ('a:0007 "b"', '%!d(string=x)', '%!d(MISSING)')
     """
-    left = list(values)
+    remaining = list(values)
 
-    def shown(match: re.Match[str]) -> str:
+    def format_verb(match: re.Match[str]) -> str:
         flags, width, precision, verb = match.groups()
         if verb == "%":
             return "%"
         if not verb:
             return "%!(NOVERB)"
-        if not left:
+        if not remaining:
             return f"%!{verb}(MISSING)"
-        value = left.pop(0)
+        value = remaining.pop(0)
         text = _format_value(verb, flags, precision, value)
         if text is None:
             return f"%!{verb}({_format_with_type(value)})"
@@ -69,9 +69,9 @@ def sprintf(form: str, values: Sequence[object]) -> str:
             return text.zfill(int(width or 0))
         return text.rjust(int(width or 0))
 
-    text = _VERB.sub(shown, form)
-    if left:
-        text += f"%!(EXTRA {', '.join(map(_format_with_type, left))})"
+    text = _VERB.sub(format_verb, form)
+    if remaining:
+        text += f"%!(EXTRA {', '.join(map(_format_with_type, remaining))})"
     return text
 
 

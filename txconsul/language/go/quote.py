@@ -1,5 +1,5 @@
 """
-Quotes text like Go's %q, which Consul's error messages use, and parses Go's string literals.
+Quotes strings like Go's %q, which Consul's error messages use, and parses Go's string literals.
 
 Source: Go's documentation of strconv.Quote and strconv.Unquote, and its specification of string literals.
 """
@@ -13,7 +13,7 @@ _SHORT = {7: "\\a", 8: "\\b", 9: "\\t", 10: "\\n", 11: "\\v", 12: "\\f", 13: "\\
 
 def quote(text: str | bytes) -> str:
     r"""
-    The text in double quotes, with unprintable characters escaped.
+    The string in double quotes, with unprintable characters escaped.
 
     >>> print(quote('a "b"'), quote(b"\xff\n"))
     "a \"b\"" "\xff\n"

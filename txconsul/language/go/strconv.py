@@ -29,19 +29,19 @@ _EXPONENT_MIN = 1e6
 
 class NumError(ValueError):
     """
-    The text is not a valid value. The error has Go's text.
+    The string is not a valid value. The error has Go's message.
 
     @ivar is_range: whether the number is too large; otherwise the syntax is wrong.
     """
 
     def __init__(self, function: str, text: str, is_range: bool = False) -> None:
-        why = "value out of range" if is_range else "invalid syntax"
-        super().__init__(f"strconv.{function}: parsing {quote(text)}: {why}")
+        reason = "value out of range" if is_range else "invalid syntax"
+        super().__init__(f"strconv.{function}: parsing {quote(text)}: {reason}")
         self.is_range = is_range
 
 
 def parse_bool(text: str) -> bool:
-    """@raise NumError: the text is not a boolean."""
+    """@raise NumError: the string is not a boolean."""
     if text not in _BOOLEANS:
         raise NumError("ParseBool", text)
     return _BOOLEANS[text]
@@ -51,39 +51,39 @@ def parse_int(text: str) -> int:
     """
     Parse a signed 64-bit integer: decimal, or with the prefix C{0x}, C{0b}, C{0o} or C{0}.
 
-    @raise NumError: the text is not an integer, or out of range.
+    @raise NumError: the string is not an integer, or out of range.
     """
-    return _whole("ParseInt", text, _INTEGER, -(2**63), 2**63)
+    return _parse_integer("ParseInt", text, _INTEGER, -(2**63), 2**63)
 
 
 def parse_uint(text: str, bits: int = 64) -> int:
     """Parse an unsigned integer, with the prefixes that L{parse_int} accepts."""
     if text[:1] in ("-", "+"):
         raise NumError("ParseUint", text)
-    return _whole("ParseUint", text, _INTEGER, 0, 2**bits)
+    return _parse_integer("ParseUint", text, _INTEGER, 0, 2**bits)
 
 
 def parse_decimal_uint(text: str) -> int:
     """Parse an unsigned decimal integer."""
     if text[:1] in ("-", "+"):
         raise NumError("ParseUint", text)
-    return _whole("ParseUint", text, _DECIMAL, 0, 2**64)
+    return _parse_integer("ParseUint", text, _DECIMAL, 0, 2**64)
 
 
 def atoi(text: str) -> int:
     """
     Parse a signed decimal 64-bit integer.
 
-    @raise NumError: the text is not an integer, or out of range.
+    @raise NumError: the string is not an integer, or out of range.
     """
-    return _whole("Atoi", text, _DECIMAL, -(2**63), 2**63)
+    return _parse_integer("Atoi", text, _DECIMAL, -(2**63), 2**63)
 
 
-#: The beginning of an octal number without a letter, which Python does not accept.
+#: The start of an octal number without a letter, which Python does not accept.
 _OCTAL = re.compile(r"^([-+]?)0(?=[0-7])")
 
 
-def _whole(function: str, text: str, form: re.Pattern[str], least: int, end: int) -> int:
+def _parse_integer(function: str, text: str, form: re.Pattern[str], minimum: int, end: int) -> int:
     if not form.fullmatch(text):
         raise NumError(function, text)
     if len(text) > _DIGITS_MAX:
@@ -92,7 +92,7 @@ def _whole(function: str, text: str, form: re.Pattern[str], least: int, end: int
         value = int(text)
     else:
         value = int(_OCTAL.sub(r"\g<1>0o", text.replace("_", "")), 0)
-    if not least <= value < end:
+    if not minimum <= value < end:
         raise NumError(function, text, is_range=True)
     return value
 
@@ -101,7 +101,7 @@ def parse_float(text: str) -> float:
     """
     Parse a floating point number.
 
-    @raise NumError: the text is not a number, or too large.
+    @raise NumError: the string is not a number, or too large.
     """
     if _HEXADECIMAL_FLOAT.fullmatch(text):
         return float.fromhex(text)

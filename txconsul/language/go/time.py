@@ -24,7 +24,7 @@ _EPOCH = 62135596800
 
 
 class BadTime(ValueError):
-    """The text is not a valid time."""
+    """The string is not a valid time."""
 
 
 def pack_time(nanoseconds: int) -> bytes:
@@ -35,7 +35,7 @@ def pack_time(nanoseconds: int) -> bytes:
 
 def unpack_time(data: bytes) -> int:
     """
-    Convert to a Unix time in nanoseconds. The offset only affects the display.
+    Convert Go's 15-byte time to a Unix time in nanoseconds. The offset only affects the display.
 
     @raise Corrupt: not a time in 15 bytes.
     """
@@ -47,7 +47,7 @@ def unpack_time(data: bytes) -> int:
 
 def format_time(data: bytes) -> str:
     """
-    Format as RFC 3339 in UTC, with as many digits of the second as necessary.
+    Format Go's 15-byte time as RFC 3339 in UTC, with as many digits of the second as necessary.
 
     >>> format_time(pack_time(1_500_000_000))
     '1970-01-01T00:00:01.5Z'

@@ -1,4 +1,4 @@
-"""Find the lines of keys in a text, for error messages about their values."""
+"""Find the lines of keys in an HCL or JSON file, for error messages about their values."""
 
 from __future__ import annotations
 
@@ -68,27 +68,27 @@ def _json_line(text: str, steps: list[tuple[str, int]]) -> int:
     """Return the line of the last key of the path. Each key is searched for inside the value of the previous one."""
     at, line = text.index("{"), 0
     for name, index in steps:
-        position = _member(text, at, name)
+        position = _find_member(text, at, name)
         if position < 0:
             return 0
         line = text.count("\n", 0, position) + 1
-        colon = _JSON.search(text, position + len(_token(text, position)))
+        colon = _JSON.search(text, position + len(_token_at(text, position)))
         assert colon is not None
         value = _JSON.search(text, colon.end())
         assert value is not None
         at = value.start()
         if value[0] == "[":
-            at = _element(text, at, index)
+            at = _find_element(text, at, index)
             line = text.count("\n", 0, at) + 1
     return line
 
 
-def _token(text: str, at: int) -> str:
+def _token_at(text: str, at: int) -> str:
     match = _JSON.match(text, at)
     return match[0] if match else ""
 
 
-def _member(text: str, opening: int, name: str) -> int:
+def _find_member(text: str, opening: int, name: str) -> int:
     """Return the position of a key in the object that starts here, or -1."""
     depth = 0
     is_name = False
@@ -103,7 +103,7 @@ def _member(text: str, opening: int, name: str) -> int:
     return -1
 
 
-def _element(text: str, opening: int, index: int) -> int:
+def _find_element(text: str, opening: int, index: int) -> int:
     """Return the position of an element in the list that starts here, or -1."""
     depth = 0
     for token in _JSON.finditer(text, opening):

@@ -84,9 +84,9 @@ _STOPS = re.compile(r'["\\\n{}$]')
 
 #: Common wrong characters, for example from word processors, and a hint for each.
 _HINTS = {
-    **dict.fromkeys("\u2018\u2019\u201a\u201c\u201d\u201e\u00ab\u00bb'", "; texts stand in straight double quotes"),
-    ":": "; a key and its value are parted by =",
-    ";": "; values are parted by new lines or commas",
+    **dict.fromkeys("\u2018\u2019\u201a\u201c\u201d\u201e\u00ab\u00bb'", "; strings need straight double quotes"),
+    ":": "; a key and its value are separated by =",
+    ";": "; values are separated by new lines or commas",
 }
 
 
@@ -101,12 +101,12 @@ class Scanner:
         self._ends_met = 0
         self._again = False
         self.token = Token("EOF", "", 1, 1)
-        for bad, why in (
+        for bad, message in (
             ("\x00", "unexpected null character (0x00)"),
             (_RESERVED, "unicode code point U+E123 reserved for internal use"),
         ):
             if bad in text:
-                self._fail(why, text.index(bad))
+                self._fail(message, text.index(bad))
 
     def scan(self) -> Token:
         """
@@ -128,12 +128,12 @@ class Scanner:
         text = self._text
         skipped = _BETWEEN.match(text, self._at)
         if skipped is not None:
-            self._pass(skipped.end())
+            self._advance(skipped.end())
             self._ends_met += skipped.end(1) == len(text)
         start = self._at
         match = _WORD.match(text, start)
         if match is None:
-            return self._no_word(start)
+            return self._end_or_illegal(start)
         kind, end = match.lastgroup or "", match.end()
         if kind == "sign" or kind == "other":
             kind = _SIGNS[match.group()]
@@ -149,12 +149,12 @@ class Scanner:
             kind = self._number_kind(kind, match.group(), end)
         token = Token(kind, text[start:end], self._line, start - self._line_start + 1)
         if kind == "STRING" or kind == "HEREDOC":
-            self._pass(end)
+            self._advance(end)
         else:
             self._at = end
         return token
 
-    def _no_word(self, start: int) -> Token:
+    def _end_or_illegal(self, start: int) -> Token:
         """Handle the end of the text, or a character that no token starts with."""
         text = self._text
         if text.startswith("/*", start):
@@ -165,7 +165,7 @@ class Scanner:
         self._ends_met += 1
         return Token("EOF", "", self._line, len(text) - self._line_start + self._ends_met)
 
-    def _pass(self, end: int) -> None:
+    def _advance(self, end: int) -> None:
         """Move to C{end}, and count the lines."""
         passed = self._text.count("\n", self._at, end)
         if passed:

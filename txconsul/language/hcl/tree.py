@@ -70,7 +70,7 @@ Node = Body | Elements | Token
 
 def read(text: str, characters_max: int = TEXT_CHARACTERS_MAX, *, once: bool = False) -> list[Item]:
     """
-    Parse a text. It is JSON if it starts with a brace, otherwise HCL.
+    Parse HCL to a tree. Input that starts with a brace is parsed as JSON.
 
     @param once: refuse an argument that is set twice in one body.
     @raise HCLError: the message starts with C{At LINE:COLUMN:} if the position is known.
@@ -96,7 +96,7 @@ def error_at(place: Item | Node, message: str) -> HCLError:
     return HCLError(message, place.line, place.column)
 
 
-class _Ended(Exception):
+class _EndOfInput(Exception):
     """The text ended where an item or its value was expected."""
 
 
@@ -120,7 +120,7 @@ class _Reader:
                     return items
             try:
                 items.append(self._item(arguments))
-            except _Ended:
+            except _EndOfInput:
                 return items
             if self._scanner.scan().kind != "COMMA":
                 self._scanner.unscan()
@@ -161,7 +161,7 @@ class _Reader:
                     raise error_at(token, "expected: IDENT | STRING got: LBRACE")
                 return keys
             elif token.kind == "EOF" and not keys:
-                raise _Ended
+                raise _EndOfInput
             elif keys and token.kind in ("EOF", "RBRACE"):
                 return keys
             else:
@@ -175,7 +175,7 @@ class _Reader:
         if token.kind == "LBRACK":
             return self._list(token)
         if token.kind == "EOF":
-            raise _Ended
+            raise _EndOfInput
         raise error_at(token, f"Unknown token: {token.line}:{token.column} {token.kind} {token.text}")
 
     def _body(self, opening: Token) -> Body:
@@ -202,9 +202,9 @@ class _Reader:
                 comma_needed = False
                 continue
             if token.kind == "LBRACE":
-                elements.append(self._inner(token, self._body, "object within list"))
+                elements.append(self._parse_in_list(token, self._body, "object within list"))
             elif token.kind == "LBRACK":
-                elements.append(self._inner(token, self._list, "list within list"))
+                elements.append(self._parse_in_list(token, self._list, "list within list"))
             elif token.kind in ("NUMBER", "FLOAT", "BOOL", "STRING", "HEREDOC"):
                 elements.append(token)
             else:
@@ -212,7 +212,7 @@ class _Reader:
             # In a list of lists, the comma between two lists is optional.
             comma_needed = token.kind != "LBRACK"
 
-    def _inner(self, token: Token, read: Callable[[Token], Node], what: str) -> Node:
+    def _parse_in_list(self, token: Token, read: Callable[[Token], Node], what: str) -> Node:
         try:
             return read(token)
         except ScanError:
@@ -286,17 +286,17 @@ def _heredoc(text: str) -> str:
 
 
 def _from_json(text: str) -> list[Item]:
-    """Each object in an object is a block, and the keys between them are its labels."""
+    """Parse JSON as HCL: each object in an object is a block, and the keys between them are its labels."""
 
     def body(pairs: list[tuple[str, object]]) -> Body:
-        return Body([Item((key,), _node(value)) for key, value in pairs])
+        return Body([Item((key,), _json_node(value)) for key, value in pairs])
 
     integer, real = partial(_token, "NUMBER"), partial(_token, "FLOAT")
     decoder = json.JSONDecoder(object_pairs_hook=body, parse_int=integer, parse_float=real, parse_constant=real)
     try:
         # Text after the object is ignored.
         root, _ = decoder.raw_decode(text.lstrip())
-        return _labelled(root.items, 1)
+        return _to_blocks(root.items, 1)
     except json.JSONDecodeError as error:
         raise HCLError(error.msg, error.lineno, error.colno) from None
     except (RecursionError, ValueError) as error:
@@ -307,17 +307,19 @@ def _token(kind: str, text: str) -> Token:
     return Token(kind, text, 0, 0)
 
 
-def _node(value: object) -> Node:
+def _json_node(value: object) -> Node:
     if isinstance(value, list):
-        return Elements([_node(element) for element in value])
+        return Elements([_json_node(element) for element in value])
     if isinstance(value, bool):
         return _token("BOOL", str(value).lower())
     return value if isinstance(value, Body | Token) else _token("PLAIN", str(value or ""))
 
 
-def _labelled(items: list[Item], depth: int) -> list[Item]:
+def _to_blocks(items: list[Item], depth: int) -> list[Item]:
     return [
-        Item(inner.keys, _within(inner.value, depth + len(inner.keys))) for item in items for inner in _unfold(item)
+        Item(inner.keys, _to_nested_blocks(inner.value, depth + len(inner.keys)))
+        for item in items
+        for inner in _unfold(item)
     ]
 
 
@@ -335,11 +337,11 @@ def _unfold(item: Item) -> Iterator[Item]:
         yield item
 
 
-def _within(value: Node, depth: int) -> Node:
+def _to_nested_blocks(value: Node, depth: int) -> Node:
     if depth > DEPTH_MAX and isinstance(value, Body | Elements):
         raise HCLError(TOO_DEEP)
     if isinstance(value, Body):
-        return Body(_labelled(value.items, depth))
+        return Body(_to_blocks(value.items, depth))
     if isinstance(value, Elements):
-        return Elements([_within(element, depth + 1) for element in value.elements])
+        return Elements([_to_nested_blocks(element, depth + 1) for element in value.elements])
     return value

@@ -27,7 +27,7 @@ def parse(
     text: str, characters_max: int = TEXT_CHARACTERS_MAX, warn: Callable[[str], object] | None = None
 ) -> dict[str, Any]:
     """
-    Parse a text. This takes about 4 us for each word.
+    Parse HCL or JSON to plain values. This takes about 4 us for each word.
 
     @param warn: called with a message for each key that is set twice in one body. As in Consul, the last value counts.
     @return: the values by key; see the module for their structure.
@@ -101,7 +101,7 @@ def _merge(old: object, node: Node, name: str) -> object:
         value = _literal(node, name)
         if old is None or type(old) is type(value):
             return value
-        return _in_place_of(old, node, value, name)
+        return _convert_like(old, node, value, name)
     if isinstance(node, Body):
         added: list[object] = _Blocks([_as_dict({}, node.items, f"{name}[0]")])
     else:
@@ -120,7 +120,7 @@ def _merge(old: object, node: Node, name: str) -> object:
     return old
 
 
-def _in_place_of(old: object, node: Token, value: object, name: str) -> object:
+def _convert_like(old: object, node: Token, value: object, name: str) -> object:
     """Convert the value of a repeated key to the type of its first value."""
     if isinstance(old, str) and node.kind == "NUMBER":
         return node.text

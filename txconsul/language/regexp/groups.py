@@ -10,7 +10,7 @@ Source: Cox, Regular Expression Matching in the Wild (2010), on RE2's bit-state 
 
 from __future__ import annotations
 
-from txconsul.language.regexp.matching import TooCostly, holds
+from txconsul.language.regexp.matching import TooCostly, anchor_matches
 from txconsul.language.regexp.program import Program
 from txconsul.language.regexp.syntax import Alternate, Anchor, Chars, Concat, Group, Node, Repeat, parse
 
@@ -63,7 +63,7 @@ class GroupPattern(Program[_Save]):
     def _repeat(self, node: Repeat, after: int) -> int:
         least = node.least
         if node.most < 0:
-            # a part that can match the empty text is repeated as (x+)?, so that it is tried once even if it consumes
+            # a part that can match the empty string is repeated as (x+)?, so that it is tried once even if it consumes
             # nothing
             if least == 0 and not _may_be_empty(node.part):
                 loop = self._emit(None)
@@ -123,7 +123,7 @@ class GroupPattern(Program[_Save]):
             elif isinstance(test, _Save):
                 waiting.append((~test.slot, places[test.slot]))
                 places[test.slot] = at
-            elif not holds(test.kind, text[at - 1] if at else "", text[at] if at < size else ""):
+            elif not anchor_matches(test.kind, text[at - 1] if at else "", text[at] if at < size else ""):
                 continue
             waiting.extend([(target, at) for target in reversed(following[place])])
         return -1

@@ -3,7 +3,7 @@ Go's regular expressions: whether a string has a match.
 
 Python's module C{re} backtracks, and takes years for some patterns: C{(a+)+$} on thirty letters. Filters come from
 every client that may read. So this follows RE2: the pattern becomes an automaton that looks at each character once.
-States are made when a string reaches them, and cached for the next text.
+States are made when a string reaches them, and cached for the next string.
 
 Making states can still be expensive, up to C{PROGRAM_MAX} steps for a character. So the steps are counted: patterns
 share an L{Allowance}, and raise L{TooCostly} when it is used up.
@@ -20,7 +20,7 @@ from txconsul.language.regexp.program import PROGRAM_MAX, Program
 from txconsul.language.regexp.syntax import Chars, parse
 
 #: Cached transitions, about 100 bytes each. When there are more, the cache is cleared, as in RE2.
-STEPS_KEPT = 10_000
+TRANSITIONS_MAX = 10_000
 #: Instructions in states that use about as much memory as one transition.
 _PLACES_A_STEP = 12
 #: Maximum number of instructions that are followed to make states: about half a second of CPU time.
@@ -70,7 +70,7 @@ class _State:
 
 
 #: The final state: a match was found, and the rest of the text does not matter.
-_FOUND = _State((), "")
+_MATCHED = _State((), "")
 
 
 class Pattern(Program[Never]):
@@ -106,7 +106,7 @@ class Pattern(Program[Never]):
             following = state.steps.get(letter)
             if following is None:
                 following = self._step(state, letter)
-            if following is _FOUND:
+            if following is _MATCHED:
                 return True
             state = following
         if state.at_end is None:
@@ -123,11 +123,11 @@ class Pattern(Program[Never]):
 
     def _step(self, state: _State, letter: str) -> _State:
         """Make and cache the state after a character."""
-        if self.kept >= STEPS_KEPT:
+        if self.kept >= TRANSITIONS_MAX:
             self.forget()
         places = self._follow(state, letter)
         if places is None:
-            next_state = _FOUND
+            next_state = _MATCHED
         else:
             places.add(self._start)  # a match may start anywhere
             key = tuple(sorted(places)), _kind(letter)
@@ -162,7 +162,7 @@ class Pattern(Program[Never]):
             if test is None:
                 if not following[place]:
                     return None
-            elif not holds(test.kind, state.before, letter):
+            elif not anchor_matches(test.kind, state.before, letter):
                 continue
             for target in following[place]:
                 if target not in seen:
@@ -181,7 +181,7 @@ def _is_word(letter: str) -> bool:
     return letter == "_" or (letter.isascii() and letter.isalnum())
 
 
-def holds(kind: str, before: str, letter: str) -> bool:
+def anchor_matches(kind: str, before: str, letter: str) -> bool:
     """
     Return whether an anchor matches between two characters, which are empty at the start and the end of the text.
     """

@@ -1,5 +1,5 @@
 """
-Compile a pattern to a program: instructions for a matcher, made from the end of the pattern to its beginning.
+Compile a pattern to a program: instructions for a matcher, made from the end of the pattern to its start.
 
 Subclasses compile repetitions and groups in their own way. Source: Cox, Regular Expression Matching: the Virtual
 Machine Approach (2009).
@@ -55,11 +55,11 @@ class Program(Generic[T]):
         return self._repeat(node, after)
 
     def _group(self, node: Group, after: int) -> int:
-        """A group without captures is only its content."""
+        """Compile a group as its content, without a capture."""
         return self._compile(node.part, after)
 
     def _repeat(self, node: Repeat, after: int) -> int:
-        """The order of the alternatives does not matter to a matcher that follows all at once."""
+        """Compile a repetition. Greediness does not matter to a matcher that follows all alternatives at once."""
         if node.most < 0:
             loop = self._emit(None, after)
             self._next[loop] = (self._compile(node.part, loop), after)

@@ -27,7 +27,7 @@ REPEAT_MAX = 1000
 
 
 class BadRegexp(TxconsulError):
-    """The pattern is not valid in Go. The text is Go's, with the part that is wrong."""
+    """The pattern is not valid in Go. The message is Go's, with the part that is wrong."""
 
     def __init__(self, what: str, part: str) -> None:
         super().__init__(f"error parsing regexp: {what}: `{part}`")
@@ -76,7 +76,7 @@ class Anchor(NamedTuple):
 
 
 class Concat(NamedTuple):
-    """Parts one after the other. Without parts, the empty text."""
+    """Parts one after the other. Without parts, the empty string."""
 
     parts: tuple[Node, ...]
 
@@ -197,13 +197,13 @@ class _Parser:
     def parse(self) -> Node:
         stray = _NO_UTF8.search(self.text)
         if stray is not None:
-            raise self._bad("invalid UTF-8", stray.start())
+            raise self._syntax_error("invalid UTF-8", stray.start())
         node = self._alternatives()
         if self.at < len(self.text):
-            raise self._bad("unexpected )", 0)
+            raise self._syntax_error("unexpected )", 0)
         return node
 
-    def _bad(self, what: str, start: int, end: int | None = None) -> BadRegexp:
+    def _syntax_error(self, what: str, start: int, end: int | None = None) -> BadRegexp:
         return BadRegexp(what, self.text[start:end])
 
     # ---- structure ----
@@ -230,13 +230,13 @@ class _Parser:
                 self.at += 1
                 lazy = not lazy
             if repeated >= 0:
-                raise self._bad("invalid nested repetition operator", repeated, self.at)
+                raise self._syntax_error("invalid nested repetition operator", repeated, self.at)
             if not parts:
-                raise self._bad("missing argument to repetition operator", at, self.at)
+                raise self._syntax_error("missing argument to repetition operator", at, self.at)
             least, most, counted = bounds
             node = Repeat(parts.pop(), least, most, counted, lazy)
             if counted and max(least, most) > 1 and _product(node) > REPEAT_MAX:
-                raise self._bad("invalid repeat count", at, self.at)
+                raise self._syntax_error("invalid repeat count", at, self.at)
             parts.append(node)
             repeated = at
         return parts[0] if len(parts) == 1 else Concat(tuple(parts))
@@ -256,11 +256,11 @@ class _Parser:
             self.at = start  # Go treats it as plain text
             return None
         if any(len(digit) > 4 for digit in digits):
-            raise self._bad("invalid repeat count", start, self.at)
+            raise self._syntax_error("invalid repeat count", start, self.at)
         least = int(match[1])
         most = least if match[2] is None else int(match[3]) if match[3] else -1
         if max(least, most) > REPEAT_MAX or 0 <= most < least:
-            raise self._bad("invalid repeat count", start, self.at)
+            raise self._syntax_error("invalid repeat count", start, self.at)
         return least, most, True
 
     def _atom(self, parts: list[Node]) -> None:
@@ -302,12 +302,12 @@ class _Parser:
             number = self._next_number()
         self.depth += 1
         if self.depth > DEPTH_MAX:
-            raise self._bad("expression nests too deeply", 0)
+            raise self._syntax_error("expression nests too deeply", 0)
         inner = self._alternatives()
         parts.append(Group(inner, number) if number else inner)
         self.depth -= 1
         if self.at >= len(self.text):
-            raise self._bad("missing closing )", 0)
+            raise self._syntax_error("missing closing )", 0)
         self.at += 1
         self.flags = outer
 
@@ -318,10 +318,10 @@ class _Parser:
     def _name(self, start: int) -> None:
         end = self.text.find(">", start) + 1
         if not end:
-            raise self._bad("invalid named capture", start)
+            raise self._syntax_error("invalid named capture", start)
         match = _NAMED.match(self.text, start)
         if match is None:
-            raise self._bad("invalid named capture", start, end)
+            raise self._syntax_error("invalid named capture", start, end)
         self.at = end
 
     def _read_flags(self, start: int) -> bool:
@@ -344,8 +344,8 @@ class _Parser:
                 self.flags = _Flags(on["i"], on["m"], on["s"], on["U"])
                 return letter == ":"
             else:
-                raise self._bad("invalid or unsupported Perl syntax", start, at + 1)
-        raise self._bad("invalid or unsupported Perl syntax", start)
+                raise self._syntax_error("invalid or unsupported Perl syntax", start, at + 1)
+        raise self._syntax_error("invalid or unsupported Perl syntax", start)
 
     # ---- escapes ----
 
@@ -374,14 +374,14 @@ class _Parser:
         start = self.at
         match = _UNICODE.match(self.text, start)
         if match is None:
-            raise self._bad("invalid character class range", start)
+            raise self._syntax_error("invalid character class range", start)
         self.at = match.end()
         negated = (match[1] == "P") is not (match[2] == "^")
         name = match[4] or match[3]
         if name == "Any":
             return Members(negated=not negated)
         if name not in self.categories:
-            raise self._bad("invalid character class range", start, self.at)
+            raise self._syntax_error("invalid character class range", start, self.at)
         return Members((), name, negated)
 
     def _one_letter(self) -> str:
@@ -397,14 +397,14 @@ class _Parser:
             self.at = match.end()
             digits = (match[1] or match[2]).lstrip("0") or "0"
             if len(digits) > 6 or int(digits, 16) > 0x10FFFF:
-                raise self._bad("invalid escape sequence", start, self.at)
+                raise self._syntax_error("invalid escape sequence", start, self.at)
             return chr(int(digits, 16))
         self.at += 2
         if letter in _ESCAPES:
             return _ESCAPES[letter]
         if letter < "\x80" and not letter.isalnum():
             return letter
-        raise self._bad("invalid escape sequence", start, self.at)
+        raise self._syntax_error("invalid escape sequence", start, self.at)
 
     # ---- classes ----
 
@@ -417,7 +417,7 @@ class _Parser:
         first = True
         while first or not self.text.startswith("]", self.at):
             if self.at >= len(self.text):
-                raise self._bad("missing closing ]", start)
+                raise self._syntax_error("missing closing ]", start)
             named = self._posix() or (self._named_class() if self.text[self.at] == "\\" else None)
             members.append(Members((self._range(start),)) if named is None else named)
             first = False
@@ -432,7 +432,7 @@ class _Parser:
             return None
         match = _POSIX_CLASS.match(self.text, self.at)
         if match is None or match[2] not in _POSIX:
-            raise self._bad("invalid character class range", self.at, end + 2)
+            raise self._syntax_error("invalid character class range", self.at, end + 2)
         self.at = match.end()
         return Members(_POSIX[match[2]], negated=bool(match[1]))
 
@@ -444,12 +444,12 @@ class _Parser:
             self.at += 1
             high = self._member(start)
             if high < low:
-                raise self._bad("invalid character class range", at, self.at)
+                raise self._syntax_error("invalid character class range", at, self.at)
         return low, high
 
     def _member(self, start: int) -> str:
         if self.at >= len(self.text):
-            raise self._bad("missing closing ]", start)
+            raise self._syntax_error("missing closing ]", start)
         letter = self.text[self.at]
         if letter == "\\":
             return self._one_letter()

@@ -77,7 +77,7 @@ def render(text: str, caller: Caller, dot: object) -> str:
     @param dot: the value of C{.}.
     @raise BadTemplate: the template is invalid. The message gives the cause.
     """
-    run = _Parser(text, caller.functions).whole()
+    run = _Parser(text, caller.functions).parse_template()
     scope = _Scope(caller, dot)
     try:
         run(scope)
@@ -99,7 +99,7 @@ class _Parser:
         self._depth = 0
         self._loops = 0
 
-    def whole(self) -> _Run:
+    def parse_template(self) -> _Run:
         run, end = self._block()
         if end != "":
             raise BadTemplate(f"unexpected {{{{{end}}}}}")
@@ -273,19 +273,19 @@ class _Parser:
         first = self._words[0]
         if (first.kind, first.text) == ("name", "nil"):
             raise BadTemplate("nil is not a command")
-        called = self._operand()
+        callee = self._operand()
         arguments: list[_Value] = []
         while self._words[0].kind != "closing" and self._words[0].text not in ("|", ")"):
             if self._words[0].beside:
                 raise BadTemplate(f"unexpected {self._words[0].text!r} in operand")
             operand = self._operand()
             arguments.append(operand(()) if isinstance(operand, _Callable) else operand)
-        given = tuple(arguments) if last is None else (*arguments, last)
-        if isinstance(called, _Callable):
-            return called(given)
-        if given:
+        all_arguments = tuple(arguments) if last is None else (*arguments, last)
+        if isinstance(callee, _Callable):
+            return callee(all_arguments)
+        if all_arguments:
             raise BadTemplate(f"can't give argument to non-function {first.text}")
-        return called
+        return callee
 
     def _operand(self) -> _Value | _Callable:
         word = self._words.pop(0)
@@ -293,7 +293,7 @@ class _Parser:
         if word.kind == "text":
             operand = _constant(unquote(word.text))
             if unquote(word.text) is None:
-                raise BadTemplate(f"{word.text} is no text")
+                raise BadTemplate(f"{word.text} is not a valid string")
         elif word.kind == "number":
             operand = _constant(_number(word.text))
         elif word.kind == "variable":
@@ -337,8 +337,8 @@ class _Parser:
         function = self._functions.get(name) or BUILTINS.get(name)
         if function is None:
             raise BadTemplate(f'function "{name}" not defined')
-        called = function
-        return _Callable(lambda arguments: lambda scope: called(*[argument(scope) for argument in arguments]))
+        callee = function
+        return _Callable(lambda arguments: lambda scope: callee(*[argument(scope) for argument in arguments]))
 
 
 class _Callable:

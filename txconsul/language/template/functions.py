@@ -24,27 +24,27 @@ def is_true(value: object) -> bool:
 def arguments(name: str, number: int, more: bool = False) -> Callable[[Callable[..., object]], Callable[..., object]]:
     """Decorate a template function: check that it gets this number of arguments, or C{more}."""
 
-    def checked(function: Callable[..., object]) -> Callable[..., object]:
-        def call(*given: object) -> object:
-            if len(given) < number or (len(given) > number and not more):
+    def decorate(function: Callable[..., object]) -> Callable[..., object]:
+        def call(*args: object) -> object:
+            if len(args) < number or (len(args) > number and not more):
                 least = "at least " if more else ""
-                raise BadTemplate(f"wrong number of args for {name}: want {least}{number} got {len(given)}")
-            return function(*given)
+                raise BadTemplate(f"wrong number of args for {name}: want {least}{number} got {len(args)}")
+            return function(*args)
 
         return call
 
-    return checked
+    return decorate
 
 
 def _equal(first: object, *others: object) -> bool:
     if not others:
         raise BadTemplate("missing argument for comparison")
     for other in others:
-        _comparable(first, other)
+        _require_comparable(first, other)
     return first in others
 
 
-def _comparable(first: object, second: object) -> bool:
+def _require_comparable(first: object, second: object) -> bool:
     """@raise BadTemplate: the values have different types, or their type has no order."""
     kinds = [bool if isinstance(value, bool) else type(value) for value in (first, second)]
     if kinds[0] is not kinds[1] or kinds[0] not in (bool, int, float, str):
@@ -55,7 +55,7 @@ def _comparable(first: object, second: object) -> bool:
 def _less(first: Any, second: object) -> bool:
     if isinstance(first, bool):
         raise BadTemplate("invalid type for comparison")
-    return _comparable(first, second) and bool(first < second)
+    return _require_comparable(first, second) and bool(first < second)
 
 
 def _length(value: object) -> int:
@@ -69,7 +69,7 @@ def _length(value: object) -> int:
 def _index(value: object, *places: object) -> object:
     for place in places:
         if not isinstance(value, list):
-            raise BadTemplate("can't index item that is no list")
+            raise BadTemplate("can't index item that is not a list")
         if type(place) is not int or not 0 <= place < len(value):
             raise BadTemplate(f"index out of range: {plain(place)}")
         value = value[place]

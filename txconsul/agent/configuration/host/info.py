@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from txconsul.agent.configuration.host.network_interfaces import Interface, read_interfaces
 
 
-def _descriptors() -> int:
+def _open_files_limit() -> int:
     """The hard limit of open files; the agent raises its soft limit to it."""
     return resource.getrlimit(resource.RLIMIT_NOFILE)[1]
 
@@ -26,5 +26,5 @@ class HostInfo:
 
     hostname: Callable[[], str] = socket.gethostname
     interfaces: Callable[[], Sequence[Interface]] = read_interfaces
-    descriptors: Callable[[], int] = _descriptors
+    descriptors: Callable[[], int] = _open_files_limit
     environment: Mapping[str, str] = field(default_factory=lambda: os.environ)

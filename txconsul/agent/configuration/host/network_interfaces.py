@@ -50,18 +50,18 @@ def read_interfaces() -> list[Interface]:
     """
     All addresses of all interfaces, in the order of the interfaces' numbers.
 
-    @return: an empty list if the kernel does not answer.
+    @return: an empty list if the kernel does not respond.
     """
     try:
         links = {}
-        for body in _dump(_RTM_GETLINK, struct.pack("=BxHiII", socket.AF_UNSPEC, 0, 0, 0, 0)):
+        for body in _dump_table(_RTM_GETLINK, struct.pack("=BxHiII", socket.AF_UNSPEC, 0, 0, 0, 0)):
             _, _, index, flags, _ = struct.unpack_from("=BxHiII", body)
-            links[index] = (_attributes(body[16:]).get(_IFLA_IFNAME, b"").rstrip(b"\0").decode(), flags)
-        routes = _default_routes()
-        found = []
-        for body in _dump(_RTM_GETADDR, struct.pack("=BBBBi", socket.AF_UNSPEC, 0, 0, 0, 0)):
+            links[index] = (_parse_attributes(body[16:]).get(_IFLA_IFNAME, b"").rstrip(b"\0").decode(), flags)
+        routes = _default_route_interfaces()
+        numbered_interfaces = []
+        for body in _dump_table(_RTM_GETADDR, struct.pack("=BBBBi", socket.AF_UNSPEC, 0, 0, 0, 0)):
             family, prefix, _, _, index = struct.unpack_from("=BBBBi", body)
-            attributes = _attributes(body[8:])
+            attributes = _parse_attributes(body[8:])
             packed = attributes.get(_IFA_LOCAL) or attributes.get(_IFA_ADDRESS)
             if packed is None or index not in links or family not in (socket.AF_INET, socket.AF_INET6):
                 continue
@@ -69,11 +69,11 @@ def read_interfaces() -> list[Interface]:
             address = ipaddress.ip_interface((packed, prefix))
             up, loopback = bool(flags & _IFF_UP), bool(flags & _IFF_LOOPBACK)
             others = frozenset(word for bit, word in _IFF_OTHERS.items() if flags & bit)
-            found.append((index, Interface(name, address, up, loopback, name in routes, others)))
+            numbered_interfaces.append((index, Interface(name, address, up, loopback, name in routes, others)))
     except (OSError, AttributeError, struct.error):
-        # No netlink: another system than Linux, or a sandbox.
+        # No netlink: a system other than Linux, or a sandbox.
         return []
-    return [interface for _, interface in sorted(found, key=lambda numbered: numbered[0])]
+    return [interface for _, interface in sorted(numbered_interfaces, key=lambda numbered: numbered[0])]
 
 
 def private_ipv4(interfaces: Sequence[Interface]) -> list[str]:
@@ -88,13 +88,13 @@ def public_ipv6(interfaces: Sequence[Interface]) -> list[str]:
 
 def _addresses(interfaces: Sequence[Interface], version: int, *, private: bool) -> list[str]:
     up = [interface for interface in interfaces if interface.up]
-    chosen = [interface.address for interface in up if not interface.loopback] or [one.address for one in up]
-    return [str(one.ip) for one in chosen if one.version == version and is_private(one) is private]
+    addresses = [interface.address for interface in up if not interface.loopback] or [address.address for address in up]
+    return [str(address.ip) for address in addresses if address.version == version and is_private(address) is private]
 
 
-def _dump(message_type: int, body: bytes) -> list[bytes]:
-    """Request a table from the kernel; the bodies of its replies."""
-    found: list[bytes] = []
+def _dump_table(message_type: int, body: bytes) -> list[bytes]:
+    """Request a table from the kernel by netlink, and return the bodies of the replies."""
+    bodies: list[bytes] = []
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 0) as kernel:
         kernel.settimeout(5)
         kernel.send(struct.pack("=IHHII", 16 + len(body), message_type, _NLM_F_DUMP_REQUEST, 1, 0) + body)
@@ -104,28 +104,28 @@ def _dump(message_type: int, body: bytes) -> list[bytes]:
             while at + 16 <= len(data):
                 length, kind, _, _, _ = struct.unpack_from("=IHHII", data, at)
                 if kind == _NLMSG_DONE:
-                    return found
+                    return bodies
                 if kind == _NLMSG_ERROR or length < 16:
                     raise OSError("the kernel refused")
-                found.append(data[at + 16 : at + length])
+                bodies.append(data[at + 16 : at + length])
                 at += (length + 3) & ~3
 
 
-def _attributes(data: bytes) -> dict[int, bytes]:
-    found, at = {}, 0
+def _parse_attributes(data: bytes) -> dict[int, bytes]:
+    attributes, at = {}, 0
     while at + 4 <= len(data):
         length, kind = struct.unpack_from("=HH", data, at)
         if length < 4:
             break
-        found[kind] = data[at + 4 : at + length]
+        attributes[kind] = data[at + 4 : at + length]
         at += (length + 3) & ~3
-    return found
+    return attributes
 
 
-def _default_routes() -> set[str]:
+def _default_route_interfaces() -> set[str]:
     """Names of the interfaces that default routes lead through."""
-    found = set()
-    for path, destination, width in (("/proc/net/route", 1, 0), ("/proc/net/ipv6_route", 0, 1)):
+    names = set()
+    for path, destination, is_ipv6 in (("/proc/net/route", 1, 0), ("/proc/net/ipv6_route", 0, 1)):
         try:
             lines = Path(path).read_text(encoding="ascii").splitlines()
         except OSError:
@@ -134,9 +134,9 @@ def _default_routes() -> set[str]:
             fields = line.split()
             if len(fields) < 8 or set(fields[destination]) != {"0"}:
                 continue
-            if width:
+            if is_ipv6:
                 if fields[1] == "00" and fields[-1] != "lo":
-                    found.add(fields[-1])
+                    names.add(fields[-1])
             elif set(fields[7]) == {"0"}:
-                found.add(fields[0])
-    return found
+                names.add(fields[0])
+    return names

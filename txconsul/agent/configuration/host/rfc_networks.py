@@ -54,24 +54,24 @@ _NOT_FORWARDED = (
 
 
 @cache
-def _networks(text: str) -> tuple[IPNetwork, ...]:
+def _parse_networks(text: str) -> tuple[IPNetwork, ...]:
     return tuple(map(ipaddress.ip_network, text.split()))
 
 
 def networks_of(rfc: int) -> tuple[IPNetwork, ...]:
     """The networks that an RFC names; empty for an unknown RFC."""
-    return _networks(_BY_RFC.get(rfc, ""))
+    return _parse_networks(_BY_RFC.get(rfc, ""))
 
 
-def _within(address: IPInterface, networks: Iterable[IPNetwork]) -> bool:
+def _is_in_any(address: IPInterface, networks: Iterable[IPNetwork]) -> bool:
     return any(network.version == address.version and address.ip in network for network in networks)
 
 
 def is_private(address: IPInterface) -> bool:
     """Whether an address is not a public one."""
-    return _within(address, networks_of(6890))
+    return _is_in_any(address, networks_of(6890))
 
 
 def is_forwardable(address: IPInterface) -> bool:
     """Whether routers forward packets to an address."""
-    return not _within(address, _networks(_NOT_FORWARDED))
+    return not _is_in_any(address, _parse_networks(_NOT_FORWARDED))

@@ -1,7 +1,7 @@
 """
 Address templates, such as C{{{ GetPrivateIP }}}: Go's templates with go-sockaddr's functions.
 
-Sources give addresses of this machine's interfaces, filters choose among them, C{attr} and C{join} make texts of them.
+Sources give addresses of this machine's interfaces, filters choose among them, C{attr} and C{join} format them.
 
 Departures, where go-sockaddr does not do what its documentation says: C{exclude} with several networks, types or RFCs
 leaves out what is in any of them; C{include "flags" "down"} gives what is down; C{GetInterfaceIP "lo"} gives the
@@ -34,29 +34,29 @@ Key = TypeVar("Key", int, str)
 
 def expand(text: str, interfaces: Callable[[], Sequence[Interface]]) -> str:
     """
-    Replace the templates in a text by their results.
+    Replace the templates in a string by their results.
 
     @param interfaces: called only if there is a template.
     @raise BadTemplate: the message says what is not understood.
     """
     if "{{" not in text:
         return text
-    read = list(interfaces())
-    return render(text, Caller(_FUNCTIONS | _sources(read), _field, _show), read)
+    all_interfaces = list(interfaces())
+    return render(text, Caller(_FUNCTIONS | _sources(all_interfaces), _field, _format), all_interfaces)
 
 
-def _show(value: object) -> str:
+def _format(value: object) -> str:
     if isinstance(value, list | Interface):
-        raise BadTemplate('an action gives interfaces, not a text; end it with | attr "address"')
+        raise BadTemplate('an action gives interfaces, not a string; end it with | attr "address"')
     return plain(value)
 
 
-def _field(holder: object, name: str, given: list[object]) -> object:
+def _field(holder: object, name: str, args: list[object]) -> object:
     """C{.Name} and C{.Attr "address"} of an interface."""
     if isinstance(holder, Interface):
-        if name == "Attr" and len(given) == 1:
-            return _attribute(str(given[0]), holder)
-        if name in ("Name", "String", "Type") and not given:
+        if name == "Attr" and len(args) == 1:
+            return _attribute(str(args[0]), holder)
+        if name in ("Name", "String", "Type") and not args:
             return _attribute(name.lower(), holder)
     raise BadTemplate(f"can't evaluate field {name}")
 
@@ -67,7 +67,7 @@ def _field(holder: object, name: str, given: list[object]) -> object:
 def _sources(interfaces: list[Interface]) -> dict[str, Callable[..., object]]:
     usable = [interface for interface in interfaces if interface.up and is_forwardable(interface.address)]
 
-    def named(pattern: object) -> list[Interface]:
+    def by_name(pattern: object) -> list[Interface]:
         return _sort("type,size", _include("name", pattern, interfaces))
 
     def private() -> list[Interface]:
@@ -88,9 +88,9 @@ def _sources(interfaces: list[Interface]) -> dict[str, Callable[..., object]]:
         "GetDefaultInterfaces": (0, lambda: [interface for interface in interfaces if interface.default]),
         "GetPrivateInterfaces": (0, private),
         "GetPublicInterfaces": (0, public),
-        "GetPrivateIP": (0, lambda: _first(private())),
+        "GetPrivateIP": (0, lambda: _first_address(private())),
         "GetPrivateIPs": (0, lambda: _join("address", " ", all_private())),
-        "GetPublicIP": (0, lambda: _first(public())),
+        "GetPublicIP": (0, lambda: _first_address(public())),
         "GetPublicIPs": (
             0,
             lambda: _join(
@@ -101,79 +101,82 @@ def _sources(interfaces: list[Interface]) -> dict[str, Callable[..., object]]:
         ),
         "GetInterfaceIP": (
             1,
-            lambda name: _first(
-                [interface for interface in named(name) if interface.loopback or is_forwardable(interface.address)]
+            lambda name: _first_address(
+                [interface for interface in by_name(name) if interface.loopback or is_forwardable(interface.address)]
             ),
         ),
-        "GetInterfaceIPs": (1, lambda name: _join("address", " ", named(name))),
+        "GetInterfaceIPs": (1, lambda name: _join("address", " ", by_name(name))),
     }
     return {name: arguments(name, number)(function) for name, (number, function) in functions.items()}
 
 
-def _first(interfaces: list[Interface]) -> str:
+def _first_address(interfaces: list[Interface]) -> str:
     return str(interfaces[0].address.ip) if interfaces else ""
 
 
 # ---- choosing ----
 
 
-def _include(by: object, wanted: object, interfaces: object) -> list[Interface]:
+def _include(by: object, value: object, interfaces: object) -> list[Interface]:
     """Interfaces that match. For several networks or RFCs, those that match the first one come first."""
-    parts = [_selector(_text(by).lower(), part) for part in _parts(_text(by), _text(wanted))]
-    found: list[Interface] = []
-    for selected in parts:
-        found += [
+    parts = [
+        _selector(_require_string(by).lower(), part)
+        for part in _split_alternatives(_require_string(by), _require_string(value))
+    ]
+    selected: list[Interface] = []
+    for matches in parts:
+        selected += [
             interface
-            for interface in _interfaces("include", interfaces)
-            if selected(interface) and interface not in found
+            for interface in _require_interfaces("include", interfaces)
+            if matches(interface) and interface not in selected
         ]
-    return found
+    return selected
 
 
-def _exclude(by: object, wanted: object, interfaces: object) -> list[Interface]:
-    candidates = _interfaces("exclude", interfaces)
-    left_out = _include(by, wanted, candidates)
+def _exclude(by: object, value: object, interfaces: object) -> list[Interface]:
+    candidates = _require_interfaces("exclude", interfaces)
+    left_out = _include(by, value, candidates)
     return [interface for interface in candidates if interface not in left_out]
 
 
-def _parts(by: str, wanted: str) -> list[str]:
-    return wanted.split("|") if by.lower() in ("network", "rfc", "rfcs") else [wanted]
+def _split_alternatives(by: str, value: str) -> list[str]:
+    return value.split("|") if by.lower() in ("network", "rfc", "rfcs") else [value]
 
 
-def _selector(by: str, wanted: str) -> Callable[[Interface], bool]:
+def _selector(by: str, value: str) -> Callable[[Interface], bool]:
     """@raise BadTemplate: the selector is unknown."""
     if by in ("name", "address"):
-        pattern = _pattern(wanted)
+        pattern = _compile_pattern(value)
         attribute = "name" if by == "name" else "string"
         return lambda interface: pattern.search(_attribute(attribute, interface))
     if by == "type":
-        versions = [_known(_VERSIONS, word, "type") for word in wanted.lower().split("|")]
+        versions = [_look_up(_VERSIONS, word, "type") for word in value.lower().split("|")]
         return lambda interface: any(interface.address.version in some for some in versions)
     if by in ("flag", "flags"):
-        return _flags(wanted.lower().split("|"))
+        return _flag_selector(value.lower().split("|"))
     if by == "network":
         try:
-            network = ipaddress.ip_network(wanted.strip(), strict=False)
+            network = ipaddress.ip_network(value.strip(), strict=False)
         except ValueError:
-            raise BadTemplate(f'unable to parse network "{wanted}"') from None
+            raise BadTemplate(f'unable to parse network "{value}"') from None
         # the whole network of the address must be in it
         return lambda interface: (
             interface.address.version == network.version and interface.address.network.subnet_of(network)  # type: ignore[arg-type]
         )
     if by == "size":
-        bits = _whole(wanted.lstrip("/"), "size")
+        bits = _parse_integer(value.lstrip("/"), "size")
         return lambda interface: interface.address.network.prefixlen == bits
     if by in ("rfc", "rfcs"):
-        networks = networks_of(_whole(wanted, "RFC"))
+        networks = networks_of(_parse_integer(value, "RFC"))
         if not networks:
-            raise BadTemplate(f"unsupported RFC {wanted}")
+            raise BadTemplate(f"unsupported RFC {value}")
         return lambda interface: any(
             interface.address.version == net.version and interface.address.ip in net for net in networks
         )
     if by == "port":
-        pattern = _pattern(wanted)
+        pattern = _compile_pattern(value)
         return lambda interface: pattern.search("0")
-    raise BadTemplate(f'cannot select interfaces by {by} "{wanted}"')
+    raise BadTemplate(f'cannot select interfaces by {by} "{value}"')
 
 
 _VERSIONS = {"ip": (4, 6), "ipv4": (4,), "ipv6": (6,), "unix": ()}
@@ -210,38 +213,41 @@ _ADDRESS_FLAGS: dict[str, Callable[[Interface], bool]] = {
 }
 
 
-def _flags(wanted: list[str]) -> Callable[[Interface], bool]:
-    for word in wanted:
-        _known(_INTERFACE_FLAGS | _ADDRESS_FLAGS, word, "interface flag")
-    together = [_INTERFACE_FLAGS[word] for word in wanted if word in _INTERFACE_FLAGS]
-    enough = [_ADDRESS_FLAGS[word] for word in wanted if word in _ADDRESS_FLAGS]
+def _flag_selector(names: list[str]) -> Callable[[Interface], bool]:
+    for word in names:
+        _look_up(_INTERFACE_FLAGS | _ADDRESS_FLAGS, word, "interface flag")
+    interface_tests = [_INTERFACE_FLAGS[word] for word in names if word in _INTERFACE_FLAGS]
+    address_tests = [_ADDRESS_FLAGS[word] for word in names if word in _ADDRESS_FLAGS]
     return lambda interface: (
-        (bool(together) and all(flag(interface) for flag in together)) or any(flag(interface) for flag in enough)
+        (bool(interface_tests) and all(flag(interface) for flag in interface_tests))
+        or any(flag(interface) for flag in address_tests)
     )
 
 
 def _limit(number: object, interfaces: object) -> list[Interface]:
     if type(number) is not int or number < 0:
-        raise BadTemplate("limit needs a number from 0 on")
-    return _interfaces("limit", interfaces)[:number]
+        raise BadTemplate("limit needs a number that is not negative")
+    return _require_interfaces("limit", interfaces)[:number]
 
 
 def _offset(number: object, interfaces: object) -> list[Interface]:
     """Skip the first interfaces; a negative number counts from the end."""
     if type(number) is not int:
         raise BadTemplate("offset needs a number")
-    given = _interfaces("offset", interfaces)
-    if abs(number) > len(given):
-        raise BadTemplate(f"offset {number} exceeds the number of interfaces ({len(given)})")
-    return given[number:]
+    candidates = _require_interfaces("offset", interfaces)
+    if abs(number) > len(candidates):
+        raise BadTemplate(f"offset {number} exceeds the number of interfaces ({len(candidates)})")
+    return candidates[number:]
 
 
 def _unique(by: object, interfaces: object) -> list[Interface]:
     """Leave out interfaces that equal their predecessor."""
-    if _text(by).lower() not in ("address", "name"):
+    if _require_string(by).lower() not in ("address", "name"):
         raise BadTemplate(f'unsupported unique constraint "{by}"')
-    attribute = "name" if _text(by).lower() == "name" else "string"
-    return [next(equal) for _, equal in groupby(_interfaces("unique", interfaces), partial(_attribute, attribute))]
+    attribute = "name" if _require_string(by).lower() == "name" else "string"
+    return [
+        next(equal) for _, equal in groupby(_require_interfaces("unique", interfaces), partial(_attribute, attribute))
+    ]
 
 
 # ---- order ----
@@ -255,45 +261,45 @@ def _sort(by: object, interfaces: object) -> list[Interface]:
     then has the same result as go-sockaddr.
     """
     comparisons = []
-    for clause in _text(by).lower().split(","):
+    for clause in _require_string(by).lower().split(","):
         word = clause.strip()
-        comparisons.append((_known(_ORDERS, word.lstrip("+-"), "order"), -1 if word.startswith("-") else 1))
+        comparisons.append((_look_up(_ORDERS, word.lstrip("+-"), "order"), -1 if word.startswith("-") else 1))
 
-    def is_before(one: Interface, other: Interface) -> bool:
-        return next((found < 0 for order, sign in comparisons if (found := sign * order(one, other))), False)
+    def is_before(first: Interface, second: Interface) -> bool:
+        return next((result < 0 for order, sign in comparisons if (result := sign * order(first, second))), False)
 
-    found = list(_interfaces("sort", interfaces))
-    for begin in range(1, len(found)):
-        at = begin
-        while at and is_before(found[at], found[at - 1]):
-            found[at], found[at - 1] = found[at - 1], found[at]
+    ordered = list(_require_interfaces("sort", interfaces))
+    for start in range(1, len(ordered)):
+        at = start
+        while at and is_before(ordered[at], ordered[at - 1]):
+            ordered[at], ordered[at - 1] = ordered[at - 1], ordered[at]
             at -= 1
-    return found
+    return ordered
 
 
-def _compared(key: Callable[[Interface], Key]) -> Callable[[Interface, Interface], int]:
-    return lambda one, other: (key(one) > key(other)) - (key(one) < key(other))
+def _compare_by(key: Callable[[Interface], Key]) -> Callable[[Interface, Interface], int]:
+    return lambda first, second: (key(first) > key(second)) - (key(first) < key(second))
 
 
-def _of_one_version(key: Callable[[Interface], int]) -> Callable[[Interface, Interface], int]:
-    compare = _compared(key)
-    return lambda one, other: compare(one, other) if one.address.version == other.address.version else 0
+def _compare_within_version(key: Callable[[Interface], int]) -> Callable[[Interface, Interface], int]:
+    compare = _compare_by(key)
+    return lambda first, second: compare(first, second) if first.address.version == second.address.version else 0
 
 
-def _by_privacy(one: Interface, other: Interface) -> int:
-    if one.address.version != other.address.version:
-        return -int(is_private(one.address))
-    return is_private(other.address) - is_private(one.address)
+def _compare_privacy(first: Interface, second: Interface) -> int:
+    if first.address.version != second.address.version:
+        return -int(is_private(first.address))
+    return is_private(second.address) - is_private(first.address)
 
 
 _ORDERS: dict[str, Callable[[Interface, Interface], int]] = {
-    "address": _of_one_version(lambda interface: int(interface.address.ip)),
-    "default": _compared(lambda interface: not interface.default),
-    "name": _compared(lambda interface: interface.name),
-    "port": lambda interface, other: 0,
-    "private": _by_privacy,
-    "size": _of_one_version(lambda interface: interface.address.network.prefixlen),
-    "type": _compared(lambda interface: interface.address.version),
+    "address": _compare_within_version(lambda interface: int(interface.address.ip)),
+    "default": _compare_by(lambda interface: not interface.default),
+    "name": _compare_by(lambda interface: interface.name),
+    "port": lambda interface, second: 0,
+    "private": _compare_privacy,
+    "size": _compare_within_version(lambda interface: interface.address.network.prefixlen),
+    "type": _compare_by(lambda interface: interface.address.version),
 }
 
 
@@ -303,14 +309,15 @@ _ORDERS: dict[str, Callable[[Interface, Interface], int]] = {
 def _math(operation: object, value: object, interfaces: object) -> list[Interface]:
     """Calculate other addresses from those of the interfaces."""
     return [
-        _counted(_text(operation).lower(), _text(value), interface) for interface in _interfaces("math", interfaces)
+        _calculate(_require_string(operation).lower(), _require_string(value), interface)
+        for interface in _require_interfaces("math", interfaces)
     ]
 
 
-def _counted(operation: str, value: str, interface: Interface) -> Interface:
+def _calculate(operation: str, value: str, interface: Interface) -> Interface:
     address, bits = interface.address, interface.address.max_prefixlen
     if operation == "mask":
-        length = _whole(value, "mask")
+        length = _parse_integer(value, "mask")
         if length > bits:
             raise BadTemplate(f"a mask of an IPv{address.version} address must be between 0 and {bits}")
         network = ipaddress.ip_network(f"{address.ip}/{length}", strict=False)
@@ -320,40 +327,46 @@ def _counted(operation: str, value: str, interface: Interface) -> Interface:
         raise BadTemplate(f'unsupported math operation: "{operation}"')
     if value.strip()[:1] not in ("+", "-"):
         raise BadTemplate(f'sign (+/-) is required for operation "{operation}"')
-    number = -_whole(value.strip()[1:], "number") if value.strip()[0] == "-" else _whole(value.strip()[1:], "number")
+    number = (
+        -_parse_integer(value.strip()[1:], "number")
+        if value.strip()[0] == "-"
+        else _parse_integer(value.strip()[1:], "number")
+    )
     if operation == "address":
-        counted = (int(address.ip) + number) % 2**bits
-    else:  # within the network, from its beginning or its end
-        counted = int(address.network.network_address) + number % address.network.num_addresses
-    return replace(interface, address=type(address)((counted, address.network.prefixlen)))
+        result = (int(address.ip) + number) % 2**bits
+    else:  # within the network, from its start or its end
+        result = int(address.network.network_address) + number % address.network.num_addresses
+    return replace(interface, address=type(address)((result, address.network.prefixlen)))
 
 
-# ---- to texts ----
+# ---- formatting ----
 
 
 def _attr(name: object, holder: object) -> str:
     if isinstance(holder, Interface):
-        return _attribute(_text(name), holder)
-    given = _interfaces("attr", holder)
-    return _attribute(_text(name), given[0]) if given else ""
+        return _attribute(_require_string(name), holder)
+    candidates = _require_interfaces("attr", holder)
+    return _attribute(_require_string(name), candidates[0]) if candidates else ""
 
 
 def _join(name: object, separator: object, interfaces: object) -> str:
-    return _text(separator).join([_attribute(_text(name), interface) for interface in _interfaces("join", interfaces)])
+    return _require_string(separator).join(
+        [_attribute(_require_string(name), interface) for interface in _require_interfaces("join", interfaces)]
+    )
 
 
 def _attribute(name: str, interface: Interface) -> str:
     address, network = interface.address, interface.address.network
-    beside = int(address.version == 4 and network.prefixlen < 31)  # the network's own address, and the broadcast's
+    reserved = int(address.version == 4 and network.prefixlen < 31)  # the network's own address, and the broadcast's
     packed = address.ip.packed
     values: dict[str, Callable[[], object]] = {
         "address": lambda: address.ip,
         "binary": lambda: "".join(f"{byte:08b}" for byte in packed),
-        "first_usable": lambda: network.network_address + beside,
+        "first_usable": lambda: network.network_address + reserved,
         "flags": lambda: "|".join(word.replace("-", "") for word in _FLAG_NAMES if _is_flagged(interface, word)) or "0",
         "hex": packed.hex,
         "host": lambda: address.ip,
-        "last_usable": lambda: network.broadcast_address - beside,
+        "last_usable": lambda: network.broadcast_address - reserved,
         "mask_bits": lambda: network.prefixlen,
         "name": lambda: interface.name,
         "netmask": lambda: network.netmask,
@@ -367,7 +380,7 @@ def _attribute(name: str, interface: Interface) -> str:
     }
     if address.version == 4:
         values["broadcast"] = lambda: network.broadcast_address
-    return str(_known(values, name.lower(), "attribute")())
+    return str(_look_up(values, name.lower(), "attribute")())
 
 
 _FLAG_NAMES = ("up", "broadcast", "loopback", "point-to-point", "multicast", "running")
@@ -380,33 +393,33 @@ def _is_flagged(interface: Interface, word: str) -> bool:
 # ---- arguments ----
 
 
-def _interfaces(name: str, value: object) -> list[Interface]:
+def _require_interfaces(name: str, value: object) -> list[Interface]:
     if not isinstance(value, list):
         raise BadTemplate(
-            f"{name} needs interfaces, and was given {'one' if isinstance(value, Interface) else 'a text'}"
+            f"{name} needs interfaces, and was given {'one' if isinstance(value, Interface) else 'a string'}"
         )
     return value
 
 
-def _text(value: object) -> str:
+def _require_string(value: object) -> str:
     if not isinstance(value, str):
-        raise BadTemplate(f"a text is needed, and {plain(value) if not isinstance(value, list) else 'a list'} given")
+        raise BadTemplate(f"expected a string, got {plain(value) if not isinstance(value, list) else 'a list'}")
     return value
 
 
-def _whole(text: str, what: str) -> int:
+def _parse_integer(text: str, what: str) -> int:
     if not (text.isascii() and text.isdigit() and len(text) < 40):
-        raise BadTemplate(f'"{text}" is no {what}')
+        raise BadTemplate(f'"{text}" is not a valid {what}')
     return int(text)
 
 
-def _known(table: dict[str, T], name: str, what: str) -> T:
+def _look_up(table: dict[str, T], name: str, what: str) -> T:
     if name not in table:
         raise BadTemplate(f'unsupported {what} "{name}"')
     return table[name]
 
 
-def _pattern(text: str) -> Pattern:
+def _compile_pattern(text: str) -> Pattern:
     try:
         return Pattern(text, Allowance())
     except (BadRegexp, InvalidRequest):

@@ -1,5 +1,5 @@
 """
-Sections about one agent: its ports, log, edges and metrics.
+Sections about one agent: its ports, log, client interfaces and metrics.
 
 Source: Consul's "Agent configuration file reference".
 """
@@ -31,10 +31,10 @@ _DATA_BYTES = 512 * 1024
 _RPC_SUMMARY = "rpc.server.call"
 
 
-#: What graphs need.
+#: The paths that the UI's graphs request.
 _PROMETHEUS_PATHS = ("/api/v1/query", "/api/v1/query_range")
 _Headers = Annotated[
-    tuple[Mapping[str, str], ...], Type(BlockList(Block({"name": STRING, "value": STRING})), Values.texts)
+    tuple[Mapping[str, str], ...], Type(BlockList(Block({"name": STRING, "value": STRING})), Values.strings)
 ]
 
 
@@ -67,7 +67,7 @@ class Log(Section, frozen=True, kw_only=True):
     """C{log_*}."""
 
     level: str = setting(
-        "How much to log: trace, debug, info, warn or error.",
+        "Log level: trace, debug, info, warn or error.",
         "LogLevel",
         "INFO",
         dev="DEBUG",
@@ -77,13 +77,13 @@ class Log(Section, frozen=True, kw_only=True):
     json: bool = setting("Write the log as JSON.", "LogJSON", flag="log-json")
     file: str = setting("File that the log is written to.", "LogFilePath", flag="log-file")
     rotate_duration: float = setting(
-        "Begin a new log file after this time.", "LogRotateDuration", flag="log-rotate-duration", otherwise="`24h`"
+        "Rotate the log file after this time.", "LogRotateDuration", flag="log-rotate-duration", otherwise="`24h`"
     )
     rotate_bytes: int = setting(
-        "Begin a new log file after this number of bytes.", "LogRotateBytes", flag="log-rotate-bytes"
+        "Rotate the log file after this number of bytes.", "LogRotateBytes", flag="log-rotate-bytes"
     )
     rotate_max_files: int = setting(
-        "Number of older log files to keep; 0 keeps all, a negative number none.",
+        "Number of rotated log files to keep; 0 keeps all, a negative number none.",
         "LogRotateMaxFiles",
         flag="log-rotate-max-files",
     )
@@ -99,38 +99,36 @@ class Log(Section, frozen=True, kw_only=True):
 class HTTP(Section, frozen=True, kw_only=True):
     """C{http_config}."""
 
-    block_endpoints: tuple[str, ...] = setting("Path prefixes that are answered with 403.", "HTTPBlockEndpoints")
+    block_endpoints: tuple[str, ...] = setting("Path prefixes that are blocked with status 403.", "HTTPBlockEndpoints")
     allow_write_from: Networks = setting(
-        "Networks (CIDR) that may send HTTP requests which change something; empty: all.",
+        "Networks (CIDR) that may send HTTP write requests; empty: all.",
         "AllowWriteHTTPFrom",
         key="http_config.allow_write_http_from",
         flag="allow-write-http-from",
     )
-    response_headers: Mapping[str, str] = setting("Headers that every response has.", "HTTPResponseHeaders")
-    use_cache: bool = setting("Answer requests with `?cached` from the agent's cache.", "HTTPUseCache", True)
+    response_headers: Mapping[str, str] = setting("Headers that are added to every response.", "HTTPResponseHeaders")
+    use_cache: bool = setting("Serve requests with `?cached` from the agent's cache.", "HTTPUseCache", True)
     max_header_bytes: int = setting(
-        "Most bytes of a request's headers; 0: the HTTP server's own limit.", "HTTPMaxHeaderBytes"
+        "Maximum size of a request's headers, in bytes; 0: the HTTP server's own limit.", "HTTPMaxHeaderBytes"
     )
-    read_header_timeout: SecondOrMore = setting("Time to receive the headers of a request.", default="30s")
-    read_timeout: float = setting("Time to receive a whole request.", otherwise="no limit")
+    read_header_timeout: SecondOrMore = setting("Timeout for reading the headers of a request.", default="30s")
+    read_timeout: float = setting("Timeout for reading a whole request.", otherwise="no limit")
     write_timeout: float = setting(
-        "Time to respond to a request; must be longer than blocking queries wait.", otherwise="no limit"
+        "Timeout for writing a response; must exceed the wait time of blocking queries.", otherwise="no limit"
     )
-    idle_timeout: float = setting("Time after which a connection without a request is closed.", otherwise="no limit")
+    idle_timeout: float = setting("Time after which an idle connection is closed.", otherwise="no limit")
 
 
 class CacheLimits(Section, frozen=True, kw_only=True):
     """C{cache}."""
 
     entry_fetch_rate: Rate = setting(
-        "Most fetches per second of one cache entry.", "Cache.EntryFetchRate", otherwise="no limit"
+        "Maximum number of fetches per second for one cache entry.", "Cache.EntryFetchRate", otherwise="no limit"
     )
-    entry_fetch_max_burst: int = setting(
-        "Fetches of one cache entry that may exceed the rate at once.", "Cache.EntryFetchMaxBurst", 2
-    )
+    entry_fetch_max_burst: int = setting("Burst size for `entry_fetch_rate`.", "Cache.EntryFetchMaxBurst", 2)
 
     @staticmethod
-    def derived(values: Values) -> dict[str, object]:
+    def derive_fields(values: Values) -> dict[str, object]:
         return {"entry_fetch_rate": values.rate("cache.entry_fetch_rate") or math.inf}
 
 
@@ -138,25 +136,25 @@ class Limits(Section, frozen=True, kw_only=True):
     """C{limits}. A rate is infinite where it is not limited."""
 
     http_max_conns_per_client: int = setting(
-        "Most HTTP connections of one client address.", "HTTPMaxConnsPerClient", 200, reload=True
+        "Maximum number of HTTP connections from one client address.", "HTTPMaxConnsPerClient", 200, reload=True
     )
     https_handshake_timeout: float = setting(
-        "Time that an HTTPS client has for the TLS handshake.", "HTTPSHandshakeTimeout", "5s"
+        "Timeout for the TLS handshake of an HTTPS client.", "HTTPSHandshakeTimeout", "5s"
     )
-    kv_max_value_size: Size = setting("Most bytes of a KV value.", "KVMaxValueSize", _DATA_BYTES)
-    txn_max_req_len: Size = setting("Most bytes of a transaction.", "TxnMaxReqLen", _DATA_BYTES)
+    kv_max_value_size: Size = setting("Maximum size of a KV value, in bytes.", "KVMaxValueSize", _DATA_BYTES)
+    txn_max_req_len: Size = setting("Maximum size of a transaction, in bytes.", "TxnMaxReqLen", _DATA_BYTES)
     rpc_client_timeout: float = setting(
-        "Time that a server has to answer an agent.", "RPCClientTimeout", "60s", reload=True
+        "Timeout for an agent's RPC call to a server.", "RPCClientTimeout", "60s", reload=True
     )
     rpc_handshake_timeout: float = setting(
-        "Time that a new RPC connection has to send its first bytes.", "RPCHandshakeTimeout", "5s"
+        "Timeout for the first bytes of a new RPC connection.", "RPCHandshakeTimeout", "5s"
     )
-    rpc_max_burst: int = setting("RPC calls that may exceed `rpc_rate` at once.", "RPCMaxBurst", 1000, reload=True)
+    rpc_max_burst: int = setting("Burst size for `rpc_rate`.", "RPCMaxBurst", 1000, reload=True)
     rpc_max_conns_per_client: int = setting(
-        "Most RPC connections of one client address.", "RPCMaxConnsPerClient", 100, reload=True
+        "Maximum number of RPC connections from one client address.", "RPCMaxConnsPerClient", 100, reload=True
     )
     rpc_rate: Rate = setting(
-        "Most RPC calls per second of this agent; -1: no limit.", "RPCRateLimit", -1.0, reload=True
+        "Maximum number of RPC calls per second of this agent; -1: no limit.", "RPCRateLimit", -1.0, reload=True
     )
     request_mode: str = setting(
         "What a server does above its request rates: disabled, permissive (log) or enforcing (refuse).",
@@ -166,14 +164,14 @@ class Limits(Section, frozen=True, kw_only=True):
         reload=True,
     )
     request_read_rate: Rate = setting(
-        "Most reads per second of a server; -1: no limit.",
+        "Maximum number of reads per second of a server; -1: no limit.",
         "RequestLimitsReadRate",
         -1.0,
         key="limits.request_limits.read_rate",
         reload=True,
     )
     request_write_rate: Rate = setting(
-        "Most writes per second of a server; -1: no limit.",
+        "Maximum number of writes per second of a server; -1: no limit.",
         "RequestLimitsWriteRate",
         -1.0,
         key="limits.request_limits.write_rate",
@@ -181,10 +179,12 @@ class Limits(Section, frozen=True, kw_only=True):
     )
 
     @staticmethod
-    def derived(values: Values) -> dict[str, object]:
+    def derive_fields(values: Values) -> dict[str, object]:
         key = "limits.request_limits.mode"
-        mode = values.text(key)
-        values.wrong_if(mode not in ("disabled", "enforcing", "permissive"), key, f"{key}: invalid mode: {quote(mode)}")
+        mode = values.string(key)
+        values.add_error_if(
+            mode not in ("disabled", "enforcing", "permissive"), key, f"{key}: invalid mode: {quote(mode)}"
+        )
         return {"request_mode": mode}
 
 
@@ -198,37 +198,37 @@ class Telemetry(Section, frozen=True, kw_only=True):
     metrics_prefix: str = setting("Prefix of all metrics.", "MetricsPrefix", "consul")
     disable_hostname: bool = setting("Leave the host name out of the names of gauges.", "DisableHostname")
     filter_default: bool = setting(
-        "Keep metrics that `prefix_filter` does not name.", "FilterDefault", True, reload=True
+        "Keep metrics that `prefix_filter` does not match.", "FilterDefault", True, reload=True
     )
     allowed_prefixes: tuple[str, ...] = computed("AllowedPrefixes")
     blocked_prefixes: tuple[str, ...] = computed("BlockedPrefixes")
     prometheus_retention_time: ShortlyNamedSeconds = setting(
-        "Serve Prometheus' format; 0 switches it off. Also the time after which unused labels are forgotten.",
+        "Time after which unused labels expire. Enables the Prometheus format, unless it is 0.",
         "PrometheusOpts.Expiration",
     )
-    statsd_address: str = setting("Address of a statsd server that gets the metrics.", "StatsdAddr")
-    statsite_address: str = setting("Address of a statsite server that gets the metrics.", "StatsiteAddr")
-    dogstatsd_addr: str = setting("Address of a DogStatsD server that gets the metrics.", "DogstatsdAddr")
+    statsd_address: str = setting("Address of a statsd server to send metrics to.", "StatsdAddr")
+    statsite_address: str = setting("Address of a statsite server to send metrics to.", "StatsiteAddr")
+    dogstatsd_addr: str = setting("Address of a DogStatsD server to send metrics to.", "DogstatsdAddr")
     dogstatsd_tags: tuple[str, ...] = setting("Tags of all metrics for DogStatsD.", "DogstatsdTags")
     retry_failed_connection: bool = setting(
-        "Start although a server for metrics cannot be reached, and try again later.",
+        "Start even if a metrics server cannot be reached, and retry later.",
         "RetryFailedConfiguration",
         True,
     )
-    enable_host_metrics: bool = setting("Add metrics of the machine.", "EnableHostMetrics")
+    enable_host_metrics: bool = setting("Also report the host's CPU, memory and disk usage.", "EnableHostMetrics")
 
     @staticmethod
-    def derived(values: Values) -> dict[str, object]:
+    def derive_fields(values: Values) -> dict[str, object]:
         allowed: list[str] = []
         blocked: list[str] = []
-        for rule in values.texts("telemetry.prefix_filter"):
+        for rule in values.strings("telemetry.prefix_filter"):
             if not rule:
                 values.warnings.append("Cannot have empty filter rule in prefix_filter")
             elif rule[0] not in "+-":
                 values.warnings.append(f"Filter rule must begin with either '+' or '-': {quote(rule)}")
             else:
                 (allowed if rule[0] == "+" else blocked).append(rule[1:])
-        summary = f"{values.text('telemetry.metrics_prefix')}.{_RPC_SUMMARY}"
+        summary = f"{values.string('telemetry.metrics_prefix')}.{_RPC_SUMMARY}"
         if summary not in allowed and summary not in blocked:
             blocked.append(summary)
         return {"allowed_prefixes": tuple(allowed), "blocked_prefixes": tuple(blocked)}
@@ -249,13 +249,13 @@ _SOA = Annotated[SOA, Type(Block(dict.fromkeys(SOA.__struct_fields__, UINT32), w
 class DNS(Section, frozen=True, kw_only=True):
     """C{dns_config} and C{recursors}."""
 
-    allow_stale: bool = setting("Let any server answer DNS, not only the leader.", "DNSAllowStale", True)
-    max_stale: float = setting("How old an answer from another server than the leader may be.", "DNSMaxStale", "87600h")
-    a_record_limit: int = setting("Most A or AAAA records of an answer; 0: all.", "DNSARecordLimit", 0)
-    udp_answer_limit: int = setting("Most records of an answer by UDP.", "DNSUDPAnswerLimit", 3)
+    allow_stale: bool = setting("Let any server answer DNS queries, not only the leader.", "DNSAllowStale", True)
+    max_stale: float = setting("Maximum staleness of an answer from a follower.", "DNSMaxStale", "87600h")
+    a_record_limit: int = setting("Maximum number of A or AAAA records in an answer; 0: all.", "DNSARecordLimit", 0)
+    udp_answer_limit: int = setting("Maximum number of records in an answer over UDP.", "DNSUDPAnswerLimit", 3)
     disable_compression: bool = setting("Do not compress names in answers.", "DNSDisableCompression")
     enable_truncate: bool = setting("Set the TC bit in answers from which records are left out.", "DNSEnableTruncate")
-    only_passing: bool = setting("Leave out services whose checks warn.", "DNSOnlyPassing")
+    only_passing: bool = setting("Leave out services with a check in the warning state.", "DNSOnlyPassing")
     node_ttl: float = setting("Time to live of answers about nodes.", "DNSNodeTTL")
     service_ttl: SecondsByName = setting(
         "Time to live of answers about services, by name; `web*` stands for a prefix, `*` for all others.",
@@ -268,25 +268,27 @@ class DNS(Section, frozen=True, kw_only=True):
         key="dns_config.enable_additional_node_meta_txt",
     )
     recursor_strategy: str = setting(
-        "Ask the recursors in `sequential` or `random` order.", "DNSRecursorStrategy", otherwise="`sequential`"
+        "Query the recursors in `sequential` or `random` order.", "DNSRecursorStrategy", otherwise="`sequential`"
     )
-    recursor_timeout: ShortlyNamedSeconds = setting("Time that a recursor has to answer.", "DNSRecursorTimeout", "2s")
+    recursor_timeout: ShortlyNamedSeconds = setting("Timeout for a query to a recursor.", "DNSRecursorTimeout", "2s")
     recursors: tuple[str, ...] = setting(
         "Addresses of DNS servers for all other names.", "DNSRecursors", key="recursors", flag="recursor"
     )
-    use_cache: bool = setting("Answer DNS from the agent's cache.", "DNSUseCache")
-    cache_max_age: float = setting("How old a cached answer may be.", "DNSCacheMaxAge")
+    use_cache: bool = setting("Answer DNS queries from the agent's cache.", "DNSUseCache")
+    cache_max_age: float = setting("Maximum age of a cached answer.", "DNSCacheMaxAge")
     soa: _SOA = setting(
         "Values of the SOA record, in seconds: `refresh`, `retry`, `expire`, `min_ttl`.",
         otherwise="3600, 600, 86400, 0",
     )
 
     @staticmethod
-    def derived(values: Values) -> dict[str, object]:
+    def derive_fields(values: Values) -> dict[str, object]:
         key = "dns_config.recursor_strategy"
-        strategy = values.text(key) or "sequential"
-        values.wrong_if(strategy not in ("sequential", "random"), key, f"{key}: invalid strategy: {quote(strategy)}")
-        silent = Values({}, {})  # Wrong ones have been noted already.
+        strategy = values.string(key) or "sequential"
+        values.add_error_if(
+            strategy not in ("sequential", "random"), key, f"{key}: invalid strategy: {quote(strategy)}"
+        )
+        silent = Values({}, {})  # errors were collected already
         ttls = values.mapping("dns_config.service_ttl").items()
         return {
             "recursor_strategy": strategy,
@@ -303,28 +305,32 @@ class UI(Section, frozen=True, kw_only=True):
     content_path: str = setting("Path of the web interface.", "ContentPath", otherwise="`/ui/`", flag="ui-content-path")
 
     dashboard_url_templates: Mapping[str, str] = setting(
-        "`service` is linked from a service's page. It may have `{{Service.Name}}` and `{{Datacenter}}`.",
+        "The URL `service` is linked from a service's page. It may contain `{{Service.Name}}` and `{{Datacenter}}`.",
         "DashboardURLTemplates",
     )
     metrics_provider: str = setting("`prometheus` shows graphs of each service.", "MetricsProvider")
     metrics_url: str = setting(
-        "Address of the server that has the metrics.", "MetricsProxy.BaseURL", key="ui_config.metrics_proxy.base_url"
+        "URL of the metrics server that the web interface queries.",
+        "MetricsProxy.BaseURL",
+        key="ui_config.metrics_proxy.base_url",
     )
     metrics_paths: tuple[str, ...] = setting(
-        "Paths there that the web interface may request.",
+        "Paths on the metrics server that the web interface may request.",
         "MetricsProxy.PathAllowlist",
         key="ui_config.metrics_proxy.path_allowlist",
         otherwise="those of Prometheus's queries",
     )
-    metrics_headers: _Headers = setting("Headers of these requests.", key="ui_config.metrics_proxy.add_headers")
+    metrics_headers: _Headers = setting(
+        "Headers that are added to requests to the metrics server.", key="ui_config.metrics_proxy.add_headers"
+    )
 
     @staticmethod
-    def derived(values: Values) -> dict[str, object]:
-        path = values.text("ui_config.content_path")
-        found: dict[str, object] = {"content_path": f"/{path.strip('/')}/" if path else "/ui/"}
-        if values.text("ui_config.metrics_provider") == "prometheus":
-            found["metrics_paths"] = values.texts("ui_config.metrics_proxy.path_allowlist") or _PROMETHEUS_PATHS
-        return found
+    def derive_fields(values: Values) -> dict[str, object]:
+        path = values.string("ui_config.content_path")
+        fields: dict[str, object] = {"content_path": f"/{path.strip('/')}/" if path else "/ui/"}
+        if values.string("ui_config.metrics_provider") == "prometheus":
+            fields["metrics_paths"] = values.strings("ui_config.metrics_proxy.path_allowlist") or _PROMETHEUS_PATHS
+        return fields
 
 
 class UnixSockets(Section, frozen=True, kw_only=True):

@@ -35,7 +35,7 @@ class AuditSink(msgspec.Struct, frozen=True, kw_only=True):
     @ivar path: the file; empty for syslog.
     @ivar mode: its permissions.
     @ivar rotate_seconds: 0 for a day, like the log file.
-    @ivar archives: the number of rotated files that are kept; 0 for all.
+    @ivar archives: the number of rotated files to keep; 0 for all.
     """
 
     name: str
@@ -47,32 +47,32 @@ class AuditSink(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Audit(Section, frozen=True, kw_only=True):
-    """C{audit}; C{sinks} are checked only if it is enabled."""
+    """C{audit}; C{sinks} are validated only if it is enabled."""
 
     enabled: bool = setting(
         "Write an [event](operating.md#audit-log) for each HTTP request to the sinks.", default=False, reload=True
     )
     sinks: Annotated[tuple[AuditSink, ...], Type(BlockMap(_SINK))] = setting(
-        "Where the events go, by a name: `type` (`file` or `syslog`), `path`, `mode`, `rotate_duration`,"
+        "Destinations of the events, by name: `type` (`file` or `syslog`), `path`, `mode`, `rotate_duration`,"
         " `rotate_bytes`, `rotate_max_files`.",
         key=_KEY,
         reload=True,
     )
 
     @staticmethod
-    def derived(values: Values) -> dict[str, object]:
+    def derive_fields(values: Values) -> dict[str, object]:
         if not values.flag("audit.enabled"):
             return {"sinks": ()}
         sinks = values.mapping(_KEY)
         if not sinks:
             values.warnings.append("audit.enabled: no events are written, because there is no audit.sink")
-        usable = [_sink(values, name, raw) for name, raw in sinks.items()]
+        usable = [_parse_sink(values, name, raw) for name, raw in sinks.items()]
         return {"sinks": tuple([sink for sink in usable if sink is not None])}
 
 
-def _sink(values: Values, name: str, raw: Mapping[str, Any]) -> AuditSink | None:
-    """@return: None if it cannot be used. That is no error, because earlier releases ignored this block."""
-    shown = f"{_KEY}[{quote(name)}]"
+def _parse_sink(values: Values, name: str, raw: Mapping[str, Any]) -> AuditSink | None:
+    """Parse a block of C{audit.sink}. An invalid one gives None and a warning: earlier releases ignored the block."""
+    label = f"{_KEY}[{quote(name)}]"
     path, mode, duration = raw.get("path") or "", raw.get("mode") or _MODE, raw.get("rotate_duration") or "0s"
     if raw.get("type") == "syslog":
         path = ""
@@ -90,7 +90,7 @@ def _sink(values: Values, name: str, raw: Mapping[str, Any]) -> AuditSink | None
     except BadDuration:
         problems.append(f"rotate_duration: invalid duration: {quote(duration)}")
     if problems:
-        values.warnings += [f"No events are written to {shown}: {problem}" for problem in problems]
+        values.warnings += [f"No events are written to {label}: {problem}" for problem in problems]
         return None
     return AuditSink(
         name=name,

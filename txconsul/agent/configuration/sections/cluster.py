@@ -53,14 +53,14 @@ CA_KEYS = {
 class Performance(Section, frozen=True, kw_only=True):
     """C{performance}."""
 
-    raft_multiplier: int = setting("Factor of Raft's timeouts, 1 to 10; higher for slow machines.", "", 5, dev=1)
-    leave_drain_time: float = setting("Time that a leaving server still answers requests.", "LeaveDrainTime", "5s")
-    rpc_hold_timeout: float = setting("Time that a request waits for a leader to be elected.", "RPCHoldTimeout", "7s")
+    raft_multiplier: int = setting("Multiplier for Raft's timeouts, 1 to 10; higher for slow machines.", "", 5, dev=1)
+    leave_drain_time: float = setting("How long a leaving server still handles requests.", "LeaveDrainTime", "5s")
+    rpc_hold_timeout: float = setting("How long a request waits for a leader to be elected.", "RPCHoldTimeout", "7s")
     grpc_keepalive_interval: SecondOrMore = setting(
-        "Time without data after which Envoys and cluster peers get a ping.", "GRPCKeepaliveInterval", "30s"
+        "Idle time after which Envoys and cluster peers get a keepalive ping.", "GRPCKeepaliveInterval", "30s"
     )
     grpc_keepalive_timeout: SecondOrMore = setting(
-        "Time for the response to this ping. Then the connection is closed.", "GRPCKeepaliveTimeout", "20s"
+        "Timeout for the response to a keepalive ping. Then the connection is closed.", "GRPCKeepaliveTimeout", "20s"
     )
     enable_xds_load_balancing: bool = setting("", "EnableXDSLoadBalancing", True)
 
@@ -68,16 +68,16 @@ class Performance(Section, frozen=True, kw_only=True):
 class KVEvents(Section, frozen=True, kw_only=True):
     """C{kv_events}."""
 
-    enabled: bool = setting("Keep a history of the keys' changes, for `/v1/txconsul/kv/events`.", default=False)
-    max_entries: Size = setting("Most log entries in the history.", default=1_000_000)
-    max_bytes: Size = setting("Most bytes of the history.", default=256 * _MIB)
-    max_age: SecondOrMore = setting("How long the history goes back.", default="24h")
+    enabled: bool = setting("Record a history of KV changes, for `/v1/txconsul/kv/events`.", default=False)
+    max_entries: Size = setting("Maximum number of log entries in the history.", default=1_000_000)
+    max_bytes: Size = setting("Maximum size of the history, in bytes.", default=256 * _MIB)
+    max_age: SecondOrMore = setting("Maximum age of the changes in the history.", default="24h")
 
     @staticmethod
-    def derived(values: Values) -> dict[str, object]:
-        for key, least in (("kv_events.max_entries", 1), ("kv_events.max_bytes", _MIB)):
-            values.wrong_if(
-                values.number(key) < least, key, f"{key} cannot be {values.number(key)}. Must be at least {least}"
+    def derive_fields(values: Values) -> dict[str, object]:
+        for key, minimum in (("kv_events.max_entries", 1), ("kv_events.max_bytes", _MIB)):
+            values.add_error_if(
+                values.number(key) < minimum, key, f"{key} cannot be {values.number(key)}. Must be at least {minimum}"
             )
         return {}
 
@@ -87,17 +87,15 @@ class RaftSettings(Section, frozen=True, kw_only=True):
 
     protocol: int = setting("", "RaftProtocol", 3, neutral=3, flag="raft-protocol")
     snapshot_threshold: int = setting(
-        "Log entries after which a server takes a snapshot.", "RaftSnapshotThreshold", 16384, reload=True
+        "Number of new log entries after which a server takes a snapshot.", "RaftSnapshotThreshold", 16384, reload=True
     )
     snapshot_interval: float = setting(
         "How often a server checks whether a snapshot is due.", "RaftSnapshotInterval", "30s", reload=True
     )
     trailing_logs: int = setting(
-        "Log entries that a server keeps after a snapshot.", "RaftTrailingLogs", 10240, reload=True
+        "Number of log entries that a server keeps after a snapshot.", "RaftTrailingLogs", 10240, reload=True
     )
-    prevote_disabled: bool = setting(
-        "Begin elections without asking first whether they can be won.", "RaftPreVoteDisabled", False
-    )
+    prevote_disabled: bool = setting("Start elections without a pre-vote.", "RaftPreVoteDisabled", False)
     election_timeout: float = setting(
         "", "ConsulRaftElectionTimeout", "1s", key="consul.raft.election_timeout", dev="52ms", fixed=True
     )
@@ -108,14 +106,17 @@ class RaftSettings(Section, frozen=True, kw_only=True):
         "", "ConsulRaftLeaderLeaseTimeout", "500ms", key="consul.raft.leader_lease_timeout", dev="20ms", fixed=True
     )
     segment_bytes: int = setting(
-        "Size of each file of the log, in MiB.", "", SEGMENT_BYTES // _MIB, key="raft_logstore.wal.segment_size_mb"
+        "Size of each segment file of the Raft log, in MiB.",
+        "",
+        SEGMENT_BYTES // _MIB,
+        key="raft_logstore.wal.segment_size_mb",
     )
     disable_log_cache: bool = setting(
-        "Keep no log entries in memory once they are stored, for measurements.", key="raft_logstore.disable_log_cache"
+        "Do not cache stored log entries in memory. For benchmarks.", key="raft_logstore.disable_log_cache"
     )
 
     @staticmethod
-    def derived(values: Values) -> dict[str, object]:
+    def derive_fields(values: Values) -> dict[str, object]:
         multiplier = values.number("performance.raft_multiplier")
         timeouts = ("election_timeout", "heartbeat_timeout", "leader_lease_timeout")
         return {
@@ -127,16 +128,16 @@ class RaftSettings(Section, frozen=True, kw_only=True):
 class TLSProtocol(Section, frozen=True, kw_only=True):
     """One of C{tls.internal_rpc}, C{tls.https} and C{tls.grpc}, with C{tls.defaults} in it."""
 
-    ca_file: str = setting("File with the certificates of trusted authorities.", "CAFile")
-    ca_path: str = setting("Directory with files of trusted authorities.", "CAPath")
+    ca_file: str = setting("File with the trusted CA certificates.", "CAFile")
+    ca_path: str = setting("Directory with trusted CA certificates.", "CAPath")
     cert_file: str = setting("File with the agent's certificate.", "CertFile")
     key_file: str = setting("File with the certificate's private key.", "KeyFile")
-    tls_min_version: str = setting("Oldest version of TLS: `TLSv1_0` to `TLSv1_3`.", "TLSMinVersion")
+    tls_min_version: str = setting("Minimum TLS version: `TLSv1_0` to `TLSv1_3`.", "TLSMinVersion")
     tls_cipher_suites: CommaSeparated = setting("Cipher suites for TLS 1.2, separated by commas.", "CipherSuites")
     verify_incoming: bool = setting("Require clients to have a certificate.", "VerifyIncoming")
-    verify_outgoing: bool = setting("Use TLS, and check the server's certificate.", "VerifyOutgoing")
+    verify_outgoing: bool = setting("Use TLS, and verify the server's certificate.", "VerifyOutgoing")
     verify_server_hostname: bool = setting(
-        "Check that a server's certificate is for `server.DATACENTER.DOMAIN`.", "VerifyServerHostname"
+        "Verify that a server's certificate is for `server.DATACENTER.DOMAIN`.", "VerifyServerHostname"
     )
     use_auto_cert: bool = setting("Use the certificate of `auto_encrypt` if there is no other.", "UseAutoCert")
 
@@ -159,16 +160,18 @@ class TLS(Section, frozen=True, kw_only=True):
 
 
 class Autopilot(Section, frozen=True, kw_only=True):
-    """C{autopilot}: what a new cluster begins with."""
+    """C{autopilot}: the initial settings of a new cluster."""
 
     cleanup_dead_servers: bool = setting("Remove failed servers from Raft.", "CleanupDeadServers", True)
     last_contact_threshold: float = setting(
         "A server without contact to the leader for this time is unhealthy.", "LastContactThreshold", "200ms"
     )
-    max_trailing_logs: int = setting("A server that is more log entries behind is unhealthy.", "MaxTrailingLogs", 250)
-    min_quorum: Unsigned = setting("Number of servers below which none is removed.", "MinQuorum")
+    max_trailing_logs: int = setting(
+        "A server that lags by more log entries than this is unhealthy.", "MaxTrailingLogs", 250
+    )
+    min_quorum: Unsigned = setting("Minimum number of servers; below it, no failed server is removed.", "MinQuorum")
     server_stabilization_time: float = setting(
-        "Time that a new server must be healthy before it gets a vote.", "ServerStabilizationTime", "10s"
+        "How long a new server must be healthy before it becomes a voter.", "ServerStabilizationTime", "10s"
     )
     redundancy_zone_tag: str = setting("Stored for Consul Enterprise, without effect here.", "RedundancyZoneTag")
     upgrade_version_tag: str = setting("Stored for Consul Enterprise, without effect here.", "UpgradeVersionTag")
@@ -180,27 +183,29 @@ class Autopilot(Section, frozen=True, kw_only=True):
 class Gossip(Section, frozen=True, kw_only=True):
     """C{gossip_lan} or C{gossip_wan}."""
 
-    gossip_nodes: int = setting("Number of members that gossip goes to in each interval.", "GossipNodes", 3)
-    gossip_interval: float = setting("Time between two gossip messages.", "GossipInterval", "200ms", dev="100ms")
-    probe_interval: float = setting("Time between two probes of members.", "ProbeInterval", "1s", dev="100ms")
-    probe_timeout: float = setting("Time to answer a probe.", "ProbeTimeout", "500ms", dev="100ms")
+    gossip_nodes: int = setting("Number of members that gossip is sent to in each interval.", "GossipNodes", 3)
+    gossip_interval: float = setting("Interval between gossip messages.", "GossipInterval", "200ms", dev="100ms")
+    probe_interval: float = setting("Interval between probes of members.", "ProbeInterval", "1s", dev="100ms")
+    probe_timeout: float = setting("Timeout for the response to a probe.", "ProbeTimeout", "500ms", dev="100ms")
     suspicion_mult: int = setting(
-        "Factor of the time after which a suspected member counts as failed.", "SuspicionMult", 4, dev=3
+        "Multiplier for the time after which a suspected member counts as failed.", "SuspicionMult", 4, dev=3
     )
-    retransmit_mult: int = setting("Factor of how often gossip is repeated.", "RetransmitMult", 4)
+    retransmit_mult: int = setting(
+        "Multiplier for the number of times that a gossip message is retransmitted.", "RetransmitMult", 4
+    )
 
 
 class ACL(Section, frozen=True, kw_only=True):
     """C{acl}; C{tokens} by their names, empty ones left out."""
 
-    enabled: bool = setting("Switch access control (ACLs) on.", "ACLsEnabled")
+    enabled: bool = setting("Enable access control (ACLs).", "ACLsEnabled")
     default_policy: str = setting(
-        "What a token may do where no policy has a rule: `allow` (all) or `deny`.",
+        "Applies to requests that no ACL rule matches: `allow` or `deny`.",
         "ACLResolverSettings.ACLDefaultPolicy",
         "allow",
     )
     down_policy: str = setting(
-        "What counts while servers cannot resolve a token: `allow`, `deny`, `extend-cache`, `async-cache`.",
+        "Applies while the servers cannot resolve a token: `allow`, `deny`, `extend-cache`, `async-cache`.",
         "ACLResolverSettings.ACLDownPolicy",
         "extend-cache",
     )
@@ -208,9 +213,10 @@ class ACL(Section, frozen=True, kw_only=True):
     role_ttl: float = setting("How long roles are cached.", "ACLResolverSettings.ACLRoleTTL")
     token_ttl: float = setting("How long tokens are cached.", "ACLResolverSettings.ACLTokenTTL", "30s")
     enable_key_list_policy: bool = setting("Require `list` permission to list keys.", "ACLEnableKeyListPolicy")
-    enable_token_replication: bool = setting("Copy tokens from the primary datacenter.", "ACLTokenReplication")
+    enable_token_replication: bool = setting("Replicate tokens from the primary datacenter.", "ACLTokenReplication")
     enable_token_persistence: bool = setting(
-        "Keep tokens that are set through the HTTP API over restarts.", "ACLTokens.EnablePersistence"
+        "Store agent tokens that are set through the HTTP API, so that they survive a restart.",
+        "ACLTokens.EnablePersistence",
     )
     tokens: Mapping[str, str] = computed("")
 
@@ -220,7 +226,7 @@ class ACL(Section, frozen=True, kw_only=True):
         return self.enabled or bool(self.tokens)
 
     @staticmethod
-    def derived(values: Values) -> dict[str, object]:
+    def derive_fields(values: Values) -> dict[str, object]:
         tokens = values.mapping("acl.tokens")
         tokens.pop("managed_service_provider", None)
         return {"tokens": {name: token for name, token in tokens.items() if token}}
@@ -239,7 +245,7 @@ class Connect(Section, frozen=True, kw_only=True):
     )
 
     @staticmethod
-    def derived(values: Values) -> dict[str, object]:
+    def derive_fields(values: Values) -> dict[str, object]:
         implied = values.flag("auto_encrypt.allow_tls") or values.flag("auto_config.enabled")
         settings = values.mapping("connect.ca_config").items()
         return {
@@ -252,17 +258,17 @@ class AutoEncrypt(Section, frozen=True, kw_only=True):
     """C{auto_encrypt}."""
 
     tls: bool = setting("On a client: get the certificate from the servers.", "AutoEncryptTLS")
-    allow_tls: bool = setting("On a server: give certificates to client agents.", "AutoEncryptAllowTLS")
-    dns_san: tuple[str, ...] = setting("Further names in the client's certificate.", "AutoEncryptDNSSAN")
-    ip_san: tuple[str, ...] = setting("Further addresses in the client's certificate.", "AutoEncryptIPSAN")
+    allow_tls: bool = setting("On a server: issue certificates to client agents.", "AutoEncryptAllowTLS")
+    dns_san: tuple[str, ...] = setting("Additional DNS names in the client's certificate.", "AutoEncryptDNSSAN")
+    ip_san: tuple[str, ...] = setting("Additional IP addresses in the client's certificate.", "AutoEncryptIPSAN")
 
     @staticmethod
-    def derived(values: Values) -> dict[str, object]:
-        return {"ip_san": tuple([text for text in values.texts("auto_encrypt.ip_san") if _is_address(text)])}
+    def derive_fields(values: Values) -> dict[str, object]:
+        return {"ip_san": tuple([text for text in values.strings("auto_encrypt.ip_san") if _is_address(text)])}
 
 
 def _is_address(text: str) -> bool:
-    """Others were warned about."""
+    """Whether a string is an IP address."""
     try:
         ip_address(text)
     except ValueError:

@@ -1,5 +1,5 @@
 """
-How configuration files write services, checks and localities.
+The schemas of services, checks and localities in configuration files.
 
 Source: Consul's "Services configuration reference" and "Health check configuration reference".
 """

@@ -29,27 +29,27 @@ class ReplicationBlock(TypedDict, total=False):
 
 def replications_of(rows: Sequence[ReplicationBlock], datacenter: str) -> tuple[KeyReplication, ...]:
     """
-    Make records of the blocks in files.
+    Validate the blocks of C{kv_replication}, and convert them to records.
 
     @param datacenter: this one, the destination.
     @raise InvalidRequest: a block is not valid, or two of them write the same keys.
     """
-    found: list[KeyReplication] = []
+    replications: list[KeyReplication] = []
     for index, row in enumerate(rows):
         name = f"kv_replication[{index}]"
-        one = _replication(row, datacenter, name)
-        for place, other in enumerate(found):
-            common = one.written.common(other.written)
+        replication = _parse_block(row, datacenter, name)
+        for other_index, other in enumerate(replications):
+            common = replication.written.common(other.written)
             if common is not None:
                 raise InvalidRequest(
-                    f"{name} and kv_replication[{place}] both write the keys below {quote(common.prefix)}. Each key has"
-                    " one source: exclude them in one of the two"
+                    f"{name} and kv_replication[{other_index}] both write the keys below {quote(common.prefix)}."
+                    " Each key has one source: exclude them in one of the two"
                 )
-        found.append(one)
-    return tuple(found)
+        replications.append(replication)
+    return tuple(replications)
 
 
-def _replication(row: ReplicationBlock, datacenter: str, name: str) -> KeyReplication:
+def _parse_block(row: ReplicationBlock, datacenter: str, name: str) -> KeyReplication:
     prefix, source = row.get("prefix"), row.get("source_datacenter", "").lower()
     if prefix is None:
         raise InvalidRequest(f'{name}: prefix is missing. With "", all keys are copied')
@@ -65,7 +65,7 @@ def _replication(row: ReplicationBlock, datacenter: str, name: str) -> KeyReplic
     exclude = tuple(dict.fromkeys(row.get("exclude", ())))
     for excluded in exclude:
         if not excluded.startswith(prefix):
-            raise InvalidRequest(f"{name}: exclude {quote(excluded)} does not begin with the prefix {quote(prefix)}")
+            raise InvalidRequest(f"{name}: exclude {quote(excluded)} does not start with the prefix {quote(prefix)}")
         if excluded == prefix:
             raise InvalidRequest(f"{name}: exclude {quote(excluded)} is the prefix itself, so no key would be copied")
     return KeyReplication(

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from txconsul.agent.configuration.sections.cluster import TLSProtocol
 from txconsul.agent.configuration.sections.definitions import CHECK, SERVICE
-from txconsul.agent.configuration.setting_declaration import Group, Setting, Type, declared
+from txconsul.agent.configuration.setting_declaration import Group, Setting, Type, iter_settings
 from txconsul.agent.configuration.value_types import (
     BOOL,
     DURATION,
@@ -28,7 +28,7 @@ from txconsul.agent.configuration.value_types import (
 )
 
 
-def _known(kind: Kind, keys: str, **options: Any) -> Iterator[Setting]:
+def _settings(kind: Kind, keys: str, **options: Any) -> Iterator[Setting]:
     """Settings that differ in nothing but their keys."""
     for key in keys.split():
         yield Setting(key=key, type=Type(kind), **options)
@@ -52,10 +52,10 @@ OTHER_SETTINGS: tuple[Setting, ...] = (
     Setting("The agent's IPv6 address for this datacenter.", key="advertise_addr_ipv6"),
     Setting("The agent's IPv4 address for other datacenters.", key="advertise_addr_wan_ipv4"),
     Setting("The agent's IPv6 address for other datacenters.", key="advertise_addr_wan_ipv6"),
-    Setting("One more service.", key="service", type=Type(SERVICE), reload=True),
-    Setting("One more check.", key="check", type=Type(CHECK), reload=True),
+    Setting("A single service, added to `services`.", key="service", type=Type(SERVICE), reload=True),
+    Setting("A single check, added to `checks`.", key="check", type=Type(CHECK), reload=True),
     Setting(
-        "Prefixes of metrics to keep (`+`) or to drop (`-`); the longest one decides.",
+        "Prefixes of metrics to keep (`+`) or to drop (`-`); the longest match applies.",
         key="telemetry.prefix_filter",
         type=Type(STRINGS),
         reload=True,
@@ -75,34 +75,32 @@ OTHER_SETTINGS: tuple[Setting, ...] = (
         key="raft_logstore.verification.interval",
         type=Type(DURATION),
     ),
-    _token("agent", "ACLTokens.ACLAgentToken", "Token of the agent's own requests."),
-    _token("agent_recovery", "ACLTokens.ACLAgentRecoveryToken", "Token for `/v1/agent` while no server answers."),
+    _token("agent", "ACLTokens.ACLAgentToken", "Token for the agent's own requests."),
+    _token("agent_recovery", "ACLTokens.ACLAgentRecoveryToken", "Token for `/v1/agent` while no server responds."),
     _token(
         "config_file_service_registration",
         "ACLTokens.ACLConfigFileRegistrationToken",
-        "Token of services and checks in files.",
+        "Token for registering the services and checks of configuration files.",
     ),
-    _token("default", "ACLTokens.ACLDefaultToken", "Token of requests that have none."),
-    _token("dns", "ACLTokens.ACLDNSToken", "Token of DNS queries."),
-    _token(
-        "initial_management", "ACLInitialManagementToken", "Token that a new cluster begins with; it may do everything."
-    ),
+    _token("default", "ACLTokens.ACLDefaultToken", "Token for requests that have none."),
+    _token("dns", "ACLTokens.ACLDNSToken", "Token for DNS queries."),
+    _token("initial_management", "ACLInitialManagementToken", "Initial token of a new cluster, with all permissions."),
     _token(
         "replication",
         "ACLTokens.ACLReplicationToken",
-        "Token to copy ACLs from the primary datacenter, and keys from any.",
+        "Token for replicating ACLs from the primary datacenter, and keys from any.",
     ),
-    *(replace(setting, path="", debug="") for setting in declared(TLSProtocol, _TLS_DEFAULTS)),
+    *(replace(setting, path="", debug="") for setting in iter_settings(TLSProtocol, _TLS_DEFAULTS)),
     # ---- without effect ----
-    *_known(BOOL, "auto_config.authorization.enabled auto_config.enabled", neutral=False),
-    *_known(BOOL, "reporting.license.enabled", neutral=False),
-    *_known(BOOL, "telemetry.disable_per_tenancy_usage_metrics", neutral=True),
-    *_known(
+    *_settings(BOOL, "auto_config.authorization.enabled auto_config.enabled", neutral=False),
+    *_settings(BOOL, "reporting.license.enabled", neutral=False),
+    *_settings(BOOL, "telemetry.disable_per_tenancy_usage_metrics", neutral=True),
+    *_settings(
         BOOL,
         "acl.msp_disable_bootstrap audit.rpc_enabled auto_config.authorization.static.allow_reuse"
         " dns_config.prefer_namespace raft_logstore.boltdb.no_freelist_sync",
     ),
-    *_known(
+    *_settings(
         STRING,
         "auto_config.authorization.static.bound_issuer auto_config.authorization.static.jwks_ca_cert"
         " auto_config.authorization.static.jwks_url auto_config.authorization.static.oidc_discovery_ca_cert"
@@ -114,42 +112,42 @@ OTHER_SETTINGS: tuple[Setting, ...] = (
         " telemetry.circonus_check_tags telemetry.circonus_submission_interval telemetry.circonus_submission_url"
         " ui_config.metrics_provider_options_json",
     ),
-    *_known(
+    *_settings(
         DURATION,
         "auto_config.authorization.static.clock_skew_leeway auto_config.authorization.static.expiration_leeway"
         " auto_config.authorization.static.not_before_leeway",
     ),
-    *_known(
+    *_settings(
         STRINGS,
         "auto_config.authorization.static.bound_audiences auto_config.authorization.static.claim_assertions"
         " auto_config.authorization.static.jwt_supported_algs"
         " auto_config.authorization.static.jwt_validation_pub_keys auto_config.dns_sans auto_config.ip_sans"
         " auto_config.server_addresses ui_config.metrics_provider_files",
     ),
-    *_known(
+    *_settings(
         STRING_MAP,
         "auto_config.authorization.static.claim_mappings auto_config.authorization.static.list_claim_mappings",
     ),
-    *_known(_CLOUD, "cloud"),
-    *_known(BlockList(Block({"accessor_id": STRING, "secret_id": STRING})), "acl.tokens.managed_service_provider"),
-    *_known(BOOL, "disable_anonymous_signature", debug="DisableAnonymousSignature", dev=True, neutral=True),
-    *_known(STRINGS, "experiments", debug="Experiments"),
-    *_known(STRINGS, "primary_gateways", debug="PrimaryGateways", flag="primary-gateway"),
-    *_known(DURATION, "primary_gateways_interval", debug="PrimaryGatewaysInterval", default="30s"),
-    *_known(BOOL, "read_replica", debug="ReadReplica", neutral=False, flag="read-replica"),
-    *_known(STRING, "segment", debug="SegmentName", flag="segment"),
-    *_known(BlockList(_SEGMENT), "segments", debug="Segments"),
+    *_settings(_CLOUD, "cloud"),
+    *_settings(BlockList(Block({"accessor_id": STRING, "secret_id": STRING})), "acl.tokens.managed_service_provider"),
+    *_settings(BOOL, "disable_anonymous_signature", debug="DisableAnonymousSignature", dev=True, neutral=True),
+    *_settings(STRINGS, "experiments", debug="Experiments"),
+    *_settings(STRINGS, "primary_gateways", debug="PrimaryGateways", flag="primary-gateway"),
+    *_settings(DURATION, "primary_gateways_interval", debug="PrimaryGatewaysInterval", default="30s"),
+    *_settings(BOOL, "read_replica", debug="ReadReplica", neutral=False, flag="read-replica"),
+    *_settings(STRING, "segment", debug="SegmentName", flag="segment"),
+    *_settings(BlockList(_SEGMENT), "segments", debug="Segments"),
     # ---- not for users ----
-    *_known(DURATION, "ae_interval", debug="AEInterval", default="1m", fixed=True),
-    *_known(DURATION, "check_deregister_interval_min", debug="CheckDeregisterIntervalMin", default="1m", fixed=True),
-    *_known(DURATION, "check_reap_interval", debug="CheckReapInterval", default="30s", fixed=True),
-    *_known(
+    *_settings(DURATION, "ae_interval", debug="AEInterval", default="1m", fixed=True),
+    *_settings(DURATION, "check_deregister_interval_min", debug="CheckDeregisterIntervalMin", default="1m", fixed=True),
+    *_settings(DURATION, "check_reap_interval", debug="CheckReapInterval", default="30s", fixed=True),
+    *_settings(
         INT, "consul.coordinate.update_batch_size", debug="ConsulCoordinateUpdateBatchSize", default=128, fixed=True
     ),
-    *_known(
+    *_settings(
         INT, "consul.coordinate.update_max_batches", debug="ConsulCoordinateUpdateMaxBatches", default=5, fixed=True
     ),
-    *_known(
+    *_settings(
         DURATION,
         "consul.server.health_interval",
         debug="ConsulServerHealthInterval",
@@ -157,14 +155,14 @@ OTHER_SETTINGS: tuple[Setting, ...] = (
         dev="10ms",
         fixed=True,
     ),
-    *_known(INT, "segment_limit", debug="SegmentLimit", default=64, neutral=64),
-    *_known(INT, "segment_name_limit", debug="SegmentNameLimit", default=64, fixed=True),
-    *_known(DURATION, "sync_coordinate_interval_min", debug="SyncCoordinateIntervalMin", default="15s", fixed=True),
-    *_known(FLOAT, "sync_coordinate_rate_target", debug="SyncCoordinateRateTarget", default=64.0, fixed=True),
-    *_known(STRING, "build_date revision version version_metadata version_prerelease", fixed=True),
-    *_known(DURATION, "connect.test_ca_leaf_root_change_spread", fixed=True),
-    *_known(BOOL, "peering.test_allow_peer_registrations", fixed=True),
-    *_known(
+    *_settings(INT, "segment_limit", debug="SegmentLimit", default=64, neutral=64),
+    *_settings(INT, "segment_name_limit", debug="SegmentNameLimit", default=64, fixed=True),
+    *_settings(DURATION, "sync_coordinate_interval_min", debug="SyncCoordinateIntervalMin", default="15s", fixed=True),
+    *_settings(FLOAT, "sync_coordinate_rate_target", debug="SyncCoordinateRateTarget", default=64.0, fixed=True),
+    *_settings(STRING, "build_date revision version version_metadata version_prerelease", fixed=True),
+    *_settings(DURATION, "connect.test_ca_leaf_root_change_spread", fixed=True),
+    *_settings(BOOL, "peering.test_allow_peer_registrations", fixed=True),
+    *_settings(
         DURATION,
         "license_poll_base_time license_poll_max_time license_update_base_time license_update_max_time",
         fixed=True,

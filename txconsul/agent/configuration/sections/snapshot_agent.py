@@ -44,11 +44,11 @@ class SnapshotAgent(Section, frozen=True, kw_only=True):
     """The schedule, and where the archives go: to all C{buckets} and C{directories}."""
 
     interval: float = setting(
-        "Time between two snapshots; 0: none are taken.", default="1h", key=f"{_SCHEDULE}interval"
+        "Interval between scheduled snapshots; 0 disables them.", default="1h", key=f"{_SCHEDULE}interval"
     )
     retain: Unsigned = setting("Number of snapshots to keep; 0: all.", default=30, key=f"{_SCHEDULE}retain")
     scratch_path: str = setting(
-        "Directory for temporary files on the way to S3.",
+        "Directory for temporary files of uploads to S3.",
         key=f"{_SCHEDULE}local_scratch_path",
         otherwise="the system's",
     )
@@ -58,10 +58,10 @@ class SnapshotAgent(Section, frozen=True, kw_only=True):
     bucket: str = setting(
         "S3 bucket that the leader writes scheduled snapshots to, instead of a directory.", key=f"{_AWS}s3_bucket"
     )
-    region: str = setting("Region of the bucket.", key=f"{_AWS}s3_region", otherwise="as AWS's tools find it")
-    endpoint: str = setting("URL of a storage that is compatible with S3.", key=f"{_AWS}s3_endpoint", otherwise="AWS")
+    region: str = setting("Region of the bucket.", key=f"{_AWS}s3_region", otherwise="found as by the AWS CLI")
+    endpoint: str = setting("URL of an S3-compatible storage service.", key=f"{_AWS}s3_endpoint", otherwise="AWS")
     key_prefix: str = setting(
-        "What the archives' keys in the bucket begin with, before a slash.",
+        "Prefix of the archives' keys in the bucket. A slash is appended.",
         default=_KEY_PREFIX,
         key=f"{_AWS}s3_key_prefix",
     )
@@ -70,30 +70,30 @@ class SnapshotAgent(Section, frozen=True, kw_only=True):
     )
     encrypted: bool = setting("Let S3 encrypt the archives with its own keys.", key=f"{_AWS}s3_server_side_encryption")
     kms: bool = setting("Let S3 encrypt the archives with a key of AWS KMS.", key=f"{_AWS}s3_enable_kms")
-    kms_key: str = setting("ID of this key.", key=f"{_AWS}s3_kms_key", otherwise="the account's key for S3")
+    kms_key: str = setting("ID of the KMS key.", key=f"{_AWS}s3_kms_key", otherwise="the account's key for S3")
     access_key_id: str = setting(
-        "ID of the access key for S3.", key=f"{_AWS}access_key_id", otherwise="as AWS's tools find it"
+        "ID of the access key for S3.", key=f"{_AWS}access_key_id", otherwise="found as by the AWS CLI"
     )
-    secret_access_key: str = setting("The secret of this access key.", key=f"{_AWS}secret_access_key")
-    session_token: str = setting("Its session token, if it is a temporary one.", key=f"{_AWS}session_token")
+    secret_access_key: str = setting("Secret of the access key for S3.", key=f"{_AWS}secret_access_key")
+    session_token: str = setting("Session token, if the access key is temporary.", key=f"{_AWS}session_token")
     local_destinations: Annotated[
-        tuple[Mapping[str, str], ...], Type(BlockList(Block({"path": STRING})), Values.texts)
+        tuple[Mapping[str, str], ...], Type(BlockList(Block({"path": STRING})), Values.strings)
     ] = setting("Directories for scheduled snapshots: a list of blocks with a `path`.", key=_LOCAL_LIST)
-    aws_destinations: Annotated[tuple[Mapping[str, Any], ...], Type(BlockList(_S3_BLOCK), Values.texts)] = setting(
+    aws_destinations: Annotated[tuple[Mapping[str, Any], ...], Type(BlockList(_S3_BLOCK), Values.strings)] = setting(
         "Buckets for scheduled snapshots: a list of blocks with the keys of `aws_storage`.", key=_AWS_LIST
     )
 
     @staticmethod
-    def derived(values: Values) -> dict[str, object]:
+    def derive_fields(values: Values) -> dict[str, object]:
         key = f"{_SCHEDULE}interval"
         seconds = values.duration(key)
-        values.wrong_if(
-            seconds < 0 or 0 < seconds < 1, key, f"{key} cannot be {values.text(key)}. Must be 0 or at least 1s"
+        values.add_error_if(
+            seconds < 0 or 0 < seconds < 1, key, f"{key} cannot be {values.string(key)}. Must be 0 or at least 1s"
         )
         blocks = [(_AWS, values.mapping(_AWS[:-1]))]
         blocks += [(f"{_AWS_LIST}[{number}].", block) for number, block in enumerate(values.get(_AWS_LIST) or ())]
         for prefix, block in blocks:
-            values.wrong_if(
+            values.add_error_if(
                 bool(block.get("access_key_id")) != bool(block.get("secret_access_key")),
                 f"{prefix}access_key_id",
                 f"{prefix}access_key_id and secret_access_key must be set together",
@@ -125,4 +125,6 @@ class SnapshotAgent(Section, frozen=True, kw_only=True):
             secret_access_key=self.secret_access_key,
             session_token=self.session_token,
         )
-        return [one for one in (single, *[S3Storage(**block) for block in self.aws_destinations]) if one.s3_bucket]
+        return [
+            bucket for bucket in (single, *[S3Storage(**block) for block in self.aws_destinations]) if bucket.s3_bucket
+        ]
