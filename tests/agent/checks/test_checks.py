@@ -31,8 +31,8 @@ class ThresholdTests(SynchronousTestCase):
 
     def test_none(self) -> None:
         """Without thresholds each result counts."""
-        judge = Thresholds(0, 0, 0).judge
-        self.assertEqual([judge(one) for one in (PASSING, WARNING, CRITICAL)], [PASSING, WARNING, CRITICAL])
+        next_status = Thresholds(0, 0, 0).next_status
+        self.assertEqual([next_status(one) for one in (PASSING, WARNING, CRITICAL)], [PASSING, WARNING, CRITICAL])
 
     def test_first(self) -> None:
         """The first result counts at once."""
@@ -41,10 +41,10 @@ class ThresholdTests(SynchronousTestCase):
 
     def test_inARow(self) -> None:
         """Only consecutive results count. A different result restarts the count."""
-        judge = Thresholds(2, 1, 3).judge
+        next_status = Thresholds(2, 1, 3).next_status
         given = [PASSING, PASSING, CRITICAL, CRITICAL, CRITICAL, PASSING, CRITICAL]
         expected = [PASSING, PASSING, WARNING, WARNING, CRITICAL, None, WARNING]
-        self.assertEqual([judge(one) for one in given], expected)
+        self.assertEqual([next_status(one) for one in given], expected)
 
 
 class Answering:

@@ -154,7 +154,7 @@ class TemplateTests(SynchronousTestCase):
         for text, words in (
             ("{{ GetWeather }}", 'function "GetWeather" not defined'),
             ("{{ GetPrivateIP | upper }}", 'function "upper" not defined'),
-            ('{{ GetPrivateIP | attr "name" }}', "attr needs interfaces, and was given a text"),
+            ('{{ GetPrivateIP | attr "name" }}', "attr needs interfaces, and was given a string"),
             ("{{ GetAllInterfaces }}", 'an action gives interfaces, not a string; end it with | attr "address"'),
             ("{{ GetInterfaceIP }}", "wrong number of args for GetInterfaceIP: want 1 got 0"),
             ("{{ GetPrivateIP", "unclosed action"),
@@ -165,7 +165,7 @@ class TemplateTests(SynchronousTestCase):
             ('{{ GetAllInterfaces | include "network" "x" | attr "name" }}', 'unable to parse network "x"'),
             ('{{ GetAllInterfaces | sort "moon" | attr "name" }}', 'unsupported order "moon"'),
             ('{{ GetAllInterfaces | attr "moon" }}', 'unsupported attribute "moon"'),
-            ('{{ GetAllInterfaces | limit "x" | attr "name" }}', "limit needs a number from 0 on"),
+            ('{{ GetAllInterfaces | limit "x" | attr "name" }}', "limit needs a number that is not negative"),
             ("{{ ! }}", "unexpected '!' in template"),
         ):
             self.assertEqual(str(self.assertRaises(BadTemplate, self.expanded, text)), words)

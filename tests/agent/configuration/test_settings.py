@@ -92,7 +92,7 @@ class EffectTests(ConfigurationTestCase):
         self.assertEqual([one.bind_address for one in loaded], ["0.0.0.0", "10.1.2.3"])
         self.assertEqual(
             loaded[0].node_meta["note"],
-            "Behind <<-, the indentation of the last line\nis taken from every line.\n",
+            "After <<-, the indentation of the last line\nis removed from every line.\n",
         )
 
     def test_setWithoutEffect(self) -> None:

@@ -76,7 +76,7 @@ def daemon_of(host: str) -> Daemon:
     raise InvalidRequest(f"unable to parse docker host `{host}`")
 
 
-class _RequestFailed(TxconsulError):
+class _APIError(TxconsulError):
     """A request to the daemon failed; the message says which, and why."""
 
 
@@ -125,7 +125,7 @@ class DockerCheck:
             return CheckResult(
                 status=CRITICAL, output=f"Timed out ({format_duration(int(self._timeout * SECOND))}) running check"
             )
-        reason.trap(_RequestFailed)
+        reason.trap(_APIError)
         return CheckResult(status=CRITICAL, output=reason.getErrorMessage())
 
     async def _run(self) -> CheckResult:
@@ -145,12 +145,12 @@ class DockerCheck:
         response = await self._request("create", "POST", f"/containers/{quote(self._container, safe='')}/exec", body)
         container = self._container
         if response.status == 404:
-            raise _RequestFailed(f"create exec failed for unknown container {container}")
+            raise _APIError(f"create exec failed for unknown container {container}")
         if response.status == 409:
-            raise _RequestFailed(f"create exec failed since container {container} is paused or stopped")
+            raise _APIError(f"create exec failed since container {container} is paused or stopped")
         if response.status != 201:
             status, text = response.status, response.text
-            raise _RequestFailed(f"create exec failed for container {container} with status {status}: {text}")
+            raise _APIError(f"create exec failed for container {container} with status {status}: {text}")
         return self._decode("create", response, _Created).id
 
     async def _start(self, exec_id: str) -> Response:
@@ -160,7 +160,7 @@ class DockerCheck:
             "start", "POST", f"/exec/{quote(exec_id, safe='')}/start", body, self._output_size_max
         )
         if response.status == 409:
-            raise _RequestFailed(f"start exec failed since container {self._container} is paused or stopped")
+            raise _APIError(f"start exec failed since container {self._container} is paused or stopped")
         self._require_ok("start", exec_id, response)
         return response
 
@@ -176,19 +176,17 @@ class DockerCheck:
 
     def _require_ok(self, operation: str, exec_id: str, response: Response) -> None:
         if response.status == 404:
-            raise _RequestFailed(f"{operation} exec failed for container {self._container}: invalid exec id {exec_id}")
+            raise _APIError(f"{operation} exec failed for container {self._container}: invalid exec id {exec_id}")
         if response.status != 200:
             status, text = response.status, response.text
-            raise _RequestFailed(
-                f"{operation} exec failed for container {self._container} with status {status}: {text}"
-            )
+            raise _APIError(f"{operation} exec failed for container {self._container} with status {status}: {text}")
 
     def _decode(self, operation: str, response: Response, struct: type[T]) -> T:
         try:
             return msgspec.json.decode(response.body, type=struct)
         except msgspec.MsgspecError as error:
             text = f"{operation} exec response for container {self._container} cannot be parsed: {error}"
-            raise _RequestFailed(text) from None
+            raise _APIError(text) from None
 
     async def _request(
         self, operation: str, method: str, path: str, body: object, body_size_max: int = RESPONSE_BYTES_MAX
@@ -203,7 +201,7 @@ class DockerCheck:
             client = await dial(self._network, self._daemon.target, factory, self._timeout)
             response: Response = await client.request(request, body_size_max=body_size_max).addErrback(as_go_error)
         except (CannotDial, PeerMisbehaved) as error:
-            raise _RequestFailed(f"{operation} exec failed for container {self._container}: {error}") from error
+            raise _APIError(f"{operation} exec failed for container {self._container}: {error}") from error
         client.close()
         return response
 

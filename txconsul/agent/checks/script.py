@@ -74,9 +74,7 @@ class ScriptCheck:
         call = self._clock.callLater(self._timeout, expire)
         result: Deferred[CheckResult] = Deferred(lambda _: program.kill())
         # A cancelled Deferred has fired already.
-        program.ended.addCallback(ended).addCallback(
-            lambda outcome: None if result.called else result.callback(outcome)
-        )
+        program.ended.addCallback(ended).addCallback(lambda value: None if result.called else result.callback(value))
         return result
 
     def stop(self) -> None:

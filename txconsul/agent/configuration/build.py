@@ -206,9 +206,10 @@ def _detect_address(values: Values, bind_address: str, host: HostInfo) -> str:
     if len(addresses) != 1 and _runs_alone(values):
         of_default_route = find([interface for interface in interfaces if interface.default])
         chosen = (*of_default_route, *addresses, "127.0.0.1" if bind_address == "0.0.0.0" else "::1")[0]
+        has = f"several {family} addresses: {', '.join(addresses)}" if addresses else f"no {family} addresses"
         values.warnings.append(
-            f"This machine has {'several' if addresses else 'no'} {family} addresses{': ' * bool(addresses)}"
-            f"{', '.join(addresses)}. This server joins no others, and advertises {chosen}; 'advertise_addr' sets another"
+            f"This machine has {has}. This server joins no others, and advertises {chosen};"
+            " 'advertise_addr' sets another"
         )
         return chosen
     values.refuse_if(not addresses, f"No {family} address found", "bind_addr", "advertise_addr")

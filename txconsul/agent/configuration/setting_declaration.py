@@ -172,16 +172,9 @@ def computed(debug: str) -> Any:
     return msgspec.field(default_factory=Setting(debug=debug, computed=True))
 
 
-def section(
-    prefix: str = "",
-    debug: str = "",
-    *,
-    reload: bool = False,
-    defaults: Mapping[str, object] = {},
-    unused: Collection[str] = (),
-) -> Any:
+def section(prefix: str = "", debug: str = "", **options: Any) -> Any:
     """Declare a field with a section; see L{Group}."""
-    return msgspec.field(default_factory=Group(prefix, debug, reload, defaults, unused))
+    return msgspec.field(default_factory=Group(prefix, debug, **options))
 
 
 def iter_settings(owner: type[msgspec.Struct], group: Group | None = None, path: str = "") -> Iterator[Setting]:

@@ -230,9 +230,7 @@ def _validate_file(path: str, forced_format: str) -> None:
         with open(path, "rb"):
             pass
     except OSError as error:
-        raise ConfigurationError(
-            f"config: Open failed on {path}. open {path}: {_os_error_message(error)}", file=path
-        ) from None
+        raise _open_error(f"Open failed on {path}.", path, error) from None
     if not _format_of(path, forced_format):
         raise ConfigurationError(
             f"file {path} has unknown extension; must be .hcl or .json, or config format must be set", file=path
@@ -244,9 +242,7 @@ def _files_in(path: str) -> Iterator[str]:
     try:
         names = sorted(os.listdir(path), key=os.fsencode)
     except OSError as error:
-        raise ConfigurationError(
-            f"config: Open failed on {path}. open {path}: {_os_error_message(error)}", file=path
-        ) from None
+        raise _open_error(f"Open failed on {path}.", path, error) from None
     for name in names:
         # Go's filepath.Join removes "." too.
         file = os.path.normpath(os.path.join(path, name))
@@ -263,9 +259,7 @@ def _read_file(path: str, forced_format: str, warnings: list[str]) -> _Source:
         with open(path, "rb") as file:
             data = file.read(FILE_BYTES_MAX + 1)
     except OSError as error:
-        raise ConfigurationError(
-            f"config: failed to read {path}: open {path}: {_os_error_message(error)}", file=path
-        ) from None
+        raise _open_error(f"failed to read {path}:", path, error) from None
     if len(data) > FILE_BYTES_MAX:
         raise ConfigurationError(f"config: failed to read {path}: it has more than {FILE_BYTES_MAX} bytes", file=path)
     form = _format_of(path, forced_format)
@@ -277,7 +271,7 @@ def _read_file(path: str, forced_format: str, warnings: list[str]) -> _Source:
     return _Source(path, form, text)
 
 
-def _os_error_message(error: OSError) -> str:
-    """The system's error text, with a lower-case first letter as in Go."""
-    message = error.strerror or type(error).__name__
-    return message[:1].lower() + message[1:]
+def _open_error(prefix: str, path: str, error: OSError) -> ConfigurationError:
+    """The error for a file that cannot be opened. The system's message starts in lower case, as in Go."""
+    reason = error.strerror or type(error).__name__
+    return ConfigurationError(f"config: {prefix} open {path}: {reason[:1].lower()}{reason[1:]}", file=path)

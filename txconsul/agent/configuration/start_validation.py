@@ -59,8 +59,7 @@ def validate_for_start(configuration: Configuration) -> None:
     if not low <= configuration.protocol <= high:
         side = "low" if configuration.protocol < low else "high"
         raise values.refusal(
-            f"Protocol version '{configuration.protocol}' too {side}. Must be in range: [{low}, {high}]",
-            "protocol",
+            f"Protocol version '{configuration.protocol}' too {side}. Must be in range: [{low}, {high}]", "protocol"
         )
     mode = configuration.unix_sockets.mode
     values.refuse_if(

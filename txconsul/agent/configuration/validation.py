@@ -47,18 +47,15 @@ def validate(configuration: Configuration, values: Values, host: HostInfo) -> No
         except RequestRefused as error:
             key = "config_entries.bootstrap"
             raise values.refusal(f"{key}[{index}]: {error}", key) from None
-    for rule in (
-        _validate_basics,
-        _validate_ui,
-        _validate_data_dir,
-        _validate_node_name,
-        _validate_network,
-        _validate_bootstrap,
-        _validate_ranges,
-        _validate_federation,
-        _validate_raft,
-    ):
-        rule(configuration, values)
+    _validate_basics(configuration, values)
+    _validate_ui(configuration, values)
+    _validate_data_dir(configuration, values)
+    _validate_node_name(configuration, values)
+    _validate_network(configuration, values)
+    _validate_bootstrap(configuration, values)
+    _validate_ranges(configuration, values)
+    _validate_federation(configuration, values)
+    _validate_raft(configuration, values)
     try:
         replications_of(configuration.kv_replication, configuration.datacenter)
     except InvalidRequest as error:

@@ -59,15 +59,14 @@ _MEMORY = {
 def machine(data_path: str = "/") -> dict[str, object]:
     """Return the response of C{/v1/agent/host}. Its C{Errors} lists what could not be read."""
     errors: list[str] = []
-    document: dict[str, object] = {
+    return {
         "Memory": _read_or_add_error(errors, memory),
         "CPU": _read_or_add_error(errors, processors),
         "Host": _read_or_add_error(errors, system),
         "Disk": _read_or_add_error(errors, lambda: disk(data_path)),
         "CollectionTime": time.time_ns(),
+        "Errors": errors or None,
     }
-    document["Errors"] = errors or None
-    return document
 
 
 def _read_or_add_error(errors: list[str], read: Callable[[], object]) -> object:
@@ -208,11 +207,7 @@ class DiskFacts(TypedDict):
 def disk(path: str) -> DiskFacts:
     """Return facts about the file system that contains C{path}."""
     usage = os.statvfs(path)
-    total, free, available = (
-        usage.f_blocks * usage.f_frsize,
-        usage.f_bfree * usage.f_frsize,
-        usage.f_bavail * usage.f_frsize,
-    )
+    total, free, available = (blocks * usage.f_frsize for blocks in (usage.f_blocks, usage.f_bfree, usage.f_bavail))
     used, inodes_used = total - free, usage.f_files - usage.f_ffree
     return {
         "path": path,

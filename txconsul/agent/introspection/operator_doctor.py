@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import islice
+from itertools import islice, starmap
 from statistics import median_high
 from typing import TypeVar
 
@@ -62,7 +62,7 @@ _REFUSED_MAX = 100
 Certificates = Callable[[], Iterator[tuple[str, Certificate]]]
 
 
-class _CloseOnConnect(Protocol):
+class _Probe(Protocol):
     """Closes a connection as soon as it is made."""
 
     def connectionMade(self) -> None:
@@ -132,10 +132,7 @@ class Examiner:
             disk_full=consensus is not None and consensus.obstacle == NO_SPACE,
             disk_free=space["free"] if space else 0,
             disk_total=space["total"] if space else 0,
-            certificates=tuple(
-                [_lifetime(name, certificate) for name, certificate in self._certificates()]
-                + self._mesh_root_lifetime()
-            ),
+            certificates=(*starmap(_lifetime, self._certificates()), *self._mesh_root_lifetime()),
             closed=tuple(closed),
             unanswered=self._silent_members(),
             refused=dict(islice(self._refused.items(), _REFUSED_MAX)),
@@ -164,11 +161,11 @@ class Examiner:
             peer = Peer(server.short_name, server.address, server.datacenter)
             host = server.host.replace(":", "\\:")
             gossip = f"[{server.host}]" if ":" in server.host else server.host
-            factory = Factory.forProtocol(_CloseOnConnect)
+            factory = Factory.forProtocol(_Probe)
             factory.noisy = False
             attempts += [
                 self._probe_port(
-                    server, server.address, "server RPC", self._dialer.dial(peer, FirstByte.RPC, _CloseOnConnect())
+                    server, server.address, "server RPC", self._dialer.dial(peer, FirstByte.RPC, _Probe())
                 ),
                 self._probe_port(
                     server,
@@ -270,9 +267,7 @@ def _active_root(roots: Iterable[CARoot]) -> list[CertificateLife]:
     """The root certificate of the service mesh that signs; empty if there is none."""
     return [
         CertificateLife(
-            name=MESH_ROOT,
-            begins=unpack_time(root.not_before) // SECOND,
-            ends=unpack_time(root.not_after) // SECOND,
+            name=MESH_ROOT, begins=unpack_time(root.not_before) // SECOND, ends=unpack_time(root.not_after) // SECOND
         )
         for root in roots
         if root.active

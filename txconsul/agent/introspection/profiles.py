@@ -224,16 +224,8 @@ class Profiles:
         return _encode("goroutine", _THREADS, samples, as_text, began_ns=self._now_ns())
 
 
-def _encode(
-    name: str,
-    measures: Sequence[Measure],
-    samples: Samples,
-    as_text: bool,
-    began_ns: int,
-    duration_ns: int = 0,
-    period: tuple[Measure, int] | None = None,
-) -> bytes:
-    """Encode a profile as text, or in the format of C{go tool pprof}."""
+def _encode(name: str, measures: Sequence[Measure], samples: Samples, as_text: bool, **options: Any) -> bytes:
+    """Encode a profile as text, or for C{go tool pprof} with the C{options} of L{encode_profile}."""
     if as_text:
         return profile_text(name, measures, samples).encode("utf-8", "backslashreplace")
-    return encode_profile(measures, samples, began_ns=began_ns, duration_ns=duration_ns, period=period)
+    return encode_profile(measures, samples, **options)

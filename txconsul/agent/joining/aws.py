@@ -78,18 +78,13 @@ def _read_choice(settings: Mapping[str, str], key: str, choices: Sequence[str]) 
 
 
 def _find_addresses(service: str, address_type: str, settings: Mapping[str, str]) -> list[str]:
-    client = _create_client(service, settings)
-    try:
-        return list(
-            _task_addresses(client, settings)
-            if service == "ecs"
-            else _instance_addresses(client, address_type, settings)
-        )
-    finally:
-        client.close()
+    with closing(_client(service, settings)) as client:
+        if service == "ecs":
+            return list(_task_addresses(client, settings))
+        return list(_instance_addresses(client, address_type, settings))
 
 
-def _create_client(service: str, settings: Mapping[str, str]) -> BaseClient:
+def _client(service: str, settings: Mapping[str, str]) -> BaseClient:
     """Return botocore's client. Nothing is sent yet, unless the credentials need a request."""
     try:
         from botocore.config import Config

@@ -241,9 +241,7 @@ class AntiEntropy(Service):
         self._local.set_sending(at_once=not self._unreachable)
         self._full_sync_at = self._clock.seconds() + wait
         self._log.warn(
-            "Cannot update the catalog, retry in {wait:.1f} s: {error}",
-            wait=wait,
-            error=reason.getErrorMessage(),
+            "Cannot update the catalog, retry in {wait:.1f} s: {error}", wait=wait, error=reason.getErrorMessage()
         )
 
     async def _sync(self, is_full: bool) -> None:

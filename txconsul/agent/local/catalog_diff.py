@@ -234,10 +234,8 @@ def _service_repairs(local: LocalState, node: RegisterRequest, tokens: AgentToke
             continue
         if checks is None:  # computed once, since there may be many services
             checks = _checks_by_service(local)
-        if (
-            entry.deleted and (other := _current_entry(local.services, id)) is not None
-        ):  # it takes the place in the catalog
-            del local.services[id]
+        if entry.deleted and (other := _current_entry(local.services, id)) is not None:
+            del local.services[id]  # the other one replaces it in the catalog
             other.in_sync = False
             yield _register_service(local, node, other, checks.get(other.service.id, []), tokens)
         elif entry.deleted:
@@ -264,10 +262,8 @@ def _check_repairs(
         owner = local.services.get(check.check.service_id)
         if not (check.deleted or owner is None or owner.in_sync or services.get(owner.service.id) is owner):
             continue
-        if (
-            check.deleted and (other := _current_entry(local.checks, id)) is not None
-        ):  # it takes the place in the catalog
-            del local.checks[id]
+        if check.deleted and (other := _current_entry(local.checks, id)) is not None:
+            del local.checks[id]  # the other one replaces it in the catalog
             other.in_sync = False
             yield _register(local, node, None, [other], _token_of(other, tokens))
         elif check.deleted:

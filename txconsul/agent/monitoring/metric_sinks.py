@@ -50,7 +50,7 @@ _log = Logger("txconsul.agent")
 def statsd_lines(reported: Iterable[Reported]) -> Iterator[bytes]:
     """The lines for statsd and statsite. Values of labels become parts of the name."""
     for metric in reported:
-        name = _replace_separators(".".join([metric.name, *[value for _, value in metric.labels]]))
+        name = _sanitize(".".join([metric.name, *[value for _, value in metric.labels]]))
         share = f"|@{metric.share:.6f}" if metric.share < 1 else ""
         for value in metric.values:
             if not math.isnan(value):
@@ -60,11 +60,8 @@ def statsd_lines(reported: Iterable[Reported]) -> Iterator[bytes]:
 def dogstatsd_lines(reported: Iterable[Reported], tags: Sequence[str]) -> Iterator[bytes]:
     """The lines for DogStatsD. Labels become tags; names do not contain the host name."""
     for metric in reported:
-        name = _replace_separators(metric.name_without_host)
-        labels = [
-            f"{_replace_separators(key)}:{_replace_separators(value)}" if value else _replace_separators(key)
-            for key, value in metric.labels
-        ]
+        name = _sanitize(metric.name_without_host)
+        labels = [f"{_sanitize(key)}:{_sanitize(value)}" if value else _sanitize(key) for key, value in metric.labels]
         ending = f"|@{metric.share:.6f}" if metric.share < 1 else ""
         if tags or labels:
             ending += f"|#{','.join([*tags, *labels])}"
@@ -74,7 +71,7 @@ def dogstatsd_lines(reported: Iterable[Reported], tags: Sequence[str]) -> Iterat
                 yield f"{name}:{text}|{metric.kind}{ending}\n".encode()
 
 
-def _replace_separators(text: str) -> str:
+def _sanitize(text: str) -> str:
     return _SEPARATORS.sub("_", text)
 
 

@@ -45,6 +45,7 @@ def handler_of(watch: ConfiguredWatch, start: Start, network: INetwork) -> Handl
 
 def _program_handler(words: list[str], start: Start) -> Handler:
     command = " ".join(words)
+    failed = "Failed to run watch handler: watch_handler={handler} error={error}"
 
     async def run(change: Change) -> bool:
         output = OutputTail(OUTPUT_BYTES_MAX)
@@ -52,9 +53,7 @@ def _program_handler(words: list[str], start: Start) -> Handler:
             try:
                 program = start(words, output, stdin=stdin, environment={"CONSUL_INDEX": str(change.index)})
             except CannotStart as error:
-                _log.error(
-                    "Failed to run watch handler: watch_handler={handler} error={error}", handler=command, error=error
-                )
+                _log.error(failed, handler=command, error=error)
                 return False
         try:
             code = await program.ended
@@ -63,9 +62,7 @@ def _program_handler(words: list[str], start: Start) -> Handler:
             raise
         if code != 0:
             reason = "a signal" if code is None else f"exit status {code}"
-            _log.error(
-                "Failed to run watch handler: watch_handler={handler} error={error}", handler=command, error=reason
-            )
+            _log.error(failed, handler=command, error=reason)
         _log.debug(
             "watch handler output: watch_handler={handler} output={output}",
             handler=command,

@@ -20,7 +20,7 @@ from itertools import groupby
 from typing import TypeVar
 
 from txconsul.agent.configuration.host.network_interfaces import Interface
-from txconsul.agent.configuration.host.rfc_networks import is_forwardable, is_private, networks_of
+from txconsul.agent.configuration.host.rfc_networks import IPInterface, is_forwardable, is_private, networks_of
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.printf import plain
 from txconsul.language.regexp.matching import Allowance, Pattern
@@ -76,12 +76,8 @@ def _sources(interfaces: list[Interface]) -> dict[str, Callable[..., object]]:
     def public() -> list[Interface]:
         return _sort("default,type,size", [interface for interface in usable if not is_private(interface.address)])
 
-    def all_private() -> list[Interface]:
-        return [
-            interface
-            for interface in _sort("type,size", interfaces)
-            if is_private(interface.address) and is_forwardable(interface.address)
-        ]
+    def join_all(keep: Callable[[IPInterface], bool]) -> str:
+        return _join("address", " ", [item for item in _sort("type,size", interfaces) if keep(item.address)])
 
     functions: dict[str, tuple[int, Callable[..., object]]] = {
         "GetAllInterfaces": (0, lambda: interfaces),
@@ -89,16 +85,9 @@ def _sources(interfaces: list[Interface]) -> dict[str, Callable[..., object]]:
         "GetPrivateInterfaces": (0, private),
         "GetPublicInterfaces": (0, public),
         "GetPrivateIP": (0, lambda: _first_address(private())),
-        "GetPrivateIPs": (0, lambda: _join("address", " ", all_private())),
+        "GetPrivateIPs": (0, lambda: join_all(lambda address: is_private(address) and is_forwardable(address))),
         "GetPublicIP": (0, lambda: _first_address(public())),
-        "GetPublicIPs": (
-            0,
-            lambda: _join(
-                "address",
-                " ",
-                [interface for interface in _sort("type,size", interfaces) if not is_private(interface.address)],
-            ),
-        ),
+        "GetPublicIPs": (0, lambda: join_all(lambda address: not is_private(address))),
         "GetInterfaceIP": (
             1,
             lambda name: _first_address(
@@ -119,28 +108,17 @@ def _first_address(interfaces: list[Interface]) -> str:
 
 def _include(by: object, value: object, interfaces: object) -> list[Interface]:
     """Interfaces that match. For several networks or RFCs, those that match the first one come first."""
-    parts = [
-        _selector(_require_string(by).lower(), part)
-        for part in _split_alternatives(_require_string(by), _require_string(value))
-    ]
+    by, value = _as_string(by).lower(), _as_string(value)
     selected: list[Interface] = []
-    for matches in parts:
-        selected += [
-            interface
-            for interface in _require_interfaces("include", interfaces)
-            if matches(interface) and interface not in selected
-        ]
+    for matches in [_selector(by, part) for part in (value.split("|") if by in _MULTI_VALUED else [value])]:
+        selected += [item for item in _as_interfaces("include", interfaces) if matches(item) and item not in selected]
     return selected
 
 
 def _exclude(by: object, value: object, interfaces: object) -> list[Interface]:
-    candidates = _require_interfaces("exclude", interfaces)
+    candidates = _as_interfaces("exclude", interfaces)
     left_out = _include(by, value, candidates)
     return [interface for interface in candidates if interface not in left_out]
-
-
-def _split_alternatives(by: str, value: str) -> list[str]:
-    return value.split("|") if by.lower() in ("network", "rfc", "rfcs") else [value]
 
 
 def _selector(by: str, value: str) -> Callable[[Interface], bool]:
@@ -179,6 +157,8 @@ def _selector(by: str, value: str) -> Callable[[Interface], bool]:
     raise BadTemplate(f'cannot select interfaces by {by} "{value}"')
 
 
+#: Selectors whose value may be several networks or RFCs, separated by "|".
+_MULTI_VALUED = ("network", "rfc", "rfcs")
 _VERSIONS = {"ip": (4, 6), "ipv4": (4,), "ipv6": (6,), "unix": ()}
 #: Flags from the kernel: an interface must have all that are given.
 _INTERFACE_FLAGS: dict[str, Callable[[Interface], bool]] = {
@@ -227,14 +207,14 @@ def _flag_selector(names: list[str]) -> Callable[[Interface], bool]:
 def _limit(number: object, interfaces: object) -> list[Interface]:
     if type(number) is not int or number < 0:
         raise BadTemplate("limit needs a number that is not negative")
-    return _require_interfaces("limit", interfaces)[:number]
+    return _as_interfaces("limit", interfaces)[:number]
 
 
 def _offset(number: object, interfaces: object) -> list[Interface]:
     """Skip the first interfaces; a negative number counts from the end."""
     if type(number) is not int:
         raise BadTemplate("offset needs a number")
-    candidates = _require_interfaces("offset", interfaces)
+    candidates = _as_interfaces("offset", interfaces)
     if abs(number) > len(candidates):
         raise BadTemplate(f"offset {number} exceeds the number of interfaces ({len(candidates)})")
     return candidates[number:]
@@ -242,12 +222,10 @@ def _offset(number: object, interfaces: object) -> list[Interface]:
 
 def _unique(by: object, interfaces: object) -> list[Interface]:
     """Leave out interfaces that equal their predecessor."""
-    if _require_string(by).lower() not in ("address", "name"):
+    if _as_string(by).lower() not in ("address", "name"):
         raise BadTemplate(f'unsupported unique constraint "{by}"')
-    attribute = "name" if _require_string(by).lower() == "name" else "string"
-    return [
-        next(equal) for _, equal in groupby(_require_interfaces("unique", interfaces), partial(_attribute, attribute))
-    ]
+    attribute = "name" if _as_string(by).lower() == "name" else "string"
+    return [next(equal) for _, equal in groupby(_as_interfaces("unique", interfaces), partial(_attribute, attribute))]
 
 
 # ---- order ----
@@ -261,14 +239,14 @@ def _sort(by: object, interfaces: object) -> list[Interface]:
     then has the same result as go-sockaddr.
     """
     comparisons = []
-    for clause in _require_string(by).lower().split(","):
+    for clause in _as_string(by).lower().split(","):
         word = clause.strip()
         comparisons.append((_look_up(_ORDERS, word.lstrip("+-"), "order"), -1 if word.startswith("-") else 1))
 
     def is_before(first: Interface, second: Interface) -> bool:
         return next((result < 0 for order, sign in comparisons if (result := sign * order(first, second))), False)
 
-    ordered = list(_require_interfaces("sort", interfaces))
+    ordered = list(_as_interfaces("sort", interfaces))
     for start in range(1, len(ordered)):
         at = start
         while at and is_before(ordered[at], ordered[at - 1]):
@@ -309,8 +287,8 @@ _ORDERS: dict[str, Callable[[Interface, Interface], int]] = {
 def _math(operation: object, value: object, interfaces: object) -> list[Interface]:
     """Calculate other addresses from those of the interfaces."""
     return [
-        _calculate(_require_string(operation).lower(), _require_string(value), interface)
-        for interface in _require_interfaces("math", interfaces)
+        _calculate(_as_string(operation).lower(), _as_string(value), interface)
+        for interface in _as_interfaces("math", interfaces)
     ]
 
 
@@ -327,11 +305,7 @@ def _calculate(operation: str, value: str, interface: Interface) -> Interface:
         raise BadTemplate(f'unsupported math operation: "{operation}"')
     if value.strip()[:1] not in ("+", "-"):
         raise BadTemplate(f'sign (+/-) is required for operation "{operation}"')
-    number = (
-        -_parse_integer(value.strip()[1:], "number")
-        if value.strip()[0] == "-"
-        else _parse_integer(value.strip()[1:], "number")
-    )
+    number = _parse_integer(value.strip()[1:], "number") * (-1 if value.strip()[0] == "-" else 1)
     if operation == "address":
         result = (int(address.ip) + number) % 2**bits
     else:  # within the network, from its start or its end
@@ -344,14 +318,14 @@ def _calculate(operation: str, value: str, interface: Interface) -> Interface:
 
 def _attr(name: object, holder: object) -> str:
     if isinstance(holder, Interface):
-        return _attribute(_require_string(name), holder)
-    candidates = _require_interfaces("attr", holder)
-    return _attribute(_require_string(name), candidates[0]) if candidates else ""
+        return _attribute(_as_string(name), holder)
+    candidates = _as_interfaces("attr", holder)
+    return _attribute(_as_string(name), candidates[0]) if candidates else ""
 
 
 def _join(name: object, separator: object, interfaces: object) -> str:
-    return _require_string(separator).join(
-        [_attribute(_require_string(name), interface) for interface in _require_interfaces("join", interfaces)]
+    return _as_string(separator).join(
+        [_attribute(_as_string(name), interface) for interface in _as_interfaces("join", interfaces)]
     )
 
 
@@ -393,7 +367,7 @@ def _is_flagged(interface: Interface, word: str) -> bool:
 # ---- arguments ----
 
 
-def _require_interfaces(name: str, value: object) -> list[Interface]:
+def _as_interfaces(name: str, value: object) -> list[Interface]:
     if not isinstance(value, list):
         raise BadTemplate(
             f"{name} needs interfaces, and was given {'one' if isinstance(value, Interface) else 'a string'}"
@@ -401,7 +375,7 @@ def _require_interfaces(name: str, value: object) -> list[Interface]:
     return value
 
 
-def _require_string(value: object) -> str:
+def _as_string(value: object) -> str:
     if not isinstance(value, str):
         raise BadTemplate(f"expected a string, got {plain(value) if not isinstance(value, list) else 'a list'}")
     return value

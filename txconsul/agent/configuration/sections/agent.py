@@ -67,12 +67,7 @@ class Log(Section, frozen=True, kw_only=True):
     """C{log_*}."""
 
     level: str = setting(
-        "Log level: trace, debug, info, warn or error.",
-        "LogLevel",
-        "INFO",
-        dev="DEBUG",
-        flag="log-level",
-        reload=True,
+        "Log level: trace, debug, info, warn or error.", "LogLevel", "INFO", dev="DEBUG", flag="log-level", reload=True
     )
     json: bool = setting("Write the log as JSON.", "LogJSON", flag="log-json")
     file: str = setting("File that the log is written to.", "LogFilePath", flag="log-file")
@@ -211,9 +206,7 @@ class Telemetry(Section, frozen=True, kw_only=True):
     dogstatsd_addr: str = setting("Address of a DogStatsD server to send metrics to.", "DogstatsdAddr")
     dogstatsd_tags: tuple[str, ...] = setting("Tags of all metrics for DogStatsD.", "DogstatsdTags")
     retry_failed_connection: bool = setting(
-        "Start even if a metrics server cannot be reached, and retry later.",
-        "RetryFailedConfiguration",
-        True,
+        "Start even if a metrics server cannot be reached, and retry later.", "RetryFailedConfiguration", True
     )
     enable_host_metrics: bool = setting("Also report the host's CPU, memory and disk usage.", "EnableHostMetrics")
 
@@ -320,9 +313,7 @@ class UI(Section, frozen=True, kw_only=True):
         key="ui_config.metrics_proxy.path_allowlist",
         otherwise="those of Prometheus's queries",
     )
-    metrics_headers: _Headers = setting(
-        "Headers that are added to requests to the metrics server.", key="ui_config.metrics_proxy.add_headers"
-    )
+    metrics_headers: _Headers = setting("Headers for the metrics server.", key="ui_config.metrics_proxy.add_headers")
 
     @staticmethod
     def derive_fields(values: Values) -> dict[str, object]:

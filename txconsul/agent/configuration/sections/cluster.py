@@ -166,9 +166,7 @@ class Autopilot(Section, frozen=True, kw_only=True):
     last_contact_threshold: float = setting(
         "A server without contact to the leader for this time is unhealthy.", "LastContactThreshold", "200ms"
     )
-    max_trailing_logs: int = setting(
-        "A server that lags by more log entries than this is unhealthy.", "MaxTrailingLogs", 250
-    )
+    max_trailing_logs: int = setting("A server that lags by more log entries is unhealthy.", "MaxTrailingLogs", 250)
     min_quorum: Unsigned = setting("Minimum number of servers; below it, no failed server is removed.", "MinQuorum")
     server_stabilization_time: float = setting(
         "How long a new server must be healthy before it becomes a voter.", "ServerStabilizationTime", "10s"
@@ -190,9 +188,7 @@ class Gossip(Section, frozen=True, kw_only=True):
     suspicion_mult: int = setting(
         "Multiplier for the time after which a suspected member counts as failed.", "SuspicionMult", 4, dev=3
     )
-    retransmit_mult: int = setting(
-        "Multiplier for the number of times that a gossip message is retransmitted.", "RetransmitMult", 4
-    )
+    retransmit_mult: int = setting("Multiplier for the retransmissions of gossip messages.", "RetransmitMult", 4)
 
 
 class ACL(Section, frozen=True, kw_only=True):

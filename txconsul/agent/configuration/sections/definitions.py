@@ -59,8 +59,7 @@ _UPSTREAM = Block(
 )
 _PROXY = Block(
     _keys(
-        STRING,
-        "destination_service_name destination_service_id local_service_address local_service_socket_path mode",
+        STRING, "destination_service_name destination_service_id local_service_address local_service_socket_path mode"
     )
     | {
         "local_service_port": INT,
