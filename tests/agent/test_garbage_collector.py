@@ -8,7 +8,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.garbage_collector import BLOCKS, ROWS, THRESHOLDS, GarbageCollector, calm_collector
+from txconsul.agent.garbage_collector import BLOCKS, ROWS, THRESHOLDS, GarbageCollector, configure_collector
 from txconsul.testing import MemoryCluster
 
 TIMES = 5
@@ -37,7 +37,7 @@ class FreezerTests(SynchronousTestCase):
         self.assertEqual(self.frozen, 1)
         self.allocated += BLOCKS
         for phase, generation, frozen in (("start", 2, 1), ("stop", 0, 1), ("stop", 1, 2), ("stop", 2, 2)):
-            self.freezer.collected(phase, {"generation": generation})
+            self.freezer.on_collection(phase, {"generation": generation})
             self.assertEqual(self.frozen, frozen)
 
     def test_shrinking(self) -> None:
@@ -54,8 +54,8 @@ class FreezerTests(SynchronousTestCase):
         """The process's collector looks rarely, and not at what was there before."""
         self.addCleanup(gc.set_threshold, *gc.get_threshold())
         self.addCleanup(gc.unfreeze)
-        self.addCleanup(gc.callbacks.remove, self.freezer.collected)
-        calm_collector(self.freezer)
+        self.addCleanup(gc.callbacks.remove, self.freezer.on_collection)
+        configure_collector(self.freezer)
         self.assertEqual(gc.get_threshold(), THRESHOLDS)
         self.assertGreater(gc.get_freeze_count(), 0)
 

@@ -16,7 +16,14 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from tests.endpoints.serving import Served
 from txconsul.agent.checks.programs import starter
-from txconsul.agent.remote_exec import COMMANDS_MAX, FLUSH_SECONDS, HELD_BYTES_MAX, PIECE_BYTES_MAX, Pieces, RemoteExec
+from txconsul.agent.remote_exec import (
+    BUFFER_BYTES_MAX,
+    COMMANDS_MAX,
+    FLUSH_SECONDS,
+    PIECE_BYTES_MAX,
+    Pieces,
+    RemoteExec,
+)
 from txconsul.children import CannotStart
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.event import UserEvent
@@ -130,7 +137,7 @@ class CommandTests(SynchronousTestCase):
         self.ask({"Command": "x"})
         self.served.call("Session.Apply", SessionRequest(op="destroy", session=Session(id=self.session)))
         (program,) = self.programs
-        program.pieces.add(b"x" * 10 * HELD_BYTES_MAX)
+        program.pieces.add(b"x" * 10 * BUFFER_BYTES_MAX)
         self.assertFalse(program.held)
         self.assertTrue(program.terminated)
         self.assertEqual(self.served.clock.getDelayedCalls(), [])
@@ -158,7 +165,7 @@ class PiecesTests(SynchronousTestCase):
         """A program that writes faster than its output can be stored is paused until enough is stored."""
         pieces, held = Pieces(Clock()), []
         pieces.hold = held.append
-        pieces.add(b"x" * HELD_BYTES_MAX)
+        pieces.add(b"x" * BUFFER_BYTES_MAX)
         self.assertEqual(held, [])
         pieces.add(b"x")
         self.assertEqual(held, [True])
@@ -198,7 +205,7 @@ class ProgramTests(TestCase):
         program = starter(real)(["/bin/sh", "-c", "head -c 1000000 /dev/zero; echo err >&2; exit 5"], pieces)
         pieces.hold = program.hold
         program.ended.addCallback(pieces.end)
-        while pieces.size <= HELD_BYTES_MAX:
+        while pieces.size <= BUFFER_BYTES_MAX:
             yield deferLater(real, 0.01, lambda: None)
         size = pieces.size
         yield deferLater(real, 0.05, lambda: None)

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.errors import Unavailable
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
-from txconsul.leader.autopilot import LOOK_SECONDS, Autopilot
+from txconsul.leader.autopilot import CHECK_SECONDS, Autopilot
 from txconsul.leader.raft_membership import ACT_SECONDS, RaftMembership
 from txconsul.raft.autopilot import Change, ChangeKind, Known, NodeStatus, Stats
 from txconsul.records.operator.autopilot import DEFAULT_AUTOPILOT
@@ -159,13 +159,13 @@ class AutopilotTests(SynchronousTestCase):
         del gossip.answers["b"]
         autopilot = self.make(Raft("ab"), gossip)
         self.assertIsNone(autopilot.health)
-        self.pass_(LOOK_SECONDS / 2)
+        self.pass_(CHECK_SECONDS / 2)
         self.assertFalse(autopilot.reply().healthy)
         question = gossip.asked["b"]
-        self.pass_(10 * LOOK_SECONDS)
+        self.pass_(10 * CHECK_SECONDS)
         self.assertIs(gossip.asked["b"], question)
         question.callback(UP_TO_DATE)
-        self.pass_(LOOK_SECONDS)
+        self.pass_(CHECK_SECONDS)
         self.assertTrue(autopilot.reply().healthy)
 
     def test_quietLeader(self) -> None:
@@ -174,7 +174,7 @@ class AutopilotTests(SynchronousTestCase):
         autopilot = self.make(Raft("ab"), gossip, silence=1.0)
         for contact, well in ((1.1, True), (1.3, False)):
             gossip.answers["b"] = UP_TO_DATE._replace(last_contact=contact)
-            self.pass_(LOOK_SECONDS)
+            self.pass_(CHECK_SECONDS)
             self.assertIs(autopilot.reply().healthy, well)
 
     def test_promoted(self) -> None:

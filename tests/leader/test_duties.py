@@ -10,7 +10,7 @@ from txconsul.errors import DiskFull
 from txconsul.leader.cluster_initialization import FEATURES, FirstWrites, config_entries, features
 from txconsul.leader.kv.session_ttl import RETRY_SECONDS as SESSION_RETRY_SECONDS
 from txconsul.leader.kv.session_ttl import SessionTTL
-from txconsul.leader.kv.tombstones import KEPT_SECONDS, STEP_SECONDS, Tombstones
+from txconsul.leader.kv.tombstones import STEP_SECONDS, TTL_SECONDS, Tombstones
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecificRequest
@@ -123,7 +123,7 @@ class TombstoneTests(SynchronousTestCase):
 
     def test_reaped(self) -> None:
         """Old tombstones are removed once."""
-        self.served.clock.pump([STEP_SECONDS] * int(KEPT_SECONDS / STEP_SECONDS - 1))
+        self.served.clock.pump([STEP_SECONDS] * int(TTL_SECONDS / STEP_SECONDS - 1))
         self.assertEqual(self.reaped(), [])
         self.served.clock.pump([STEP_SECONDS] * 100)
         self.assertEqual(self.reaped(), [2])
@@ -133,7 +133,7 @@ class TombstoneTests(SynchronousTestCase):
     def test_leadershipIsLost(self) -> None:
         """A former leader removes nothing."""
         self.tombstones.stopService()
-        self.served.clock.advance(10 * KEPT_SECONDS)
+        self.served.clock.advance(10 * TTL_SECONDS)
         self.assertEqual(self.reaped(), [])
 
 

@@ -153,7 +153,7 @@ class ReplicatorTests(SynchronousTestCase):
             self.write(api, method="ConfigEntry.Delete")
             self.wait()
             self.assertEqual([*self.entries(self.here)], [("service-defaults", "web")])
-            self.assertIn("may not read", duty.lack)
+            self.assertIn("may not read", duty.omission)
 
     def test_ownKinds(self) -> None:
         """Exported services are only in the primary datacenter."""

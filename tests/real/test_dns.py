@@ -50,7 +50,7 @@ class DNSTests(ProcessTestCase):
             other.bind((host, port))
             addresses = {"http": f"unix://{self.socket_path}", "dns": host}
             process = self.run_agent("-config-file", self.configuration(addresses=addresses, ports={"dns": port}))
-            process.wait_for("cannot go on: .*Address already in use")
+            process.wait_for("cannot continue: .*Address already in use")
             self.assertNotEqual(process.wait(), 0)
             self.assertNotIn("Traceback", process.output)
         self.assertNotIn("DNS on", process.output)

@@ -122,7 +122,7 @@ class Agent(AgentParts):
             self._notify_ready()
 
     def _write_to_catalog(self, _: object) -> None:
-        if self.running and not self.leaving.begun:
+        if self.running and not self.leaving.has_started:
             self._watchers.setServiceParent(self)
             self.catalog.setServiceParent(self)
 
@@ -135,12 +135,12 @@ class Agent(AgentParts):
     async def _stop(self) -> None:
         self.reloading.stop()
         if self.running:
-            await self._end()
+            await self._stop_parts()
         await self._file_writer.flush()
         await self._stores.close()
         self._log.info("Stopped")
 
-    async def _end(self) -> None:
+    async def _stop_parts(self) -> None:
         await self.delegate.hand_over()
         await self.listeners.close()
         self._watchers.stopService()
@@ -151,7 +151,7 @@ class Agent(AgentParts):
         self._user_events.wake()
         self._introspection.end()
         await self.listeners.finish()
-        if not self.leaving.begun:  # a leave has already given the other agents time
+        if not self.leaving.has_started:  # a leave has already given the other agents time
             await self.delegate.finish()
         self._coalescer.close()
         await super().stopService()

@@ -43,10 +43,10 @@ def _stamp(path: str) -> tuple[int, ...] | None:
                 inodes = {entry.name: entry.inode() for entry in entries}
             own = DATA_FILES if "node-id" in inodes else frozenset()
             return tuple(sorted(hash(item) for item in inodes.items() if item[0] not in own))
-        found = os.stat(path)
+        status = os.stat(path)
     except OSError:
         return None
-    return found.st_ino, found.st_size, found.st_mtime_ns
+    return status.st_ino, status.st_size, status.st_mtime_ns
 
 
 class ChangedFiles(PeriodicService):
@@ -68,11 +68,11 @@ class ChangedFiles(PeriodicService):
         self._files = files
         self._changed = changed
         self._worker = worker or Inline()
-        self._seen: dict[str, tuple[int, ...] | None] = {}
+        self._last_stamps: dict[str, tuple[int, ...] | None] = {}
 
     def startService(self) -> None:
         """Read the present state of the files, and start to poll."""
-        self._seen = self._stamps()
+        self._last_stamps = self._stamps()
         super().startService()
 
     def _stamps(self) -> dict[str, tuple[int, ...] | None]:
@@ -83,10 +83,10 @@ class ChangedFiles(PeriodicService):
 
     async def _poll(self) -> None:
         before = await self._worker.run(self._stamps)
-        if before == self._seen or not self.running:
+        if before == self._last_stamps or not self.running:
             return
         await maybeDeferred(self._changed)
         if self.running:
             after = await self._worker.run(self._stamps)
             # A file that changes during the reload keeps its old stamp, so that the next poll reloads it.
-            self._seen = {path: before.get(path, stamp) for path, stamp in after.items()}
+            self._last_stamps = {path: before.get(path, stamp) for path, stamp in after.items()}

@@ -92,7 +92,7 @@ class CatalogSync(MultiService):
         )
         self.anti_entropy.setServiceParent(self)
         if not configuration.disable_coordinates:
-            position = CoordinateSender(
+            sender = CoordinateSender(
                 with_token(door, lambda: tokens.agent, configuration.acl),
                 configuration.datacenter,
                 configuration.node_name,
@@ -101,17 +101,17 @@ class CatalogSync(MultiService):
                 network.clock,
                 rng,
             )
-            position.setServiceParent(self)
+            sender.setServiceParent(self)
 
     def change(self, registration: RegisterRequest) -> None:
         """Change the registration of the agent's own node."""
         self._delegate.register(registration)
         self.anti_entropy.change_node(_node_of(registration))
 
-    def settled(self) -> Deferred[None] | None:
+    def when_synced(self) -> Deferred[None] | None:
         """
-        See L{AgentContext.synced<txconsul.door.agent_context.AgentContext>}. Waits also for the configuration
-        entries that change a new proxy.
+        Return a Deferred that fires when the agent's last changes are in the catalog, or cannot be written soon; None
+        if they are there. It also waits for the config entries of a new proxy.
         """
         fetched = self._entries.fetched()
         if fetched is None:

@@ -128,10 +128,10 @@ class ClientDelegate(MultiService):
         yield Gauge("rpc.queries_blocking", self.context.blocking)
 
     async def hand_over(self) -> None:
-        """See L{Delegate<txconsul.agent.delegate.Delegate>}."""
+        """Do nothing: a client has no leadership to transfer."""
 
     async def finish(self) -> None:
-        """See L{Delegate<txconsul.agent.delegate.Delegate>}."""
+        """Do nothing: other agents send no requests to a client."""
 
     def stats(self) -> dict[str, dict[str, str]]:
         return {"consul": {"acl": self._acl, "known_servers": str(self._servers()), "server": "false"}}

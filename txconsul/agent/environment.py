@@ -16,7 +16,7 @@ from random import Random, SystemRandom
 from typing import Literal
 from uuid import UUID
 
-from txconsul.agent.garbage_collector import GarbageCollector, calm_collector
+from txconsul.agent.garbage_collector import GarbageCollector, configure_collector
 from txconsul.agent.pools.dns_over_tcp import Nameserver, system_nameserver
 from txconsul.process import notify, raise_file_limit
 
@@ -71,7 +71,7 @@ def this_process() -> Environment:
     freezer = GarbageCollector()
 
     def begin() -> int:
-        calm_collector(freezer)
+        configure_collector(freezer)
         return raise_file_limit()
 
     return Environment(

@@ -13,44 +13,44 @@ class EventStream(Iterator["bytes | Deferred[bytes]"]):
     """
     The pieces for one client: bytes, or a Deferred of the next ones, until the end.
 
-    @ivar dropped: the number of pieces that were dropped, because C{kept_max} were waiting for the client.
+    @ivar dropped: the number of pieces that were dropped, because C{capacity} were waiting for the client.
     """
 
-    def __init__(self, kept_max: int, ended: Callable[[Self], object]) -> None:
+    def __init__(self, capacity: int, ended: Callable[[Self], object]) -> None:
         """@param ended: called once when the client has disconnected, or the stream has ended."""
-        self._kept_max = kept_max
+        self._capacity = capacity
         self._ended: Callable[[Any], object] = ended
         self._pieces: deque[str] = deque()
         self._waiting: Deferred[bytes] | None = None
         self._open = True
         self.dropped = 0
 
-    def put(self, make: Callable[[], str]) -> None:
-        """Add an event, if there is space. C{make} formats it."""
+    def put(self, format_event: Callable[[], str]) -> None:
+        """Add an event, if there is space. C{format_event} formats it."""
         if not self._open:
             return
-        if len(self._pieces) >= self._kept_max:
+        if len(self._pieces) >= self._capacity:
             self.dropped += 1
             return
-        self._pieces.append(make())
+        self._pieces.append(format_event())
         self._wake()
 
     def __next__(self) -> bytes | Deferred[bytes]:
         if self._pieces:
-            return self._taken()
+            return self._take_pending()
         if not self._open:
             raise StopIteration
         self._waiting = Deferred(lambda _: self.close())
         return self._waiting
 
-    def _taken(self) -> bytes:
+    def _take_pending(self) -> bytes:
         pieces, self._pieces = self._pieces, deque()
         return "".join(pieces).encode()
 
     def _wake(self) -> None:
         waiting, self._waiting = self._waiting, None
         if waiting is not None:
-            waiting.callback(self._taken())
+            waiting.callback(self._take_pending())
 
     def end(self) -> None:
         """End the stream. The client still gets the stored events."""

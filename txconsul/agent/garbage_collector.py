@@ -16,7 +16,7 @@ from collections.abc import Callable
 THRESHOLDS = (10_000, 1, 1)
 #: Memory blocks by which the process grows before its objects are frozen: three for each of 10,000 keys.
 BLOCKS = 30_000
-#: Rows written between two looks at the memory of the process.
+#: Rows written between two checks of the memory of the process.
 ROWS = 10_000
 
 
@@ -29,9 +29,7 @@ class GarbageCollector:
     """
 
     def __init__(
-        self,
-        allocated: Callable[[], int] = sys.getallocatedblocks,
-        freeze: Callable[[], object] = gc.freeze,
+        self, allocated: Callable[[], int] = sys.getallocatedblocks, freeze: Callable[[], object] = gc.freeze
     ) -> None:
         """
         @param allocated: returns the number of memory blocks of the process.
@@ -51,7 +49,7 @@ class GarbageCollector:
         if self._rows >= ROWS:
             self._check_growth()
 
-    def collected(self, phase: str, info: dict[str, int]) -> None:
+    def on_collection(self, phase: str, info: dict[str, int]) -> None:
         """A callback for C{gc.callbacks}."""
         if phase == "stop" and info["generation"]:
             self._check_growth()
@@ -66,9 +64,9 @@ class GarbageCollector:
             self._before = min(self._before, now)
 
 
-def calm_collector(freezer: GarbageCollector) -> None:
+def configure_collector(freezer: GarbageCollector) -> None:
     """Freeze the present objects, collect less often, and freeze again as the process grows."""
     gc.collect()
     gc.freeze()
     gc.set_threshold(*THRESHOLDS)
-    gc.callbacks.append(freezer.collected)
+    gc.callbacks.append(freezer.on_collection)

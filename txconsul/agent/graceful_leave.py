@@ -38,10 +38,10 @@ class GracefulLeave:
         clock: IReactorTime,
         ended: Callable[[], object],
         departing: ServerLeave | None = None,
-        begun: Callable[[], object] = lambda: None,
+        started: Callable[[], object] = lambda: None,
     ) -> None:
         """
-        @param begun: called when the leave begins. It must stop the writes to the catalog, which would register the
+        @param started: called when the leave starts. It must stop the writes to the catalog, which would register the
             node again.
         @param ended: called when the agent has left, or has failed to. It must stop the agent.
         @param departing: the Raft part of a server's leave; None for a client.
@@ -51,11 +51,11 @@ class GracefulLeave:
         self._clock = clock
         self._ended = ended
         self._departing = departing
-        self._begun = begun
+        self._started = started
         self._waiting: list[Deferred[None]] | None = None
 
     @property
-    def begun(self) -> bool:
+    def has_started(self) -> bool:
         """Whether the agent is leaving or has left."""
         return self._waiting is not None
 
@@ -68,31 +68,31 @@ class GracefulLeave:
         left: Deferred[None] = Deferred()
         if self._waiting is None:
             self._waiting = [left]
-            in_background(self._leave(), self._log, "Graceful leave failed").addCallback(self._left)
+            in_background(self._leave(), self._log, "Graceful leave failed").addCallback(self._on_left)
         else:
             self._waiting.append(left)
         return left
 
-    def leave_at(self, number: int) -> Deferred[None] | None:
+    def leave_at(self, signal_number: int) -> Deferred[None] | None:
         """
         Leave on a signal, if the configuration says so.
 
-        @param number: the signal.
+        @param signal_number: the signal.
         @return: a Deferred that fires when the agent has left, and fails after a timeout; None to stop without leaving.
         """
         config = self._configuration
-        wanted = {signal.SIGINT: not config.skip_leave_on_interrupt, signal.SIGTERM: config.leave_on_terminate}
-        if not wanted.get(signal.Signals(number), False):
+        leaves_on = {signal.SIGINT: not config.skip_leave_on_interrupt, signal.SIGTERM: config.leave_on_terminate}
+        if not leaves_on.get(signal.Signals(signal_number), False):
             return None
         left = self.leave()
         left.addTimeout(LEAVE_SECONDS + config.performance.leave_drain_time, self._clock)
-        left.addErrback(self._timed_out)
+        left.addErrback(self._log_timeout)
         return left
 
     async def _leave(self) -> None:
         drain, departing = self._configuration.performance.leave_drain_time, self._departing
         self._log.info("Leaving")
-        self._begun()
+        self._started()
         if departing is not None:
             await departing.hand_over()
         await self._pools.leave()
@@ -100,14 +100,14 @@ class GracefulLeave:
             # Not earlier: other agents turn away only once they see the leave, and until then they still send requests.
             self._log.info("Waiting for requests to end: seconds={seconds}", seconds=drain)
             await deferLater(self._clock, drain)
-            await departing.be_removed()
+            await departing.wait_for_removal()
 
-    def _left(self, _: object) -> None:
+    def _on_left(self, _: object) -> None:
         waiting, self._waiting = self._waiting or [], []
         for left in waiting:
             left.callback(None)
         # Send the response of the HTTP request that asked for this first.
         self._clock.callLater(0, self._ended)
 
-    def _timed_out(self, reason: Failure) -> None:
+    def _log_timeout(self, reason: Failure) -> None:
         self._log.warn("Graceful leave timed out")

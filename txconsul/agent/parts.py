@@ -154,16 +154,16 @@ class AgentParts(MultiService, ABC):
             acl.tokens,
             token_file(configuration.data_dir, acl.enable_token_persistence),
             self._file_writer,
-            self._tokens_changed,
+            self._on_tokens_changed,
         )
         self._introspection = self._make_introspection()
         self.delegate = self._make_delegate()
         self.delegate.setServiceParent(self)
         self.door, self.context = self.delegate.rate_limiters.own, self.delegate.context
         self.pools.listen(self.delegate.on_event)
-        note = last_seen_file(configuration)
-        if note is not None:
-            LastSeen(note, environment.now_utc, self._clock, stores.worker).setServiceParent(self)
+        last_seen_path = last_seen_file(configuration)
+        if last_seen_path is not None:
+            LastSeen(last_seen_path, environment.now_utc, self._clock, stores.worker).setServiceParent(self)
         self.leaving = GracefulLeave(
             configuration, self.pools, self._clock, ended, self.delegate.departing, lambda: self.catalog.leave()
         )
@@ -195,7 +195,7 @@ class AgentParts(MultiService, ABC):
         self._api = self._make_api()
         self.listeners = self._make_listeners()
         if acl.sends_tokens:
-            self._tokens_changed()
+            self._on_tokens_changed()
         self._cursors = Cursors(configuration.data_dir or None, self._file_writer)
         self._watchers = Watchers(self._cursors, self._make_watcher)
         self._watchers.change(configured_watches(configuration.watches))
@@ -253,7 +253,7 @@ class AgentParts(MultiService, ABC):
             leaves=self.leaves,
             introduction=self.tls.introduction if configuration.auto_encrypt.allow_tls else None,
             intention_policy=configuration.default_intention_policy,
-            synced=self.catalog.settled,
+            synced=self.catalog.when_synced,
             examiner=self._make_examiner(),
             count_requests=lambda seconds: self.listeners.count_requests(seconds),
             leave=self.leaving.leave,
@@ -280,7 +280,7 @@ class AgentParts(MultiService, ABC):
         """The certificates that an operator must replace, with their purposes."""
         if self.tls.certificate is not None and not self._configuration.tls.automatic:
             yield "certificate for other agents", self.tls.certificate
-        yield from self.listeners.shown_certificates()
+        yield from self.listeners.configured_certificates()
 
     def _make_api(self) -> API:
         configuration = self._configuration
@@ -456,8 +456,8 @@ class AgentParts(MultiService, ABC):
             int(configuration.connect.default_deregister_critical_service_after * SECOND),
         )
 
-    def _tokens_changed(self) -> None:
-        """The agent has other tokens: repeat what was refused, and drop what was cached."""
+    def _on_tokens_changed(self) -> None:
+        """When a token has changed: repeat what was refused, and drop what was cached."""
         self._api.change_token(self.tokens.default)
         if self.context.token_resolver is not None:
             self.context.token_resolver.recover_with(self.tokens.recovery)
@@ -495,7 +495,7 @@ class AgentParts(MultiService, ABC):
         return Watcher(watch, self._api, handler, self._cursors, self._clock)
 
     def _check_identities(self, configuration: Configuration) -> reloading.Change:
-        identity = check_identity(configuration, self.tls.given)
+        identity = check_identity(configuration, self.tls.issued_identity)
         return lambda: self._check_environment.tls.change(*identity)
 
     def _notify_ready(self) -> None:

@@ -107,10 +107,10 @@ class Reloading:
         self._waiting = None
         if self._reread is None or self._stopped:
             return
-        changed = await self._worker.run(self._reread)
-        await self._apply(changed, self._parts)
-        self.current = changed
-        for warning in changed.warnings:
+        configuration = await self._worker.run(self._reread)
+        await self._apply(configuration, self._parts)
+        self.current = configuration
+        for warning in configuration.warnings:
             self._log.warn("{text}", text=warning)
         self._log.info("The configuration was read again")
 
@@ -149,25 +149,25 @@ class Reloading:
 
     def renew(self, parts: Callable[[], Iterable[Part]]) -> None:
         """Apply the current configuration to some parts again, as after a new certificate. Errors are logged."""
-        renewed = self._lock.run(lambda: Deferred.fromCoroutine(self._apply(self.current, parts)))
-        renewed.addErrback(lambda reason: self._log.failure("Cannot use the renewed certificate", reason))
+        renewal = self._lock.run(lambda: Deferred.fromCoroutine(self._apply(self.current, parts)))
+        renewal.addErrback(lambda reason: self._log.failure("Cannot use the renewed certificate", reason))
 
 
 def at_once(change: Callable[[Configuration], object]) -> Part:
-    """A part with nothing to prepare."""
+    """Return a reloadable part that has nothing to prepare, and only calls C{change}."""
     return lambda configuration: lambda: change(configuration)
 
 
 def log_level(change: Callable[[str], object]) -> Part:
-    """C{log_level}. @param change: called with the name of the level."""
+    """Reloads C{log_level}. @param change: called with the name of the level."""
     return at_once(lambda configuration: change(configuration.log.level))
 
 
-def certificates(shown: RenewableOptions, read: Callable[[Configuration], CertificateOptions]) -> Part:
+def certificates(renewable: RenewableOptions, read: Callable[[Configuration], CertificateOptions]) -> Part:
     """
-    The certificates of listeners, read from their files again, for new connections.
+    Reloads the certificates of listeners from their files, for new connections.
 
-    @param shown: the TLS options of the listeners.
+    @param renewable: the TLS options of the listeners.
     @param read: returns the options of a configuration.
     """
 
@@ -175,7 +175,7 @@ def certificates(shown: RenewableOptions, read: Callable[[Configuration], Certif
         options = read(configuration)
 
         def change() -> None:
-            shown.options = options
+            renewable.options = options
 
         return change
 
@@ -183,7 +183,7 @@ def certificates(shown: RenewableOptions, read: Callable[[Configuration], Certif
 
 
 def connections(factory: HTTPFactory) -> Part:
-    """C{limits.http_max_conns_per_client}, for new connections."""
+    """Reloads C{limits.http_max_conns_per_client}, for new connections."""
 
     def change(configuration: Configuration) -> None:
         factory.connections_per_client_max = configuration.limits.http_max_conns_per_client
@@ -192,7 +192,7 @@ def connections(factory: HTTPFactory) -> Part:
 
 
 def xds_updates(rate: UpdateRate) -> Part:
-    """C{xds.update_max_per_second}."""
+    """Reloads C{xds.update_max_per_second}."""
 
     def change(configuration: Configuration) -> None:
         rate.per_second = configuration.xds_updates_per_second
@@ -201,7 +201,7 @@ def xds_updates(rate: UpdateRate) -> Part:
 
 
 def metric_rules(telemetry: Telemetry) -> Part:
-    """C{telemetry.prefix_filter} and C{filter_default}."""
+    """Reloads C{telemetry.prefix_filter} and C{filter_default}."""
 
     def change(configuration: Configuration) -> None:
         telemetry.metrics.rules = rules_for(configuration.telemetry)
@@ -210,7 +210,7 @@ def metric_rules(telemetry: Telemetry) -> Part:
 
 
 def check_output(local: LocalState) -> Part:
-    """C{discard_check_output}, for new output."""
+    """Reloads C{discard_check_output}, for new output."""
 
     def change(configuration: Configuration) -> None:
         local.discard_output = configuration.discard_check_output
@@ -219,7 +219,7 @@ def check_output(local: LocalState) -> Part:
 
 
 def snapshot_policy(configuration: Configuration) -> SnapshotPolicy:
-    """C{raft_snapshot_threshold}, C{raft_snapshot_interval} and C{raft_trailing_logs}."""
+    """The policy from C{raft_snapshot_threshold}, C{raft_snapshot_interval} and C{raft_trailing_logs}."""
     raft = configuration.raft
     return SnapshotPolicy(
         threshold=raft.snapshot_threshold, interval=raft.snapshot_interval, trailing=raft.trailing_logs
@@ -227,5 +227,5 @@ def snapshot_policy(configuration: Configuration) -> SnapshotPolicy:
 
 
 def snapshots(consensus: Consensus) -> Part:
-    """See L{snapshot_policy}. A new interval applies after the present one has ended."""
+    """Reloads the L{snapshot_policy}. A new interval applies after the present one has ended."""
     return at_once(lambda configuration: consensus.change_policy(snapshot_policy(configuration)))

@@ -45,7 +45,7 @@ PIECE_BYTES_MAX = 4096
 #: Seconds without output after which a smaller chunk is stored.
 FLUSH_SECONDS = 0.5
 #: Output that waits to be stored. A command that writes more is paused: Consul's 16 chunks.
-HELD_BYTES_MAX = 16 * PIECE_BYTES_MAX
+BUFFER_BYTES_MAX = 16 * PIECE_BYTES_MAX
 _SCRIPT_MODE = 0o750
 _CONTEXT = Context(source="remote exec")
 
@@ -55,7 +55,7 @@ class _SessionEnded(Exception):
 
 
 class RemoteExec(Service):
-    """Runs commands. When the agent stops they go on, but their output is no longer stored."""
+    """Runs commands. When the agent stops they continue, but their output is no longer stored."""
 
     _log = Logger("txconsul.agent")
 
@@ -85,37 +85,37 @@ class RemoteExec(Service):
             self._log.error("too many remote exec jobs, event ignored: max={max}", max=COMMANDS_MAX)
             return
         try:
-            asked = json.decode(CommandEvent, event.payload or b"")
+            job = json.decode(CommandEvent, event.payload or b"")
         except json.BadJSON as error:
             self._log.error("failed to decode remote exec event: error={error}", error=error)
             return
-        running = in_background(self._run(asked), self._log, "remote exec failed")
+        running = in_background(self._run(job), self._log, "remote exec failed")
         self._running.add(running)
         running.addCallback(lambda _: self._running.discard(running))
 
     # ---- one command ----
 
-    async def _run(self, asked: CommandEvent) -> None:
+    async def _run(self, job: CommandEvent) -> None:
         try:
-            spec = await self._spec(asked)
+            spec = await self._read_spec(job)
             if spec is None:
                 return
-            await self._write(asked, ACK, None)
+            await self._write(job, ACK, None)
         except (TxconsulError, _SessionEnded) as error:
             self._log.error("failed to read or acknowledge remote exec job: error={error}", error=error)
             return
-        code = await self._follow(asked, spec)
+        code = await self._execute(job, spec)
         try:
-            await self._write(asked, EXIT, str(code).encode())
+            await self._write(job, EXIT, str(code).encode())
         except (TxconsulError, _SessionEnded) as error:
             self._log.error("failed to write exit code for remote exec job: error={error}", error=error)
 
-    async def _spec(self, asked: CommandEvent) -> CommandSpec | None:
+    async def _read_spec(self, job: CommandEvent) -> CommandSpec | None:
         """Read the command: from any server, and from the leader if that server does not have it yet."""
         for stale in (True, False):
             request = KeyRequest(
                 datacenter=self._datacenter,
-                key=_key(asked.prefix, asked.session, JOB),
+                key=_key(job.prefix, job.session, JOB),
                 options=QueryOptions(allow_stale=stale),
             )
             response = await call_method(self._door.call, keys.get, request, _CONTEXT)
@@ -124,7 +124,7 @@ class RemoteExec(Service):
         self._log.debug("remote exec aborted, job spec missing")
         return None
 
-    async def _follow(self, asked: CommandEvent, spec: CommandSpec) -> int:
+    async def _execute(self, job: CommandEvent, spec: CommandSpec) -> int:
         """Run a command until it ends. @return: its exit code."""
         script = ""
         try:
@@ -133,7 +133,7 @@ class RemoteExec(Service):
             self._log.info("running remote exec job: args={args}", args=ascii(args))
             pieces = Pieces(self._clock)
             program = self._start(args, pieces)
-            return await self._upload(asked, spec, program, pieces)
+            return await self._upload(job, spec, program, pieces)
         except (CannotStart, OSError, ValueError) as error:
             self._log.debug("failed to start remote exec: error={error}", error=error)
             return FAILED
@@ -142,13 +142,13 @@ class RemoteExec(Service):
                 with suppress(OSError):
                     os.unlink(script)
 
-    async def _upload(self, asked: CommandEvent, spec: CommandSpec, program: Program, pieces: Pieces) -> int:
+    async def _upload(self, job: CommandEvent, spec: CommandSpec, program: Program, pieces: Pieces) -> int:
         pieces.hold = program.hold
         program.ended.addCallback(pieces.end)
         number = 0
         try:
             while (piece := await pieces.next(max(spec.wait / SECOND, FLUSH_SECONDS))) is not None:
-                await self._write(asked, f"{OUTPUT}/{number:05x}", piece)
+                await self._write(job, f"{OUTPUT}/{number:05x}", piece)
                 number += 1
         except (TxconsulError, _SessionEnded) as error:
             self._log.error("failed to write output for remote exec job: error={error}", error=error)
@@ -160,9 +160,9 @@ class RemoteExec(Service):
         code = await program.ended
         return -1 if code is None else code
 
-    async def _write(self, asked: CommandEvent, name: str, value: bytes | None) -> None:
-        """@raise _SessionEnded: the session does not hold the lock of the key, or has ended."""
-        entry = DirEntry(key=_key(asked.prefix, asked.session, self._node, name), value=value, session=asked.session)
+    async def _write(self, job: CommandEvent, name: str, value: bytes | None) -> None:
+        """Write one key of this node's result. @raise _SessionEnded: the session cannot lock it."""
+        entry = DirEntry(key=_key(job.prefix, job.session, self._node, name), value=value, session=job.session)
         request = KVSRequest(datacenter=self._datacenter, op="lock", dir_ent=entry)
         if await call_method(self._door.call, keys.apply, request, _CONTEXT) is not True:
             raise _SessionEnded("write failed")
@@ -208,7 +208,7 @@ class Pieces(OutputTail):
         if self._discarded:
             return
         self._buffer += data
-        if len(self._buffer) > HELD_BYTES_MAX:
+        if len(self._buffer) > BUFFER_BYTES_MAX:
             self._change_hold(True)
         self._wake()
 
@@ -233,13 +233,13 @@ class Pieces(OutputTail):
         @return: None after the last chunk.
         """
         while len(self._buffer) < PIECE_BYTES_MAX and not self._ended:
-            if not await self._more(FLUSH_SECONDS if self._buffer else quiet):
+            if not await self._wait_for_output(FLUSH_SECONDS if self._buffer else quiet):
                 break
         if self._ended and not self._buffer:
             return None
         piece = bytes(self._buffer[:PIECE_BYTES_MAX])
         del self._buffer[:PIECE_BYTES_MAX]
-        if len(self._buffer) <= HELD_BYTES_MAX:
+        if len(self._buffer) <= BUFFER_BYTES_MAX:
             self._change_hold(False)
         return piece
 
@@ -248,22 +248,22 @@ class Pieces(OutputTail):
             self._held = held
             self.hold(held)
 
-    def _more(self, seconds: float) -> Deferred[bool]:
+    def _wait_for_output(self, seconds: float) -> Deferred[bool]:
         """@return: a Deferred that fires with whether output, or its end, came within these seconds."""
         waiting: Deferred[bool] = Deferred()
         self._waiting = waiting
 
-        def over() -> None:
+        def time_out() -> None:
             self._waiting = None
             waiting.callback(False)
 
-        timer = self._clock.callLater(seconds, over)
+        timer = self._clock.callLater(seconds, time_out)
 
-        def done(result: bool) -> bool:
+        def cancel_timer(result: bool) -> bool:
             cancel(timer)
             return result
 
-        return waiting.addBoth(done)
+        return waiting.addBoth(cancel_timer)
 
     def _wake(self) -> None:
         waiting, self._waiting = self._waiting, None

@@ -116,9 +116,9 @@ def assemble(
         if len(failures) > 1:  # one cause often has several effects, and the process is already stopping
             return
         if isinstance(reason.value, TxconsulError | OSError | CannotListenError):
-            _log.error("The agent cannot go on: error={error}", error=explained(reason.value))
+            _log.error("The agent cannot continue: error={error}", error=explained(reason.value))
         else:
-            _log.failure("The agent cannot go on", failure=reason)
+            _log.failure("The agent cannot continue", failure=reason)
         stop()
 
     def ended() -> None:

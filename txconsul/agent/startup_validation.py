@@ -84,7 +84,7 @@ def apply_rules(configuration: Configuration, network: INetwork, rules: Rules, w
             raise Values({}, dict(configuration.origins)).refusal(str(error), *keys) from error
 
 
-def _domains(configuration: Configuration, *_: object) -> None:
+def _check_domains(configuration: Configuration, *_: object) -> None:
     for key, domain in (("domain", configuration.domain), ("alt_domain", configuration.alt_domain)):
         try:
             make_name(domain)
@@ -92,27 +92,27 @@ def _domains(configuration: Configuration, *_: object) -> None:
             raise ConfigurationError(f"{key}: {domain!r} is not a domain name") from None
 
 
-def _dns(configuration: Configuration, *_: object) -> None:
+def _check_dns(configuration: Configuration, *_: object) -> None:
     if configuration.dns_addresses:
         dns_settings(configuration)
 
 
-def _definitions(configuration: Configuration, network: INetwork, warn: Callable[[str], object]) -> None:
+def _check_definitions(configuration: Configuration, network: INetwork, warn: Callable[[str], object]) -> None:
     if not configuration.services and not configuration.checks:
         return
     registered = DefinitionFiles(configuration.data_dir or None).services() if configuration.checks else []
-    around = check_environment(configuration, network)._replace(tls=OutgoingTLS())
+    environment = check_environment(configuration, network)._replace(tls=OutgoingTLS())
     limits = check_limits(configuration)
     configured_definitions(
         configuration.services,
         configuration.checks,
-        {kept.service.id for kept in registered},
-        lambda check: validate_check(check, around, limits, configured=True),
+        {stored.service.id for stored in registered},
+        lambda check: validate_check(check, environment, limits, configured=True),
         warn,
     )
 
 
-def _socket_owner(configuration: Configuration, *_: object) -> None:
+def _check_socket_owner(configuration: Configuration, *_: object) -> None:
     sockets = configuration.unix_sockets
     for key, name, find in (("user", sockets.user, pwd.getpwnam), ("group", sockets.group, grp.getgrnam)):
         if not name or name.isdigit():
@@ -136,35 +136,35 @@ def _check_file_path(key: str, path: str, data_dir: str) -> None:
         raise ConfigurationError(f"{key} {path}: is a directory")
 
 
-def _log_file(configuration: Configuration, *_: object) -> None:
+def _check_log_file(configuration: Configuration, *_: object) -> None:
     _check_file_path("log_file", log_path(configuration.log.file), configuration.data_dir)
 
 
-def _pid_file(configuration: Configuration, *_: object) -> None:
+def _check_pid_file(configuration: Configuration, *_: object) -> None:
     _check_file_path("pid_file", configuration.pid_file, configuration.data_dir)
 
 
-def _scheduled_snapshots(configuration: Configuration, _: INetwork, warn: Callable[[str], object]) -> None:
+def _check_scheduled_snapshots(configuration: Configuration, _: INetwork, warn: Callable[[str], object]) -> None:
     if not configuration.server:
         return
     settings = configuration.snapshot_agent
-    asked = any(key.startswith("snapshot_agent.") for key in configuration.origins)
-    if not storages_of(settings) and settings.interval and asked:
+    is_configured = any(key.startswith("snapshot_agent.") for key in configuration.origins)
+    if not storages_of(settings) and settings.interval and is_configured:
         warn("snapshot_agent takes no snapshots: neither local_storage.path nor aws_storage.s3_bucket is set in it")
 
 
 _RULES: Rules = (
-    (("domain", "alt_domain"), _domains),
-    (("recursors",), _dns),
+    (("domain", "alt_domain"), _check_domains),
+    (("recursors",), _check_dns),
     (("watches",), lambda configuration, *_: configured_watches(configuration.watches)),
-    (("services", "checks"), _definitions),
+    (("services", "checks"), _check_definitions),
 )
 #: Rules that depend on files and users of the machine.
 _MACHINE_RULES: Rules = (
     ((), lambda configuration, *_: validate_tls(configuration)),
-    (("log_file",), _log_file),
-    (("pid_file",), _pid_file),
-    (("unix_sockets.user", "unix_sockets.group"), _socket_owner),
+    (("log_file",), _check_log_file),
+    (("pid_file",), _check_pid_file),
+    (("unix_sockets.user", "unix_sockets.group"), _check_socket_owner),
     (
         (
             "snapshot_agent.aws_storage.s3_bucket",
@@ -172,6 +172,6 @@ _MACHINE_RULES: Rules = (
             "snapshot_agent.backup_destinations.aws_storage",
             "snapshot_agent.backup_destinations.local_storage",
         ),
-        _scheduled_snapshots,
+        _check_scheduled_snapshots,
     ),
 )

@@ -29,14 +29,14 @@ def in_background(
     """
     Run a coroutine that has no result. Its cancellation is no error.
 
-    @param failure: for the log, if it raises an error; C{details} are the values in this text.
+    @param failure: for the log, if it raises an error; C{details} are the values in this message.
     """
 
-    def ended(reason: Failure) -> None:
+    def log_failure(reason: Failure) -> None:
         if not reason.check(CancelledError):
             log.failure(failure, reason, **details)  # type: ignore[arg-type]
 
-    return Deferred.fromCoroutine(work).addErrback(ended)
+    return Deferred.fromCoroutine(work).addErrback(log_failure)
 
 
 class PeriodicService(Service, ABC):
@@ -58,15 +58,15 @@ class PeriodicService(Service, ABC):
 
     @abstractmethod
     def _act(self) -> object:
-        """Do what is to be done in each interval."""
+        """Do the periodic work once."""
 
     def startService(self) -> None:
-        """Begin the calls."""
+        """Start the periodic calls."""
         super().startService()
         self._calls.start(self._seconds, self._now).addErrback(partial(self._log.failure, self._failure))
 
     def stopService(self) -> object:
-        """End the calls."""
+        """Stop the periodic calls."""
         super().stopService()
         if self._calls.running:
             self._calls.stop()

@@ -68,38 +68,38 @@ class AgentTokens:
                 name=name,
             )
 
-    def _of(self, name: str) -> str:
+    def _get(self, name: str) -> str:
         return self._set.get(name, self._configured.get(name, ""))
 
     @property
     def default(self) -> str:
-        """For client requests without a token."""
-        return self._of("default")
+        """The token for client requests without a token."""
+        return self._get("default")
 
     @property
     def agent(self) -> str:
-        """For the agent's own requests."""
-        return self._of("agent") or self.default
+        """The token for the agent's own requests."""
+        return self._get("agent") or self.default
 
     @property
     def recovery(self) -> str:
-        """Permits requests to this agent while no server can be reached."""
-        return self._of("agent_recovery")
+        """The token that permits requests to this agent while no server can be reached."""
+        return self._get("agent_recovery")
 
     @property
     def replication(self) -> str:
-        """For requests of a secondary datacenter's servers to the primary datacenter."""
-        return self._of("replication")
+        """The token for requests of a secondary datacenter's servers to the primary datacenter."""
+        return self._get("replication")
 
     @property
     def registration(self) -> str:
-        """For services and checks of configuration files that have no token."""
-        return self._of("config_file_service_registration")
+        """The token for services and checks of configuration files that have no token."""
+        return self._get("config_file_service_registration")
 
     @property
     def dns(self) -> str:
-        """For DNS queries."""
-        return self._of("dns") or self.default
+        """The token for DNS queries."""
+        return self._get("dns") or self.default
 
     def set(self, name: str, token: str) -> Deferred[None] | None:
         """
@@ -122,7 +122,7 @@ class AgentTokens:
     def configure(self, configured: Mapping[str, str]) -> None:
         """Use the tokens of a reloaded configuration. Tokens that are stored in the file still take precedence."""
         self._configured = dict(configured)
-        self._set = {} if self._file is None else self._stored()
+        self._set = {} if self._file is None else self._tokens_to_store()
         self._changed()
 
     # ---- the file ----
@@ -131,27 +131,29 @@ class AgentTokens:
         if self._file is None:
             return {}
         try:
-            found = json.parse(self._file.read_bytes())
+            document = json.parse(self._file.read_bytes())
         except FileNotFoundError:
             return {}
         except (OSError, json.BadJSON) as error:
             self._log.warn("unable to load persisted tokens: error={error}", error=error)
             return {}
-        if not isinstance(found, dict):
+        if not isinstance(document, dict):
             self._log.warn("unable to load persisted tokens: the file does not contain a JSON object")
             return {}
-        kept = {_KINDS[name]: token for name, token in found.items() if name in _KINDS and isinstance(token, str)}
-        return {name: token for name, token in kept.items() if token}
+        tokens = {_KINDS[name]: token for name, token in document.items() if name in _KINDS and isinstance(token, str)}
+        return {name: token for name, token in tokens.items() if token}
 
-    def _stored(self) -> dict[str, str]:
+    def _tokens_to_store(self) -> dict[str, str]:
         return {name: token for name, token in self._set.items() if token}
 
     def _write(self) -> Deferred[None] | None:
         if self._file is None:
             return None
-        return self._writer.write({self._file: Content(json.encode(self._stored()), sync=True)}).addErrback(_not_stored)
+        return self._writer.write({self._file: Content(json.encode(self._tokens_to_store()), sync=True)}).addErrback(
+            _raise_write_failed
+        )
 
 
-def _not_stored(reason: Failure) -> None:
+def _raise_write_failed(reason: Failure) -> None:
     reason.trap(WriteFailed)
     raise WriteFailed(f"Failed to persist tokens - {reason.value}")

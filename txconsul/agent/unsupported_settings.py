@@ -34,8 +34,8 @@ def check(configuration: Configuration) -> Configuration:
         " use consul, the servers' own certificate authority",
         "connect.ca_provider",
     )
-    idle = set_without_effect(configuration.origins, configuration.raw)
-    values.warn_if(idle, f"without effect in this release of txconsul: {', '.join(idle)}")
+    ignored = set_without_effect(configuration.origins, configuration.raw)
+    values.warn_if(ignored, f"without effect in this release of txconsul: {', '.join(ignored)}")
     return msgspec.structs.replace(configuration, warnings=(*configuration.warnings, *values.warnings))
 
 
@@ -46,11 +46,11 @@ def set_without_effect(origins: Mapping[str, str], values: Mapping[str, object])
     @param origins: dotted keys that were set, by files or flags.
     @param values: all values by dotted key.
     """
-    found = []
+    keys = []
     for key in sorted(origins):
         setting, value = SETTINGS.get(key), values.get(key)
         if setting is None or setting.help or setting.fixed:
             continue
         if value not in (None, "", [], (), {}) and (setting.neutral is None or value != setting.neutral):
-            found.append(key)
-    return found
+            keys.append(key)
+    return keys

@@ -19,16 +19,7 @@ from twisted.python.failure import Failure
 
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
-from txconsul.raft.autopilot import (
-    NEVER,
-    Health,
-    Known,
-    NodeStatus,
-    ServerHealth,
-    Settings,
-    Stats,
-    assess,
-)
+from txconsul.raft.autopilot import NEVER, Health, Known, NodeStatus, ServerHealth, Settings, Stats, assess
 from txconsul.records.operator.autopilot import AutopilotConfig
 from txconsul.records.operator.raft import AutopilotHealthReply, AutopilotServer, AutopilotServerHealth, AutopilotState
 from txconsul.serf.messages import Status
@@ -39,7 +30,7 @@ if TYPE_CHECKING:
     from txconsul.state.store import Store
 
 #: Seconds between two health checks. Responses count if they arrive within half of that.
-LOOK_SECONDS = 2.0
+CHECK_SECONDS = 2.0
 
 _SERF_STATUS = {NodeStatus.ALIVE: Status.ALIVE, NodeStatus.LEFT: Status.LEFT, NodeStatus.FAILED: Status.FAILED}
 
@@ -100,7 +91,7 @@ class Autopilot(Service):
         self._wall = wall
         self._silence = silence
         self.health: Health | None = None
-        self._loop = LoopingCall(self.look)
+        self._loop = LoopingCall(self.check_health)
         self._loop.clock = clock
         self._requests: dict[str, Deferred[Stats]] = {}
         self._stats: dict[str, Stats] = {}
@@ -110,7 +101,7 @@ class Autopilot(Service):
     def startService(self) -> None:
         """Start the periodic checks."""
         super().startService()
-        self._loop.start(LOOK_SECONDS)
+        self._loop.start(CHECK_SECONDS)
 
     def stopService(self) -> None:
         """Stop the checks and cancel the requests."""
@@ -137,7 +128,7 @@ class Autopilot(Service):
 
     # ---- checks ----
 
-    def look(self) -> None:
+    def check_health(self) -> None:
         """Request the statistics of all servers. Assess them when all have responded, or after half of the interval."""
         consensus = self._consensus
         if self._end is not None or not consensus.is_running:
@@ -153,22 +144,25 @@ class Autopilot(Service):
                 continue
             request = self._requests[server.id] = maybeDeferred(self._group.stats, server)
             request.addCallbacks(
-                self._answered, self._not_answered, callbackArgs=(server.id,), errbackArgs=(server.id, server.name)
+                self._stats_received,
+                self._stats_failed,
+                callbackArgs=(server.id,),
+                errbackArgs=(server.id, server.name),
             )
-        self._end = self._clock.callLater(LOOK_SECONDS / 2, self._assess)
+        self._end = self._clock.callLater(CHECK_SECONDS / 2, self._assess)
         self._assess_if_complete()
 
-    def _warn(self, text: str, **values: str) -> None:
+    def _warn(self, message: str, **values: str) -> None:
         """Log a warning, on the leader only, so that the message appears once."""
         if self._consensus.is_leader:
-            self._log.warn(text, **values)
+            self._log.warn(message, **values)
 
-    def _answered(self, stats: Stats, id: str) -> None:
+    def _stats_received(self, stats: Stats, id: str) -> None:
         self._requests.pop(id, None)
         self._stats[id] = stats
         self._assess_if_complete()
 
-    def _not_answered(self, reason: Failure, id: str, name: str) -> None:
+    def _stats_failed(self, reason: Failure, id: str, name: str) -> None:
         if self._requests.pop(id, None) is not None:
             self._warn(
                 "Cannot get health statistics from server={server}: {error}",
@@ -221,7 +215,7 @@ class Autopilot(Service):
         if health is None:
             return AutopilotHealthReply()
 
-        def shown(server: ServerHealth) -> AutopilotServerHealth:
+        def describe(server: ServerHealth) -> AutopilotServerHealth:
             return AutopilotServerHealth(
                 address=server.address,
                 healthy=server.healthy,
@@ -240,7 +234,7 @@ class Autopilot(Service):
         return AutopilotHealthReply(
             failure_tolerance=health.failure_tolerance,
             healthy=health.healthy,
-            servers=tuple([shown(server) for server in health.servers.values()]) or None,
+            servers=tuple([describe(server) for server in health.servers.values()]) or None,
         )
 
     def _meta(self, id: str) -> dict[str, str] | None:
@@ -253,7 +247,7 @@ class Autopilot(Service):
         if self.health is None:
             return AutopilotState()
 
-        def shown(server: ServerHealth) -> AutopilotServer:
+        def describe(server: ServerHealth) -> AutopilotServer:
             return AutopilotServer(
                 id=server.id,
                 name=server.known.name,
@@ -274,7 +268,7 @@ class Autopilot(Service):
             healthy=health.healthy,
             failure_tolerance=health.failure_tolerance,
             optimistic_failure_tolerance=health.failure_tolerance,
-            servers={id: shown(server) for id, server in health.servers.items()},
+            servers={id: describe(server) for id, server in health.servers.items()},
             leader=health.leader,
             voters=health.voters,
         )

@@ -44,7 +44,7 @@ class FirstWrite(NamedTuple, Generic[Request]):
     """
     One write of the first leader.
 
-    @ivar problem: the beginning of the log line if it fails.
+    @ivar problem: the start of the log line if it fails.
     """
 
     method: Method[Request, object]
@@ -68,16 +68,16 @@ class FirstWrites(Service, Generic[Request]):
         super().startService()
         for write in self._missing():
             done = call_method(self._door.call, write.method, write.request, ITSELF)
-            done.addErrback(self._not_written, write)
+            done.addErrback(self._log_failure, write)
 
-    def _not_written(self, reason: Failure, write: FirstWrite[Request]) -> None:
+    def _log_failure(self, reason: Failure, write: FirstWrite[Request]) -> None:
         self._log.emit(write.level, "{problem}: {error}", problem=write.problem, error=reason.getErrorMessage())
 
 
 def autopilot_settings(
     store: Store, datacenter: str, config: AutopilotConfig
 ) -> Iterator[FirstWrite[AutopilotSetConfigRequest]]:
-    """The settings of Autopilot, from the configuration."""
+    """Yield the write of the configured Autopilot settings, if the state has none."""
     if not store.tables.autopilot.rows:
         request = AutopilotSetConfigRequest(datacenter=datacenter, config=config)
         problem = "Cannot write the initial Autopilot settings"
@@ -85,7 +85,7 @@ def autopilot_settings(
 
 
 def features(store: Store, datacenter: str) -> Iterator[FirstWrite[SystemMetadataRequest]]:
-    """The features that all servers support, so that every replica uses them from the same log entry on."""
+    """Yield the writes that enable the L{FEATURES}, so that every replica uses them from the same log entry on."""
     tables = store.tables
     for feature, value in FEATURES.items():
         # Intentions from before Consul 1.9 would be lost, because only Consul can convert them.
@@ -98,7 +98,7 @@ def features(store: Store, datacenter: str) -> Iterator[FirstWrite[SystemMetadat
 def config_entries(
     store: Store, datacenter: str, entries: Iterable[ConfigEntry]
 ) -> Iterator[FirstWrite[ConfigEntryRequest]]:
-    """The config entries in the configuration. Their order is kept, because one may need another."""
+    """Yield the writes of the missing bootstrap config entries, in their order: one may need another."""
     for entry in entries:
         if store.config_entries.get(entry.KIND, entry.entry_name) is None:
             # with an index of 0, the entry is written only if there is still none

@@ -24,23 +24,23 @@ NEW_LEADER = "consul:new-leader"
 class NewLeaderEvent(Service):
     """While leading: send the event once, as soon as the gossip pool is open."""
 
-    name = "announcing"
+    name = "new-leader-event"
     _log = Logger("txconsul.leader")
 
     def __init__(self, server: ServerContext) -> None:
         self._server = server
-        self._times = 0
+        self._starts = 0
 
     def startService(self) -> None:
         """Leadership was gained."""
         super().startService()
-        self._times += 1
+        self._starts += 1
         if self._server.agent.pools is not None:
-            self._server.agent.pools.when_open().addCallback(self._send, self._times)
+            self._server.agent.pools.when_open().addCallback(self._send, self._starts)
 
-    def _send(self, _: object, times: int) -> None:
+    def _send(self, _: object, starts: int) -> None:
         pools = self._server.agent.pools
-        if pools is None or not self.running or times != self._times:
+        if pools is None or not self.running or starts != self._starts:
             return
         try:
             pools.lan.fire(NEW_LEADER, self._server.own_name.encode("utf-8", "surrogateescape"), coalesce=False)

@@ -30,7 +30,7 @@ ACT_SECONDS = 10.0
 class RaftMembership(Service):
     """While leading: change the group, one server at a time."""
 
-    name = "tending"
+    name = "raft-membership"
     _log = Logger("txconsul.leader")
 
     def __init__(self, autopilot: Autopilot, consensus: Consensus, group: Group, clock: IReactorTime) -> None:
@@ -38,7 +38,7 @@ class RaftMembership(Service):
         self._consensus = consensus
         self._group = group
         self._clock = clock
-        self._loop = LoopingCall(self._act)
+        self._loop = LoopingCall(self._promote_or_remove)
         self._loop.clock = clock
         self._changing = DeferredLock()
 
@@ -52,17 +52,17 @@ class RaftMembership(Service):
         super().stopService()
         self._loop.stop()
 
-    def _act(self) -> None:
+    def _promote_or_remove(self) -> None:
         """Promote non-voters. If there are none to promote, remove dead servers."""
         health, settings = self._autopilot.health, self._autopilot.settings
         if health is None or self._changing.locked:
             return
         changes = promotions(health, settings, self._clock.seconds())
-        done = self.carry_out(lambda: changes or self.dead())
+        done = self.carry_out(lambda: changes or self.dead_server_removals())
         done.addErrback(lambda reason: self._log.warn("autopilot: {error}", error=reason.getErrorMessage()))
 
-    def dead(self) -> list[Change]:
-        """The removals that are due now."""
+    def dead_server_removals(self) -> list[Change]:
+        """The changes that remove dead servers now."""
         return removals(self._consensus.configuration, self._group.servers(), self._autopilot.settings)
 
     def carry_out(self, decide: Callable[[], Iterable[Change]]) -> Deferred[None]:

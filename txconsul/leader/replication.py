@@ -132,12 +132,12 @@ class Replication(Service, ABC):
     While leading: copy something from another datacenter whenever it changes there. Subclasses define what.
 
     @ivar index: the replicated index of the other datacenter; 0 if unknown.
-    @ivar lack: what the last round had to leave out, and why; empty for nothing.
+    @ivar omission: what the last round had to leave out, and why; empty for nothing.
     @ivar retry_max: the longest pause after errors; each error doubles it.
     """
 
     _log = Logger("txconsul.leader")
-    lack = ""
+    omission = ""
     retry_max = RETRY_SECONDS_MAX
 
     def __init__(self, server: ServerContext, copied: str, source: str) -> None:
@@ -155,7 +155,7 @@ class Replication(Service, ABC):
         super().startService()
         self._problem = ""
         self._copying = Deferred.fromCoroutine(self._copy())
-        self._copying.addErrback(self._ended)
+        self._copying.addErrback(self._log_end)
 
     def stopService(self) -> None:
         """Leadership was lost: the next leader compares everything."""
@@ -165,7 +165,7 @@ class Replication(Service, ABC):
             copying.cancel()
 
     def is_ready(self) -> bool:
-        """Whether there is what a round needs."""
+        """Whether a round can run, for example because there is a token."""
         return True
 
     def pause(self) -> float:
@@ -173,9 +173,9 @@ class Replication(Service, ABC):
         return PAUSE_SECONDS
 
     @abstractmethod
-    async def copy(self, seen: int) -> int:
+    async def copy(self, min_index: int) -> int:
         """
-        Wait until the index of the other datacenter is higher than C{seen} (0: do not wait), then copy the differences.
+        Wait until the other datacenter's index is above C{min_index} (0: do not wait), then copy the differences.
 
         @return: the new index.
         """
@@ -183,7 +183,7 @@ class Replication(Service, ABC):
     def report(self, error: TxconsulError | None) -> None:
         """A round has ended: C{index} is new, or there was an error."""
 
-    def _ended(self, reason: Failure) -> None:
+    def _log_end(self, reason: Failure) -> None:
         if not reason.check(CancelledError):
             self._log.failure("Replication of {name} ended", reason, name=self._name)
 
@@ -201,7 +201,7 @@ class Replication(Service, ABC):
                     self.report(error)
                 else:
                     retry, pause = PAUSE_SECONDS, self.pause()
-                    self._warn(self.lack)
+                    self._warn(self.omission)
                     self.report(None)
             await deferLater(self._server.clock, pause)
 
@@ -221,36 +221,36 @@ class Replicator(Replication, Generic[Item]):
     """While leading: copy records of one type from the primary datacenter."""
 
     def __init__(
-        self, server: ServerContext, copied: ReplicatedType[Item], report: Report = lambda index, error: None
+        self, server: ServerContext, replicated_type: ReplicatedType[Item], report: Report = lambda index, error: None
     ) -> None:
         """@param report: called after every round with its index, or with an error."""
-        super().__init__(server, copied.name, server.primary)
-        self._copied = copied
+        super().__init__(server, replicated_type.name, server.primary)
+        self._type = replicated_type
         self._report = report
         server.metrics.gauges(self._gauges)
 
     def _gauges(self) -> Iterator[Gauge]:
-        runs, metric = bool(self.running), f"leader.replication.{self._copied.metric}"
+        runs, metric = bool(self.running), f"leader.replication.{self._type.metric}"
         yield Gauge(f"{metric}.status", int(self.index > 0) if runs else nan)
         yield Gauge(f"{metric}.index", self.index if runs else nan)
 
     def is_ready(self) -> bool:
-        return bool(self._server.acl.replication_token()) or not self._copied.needs_token
+        return bool(self._server.acl.replication_token()) or not self._type.needs_token
 
     def report(self, error: TxconsulError | None) -> None:
         self._report(self.index, error)
 
-    async def copy(self, seen: int) -> int:
-        server, copied = self._server, self._copied
+    async def copy(self, min_index: int) -> int:
+        server, replicated_type = self._server, self._type
         try:
-            response = await copied.list_remote(QueryOptions(allow_stale=True, min_query_index=seen))
+            response = await replicated_type.list_remote(QueryOptions(allow_stale=True, min_query_index=min_index))
         except TxconsulError as error:
-            raise TxconsulError(f"failed to retrieve remote {copied.name}: {error}") from None
+            raise TxconsulError(f"failed to retrieve remote {replicated_type.name}: {error}") from None
         gone, changed = await run_steps(server, self._differences(response.value))
-        self.lack = ""
+        self.omission = ""
         if response.hidden or is_anonymous(server):
-            gone = await self._certainly_deleted(gone)
-        await self._carry_out(await copied.changes(gone, changed))
+            gone = await self._without_unreadable(gone)
+        await self._carry_out(await replicated_type.changes(gone, changed))
         return int(response.index)
 
     def _differences(self, listed: Sequence[Item]) -> Steps[tuple[list[Item], list[Item]]]:
@@ -259,27 +259,27 @@ class Replicator(Replication, Generic[Item]):
 
         @return: the local records that are not listed, and the listed ones that differ here or are missing.
         """
-        copied, changed = self._copied, []
+        replicated_type, changed = self._type, []
         local: dict[Hashable, Item] = {}
-        for records in in_steps(copied.present()):
-            local |= {copied.key(record): record for record in records}
+        for records in in_steps(replicated_type.present()):
+            local |= {replicated_type.key(record): record for record in records}
             yield
         for records in in_steps(listed):
             for theirs in records:
-                ours = local.pop(copied.key(theirs), None)
-                if ours is None or not copied.is_same(ours, theirs):
+                ours = local.pop(replicated_type.key(theirs), None)
+                if ours is None or not replicated_type.is_same(ours, theirs):
                     changed.append(theirs)
             yield
         return [*local.values()], changed
 
-    async def _certainly_deleted(self, unlisted: list[Item]) -> list[Item]:
+    async def _without_unreadable(self, unlisted: list[Item]) -> list[Item]:
         """Leave out the records that the token cannot read, since they may still exist."""
         deleted: list[Item] = []
         for start in range(0, len(unlisted), REQUESTS_AT_ONCE):
             records = unlisted[start : start + REQUESTS_AT_ONCE]
-            deleted += compress(records, await self._copied.readable(records))
+            deleted += compress(records, await self._type.readable(records))
         if len(deleted) < len(unlisted):
-            self.lack = "acl.tokens.replication may not read some of them, so these are neither updated nor deleted"
+            self.omission = "acl.tokens.replication may not read some of them, so these are neither updated nor deleted"
         return deleted
 
     async def _carry_out(self, changes: Sequence[Change]) -> None:
@@ -304,7 +304,7 @@ class Replicator(Replication, Generic[Item]):
 
     async def _recover(self, refused: Sequence[Change], reason: InvalidRequest) -> None:
         """Propose the commands of the recovery without pauses, so that its intermediate states are short."""
-        changes = await self._copied.recovery(refused)
+        changes = await self._type.recovery(refused)
         if not changes:
             raise reason
         failures: list[Failure] = []

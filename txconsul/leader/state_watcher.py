@@ -49,12 +49,12 @@ class StateWatcher(Service, ABC):
 
     @abstractmethod
     def _check(self) -> None:
-        """Update it, and choose the keys to watch."""
+        """Do the service's work for the present state, and choose the keys to watch."""
 
     def _watch_keys(self, *keys: Key) -> None:
         """Check again soon after one of these keys changes, but not within the write."""
         if self._wait is None:
-            self._wait = self._store.watches.wait(keys, self._touched)
+            self._wait = self._store.watches.wait(keys, self._on_change)
 
     def _unwatch(self) -> None:
         """Stop watching for now."""
@@ -66,13 +66,13 @@ class StateWatcher(Service, ABC):
         """
         Check again soon after a failed write.
 
-        @param problem: the beginning of the log line.
+        @param problem: the start of the log line.
         """
         if self.running:
             self._log.warn("{problem}: {error}", problem=problem, error=reason.getErrorMessage())
         self._check_in(RETRY_SECONDS)
 
-    def _touched(self) -> None:
+    def _on_change(self) -> None:
         self._wait = None
         self._check_in(0)
 

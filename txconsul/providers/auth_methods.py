@@ -29,10 +29,10 @@ class _AuthMethod(Protocol):
         """
 
     def empty_identity(self) -> Identity:
-        """See L{txconsul.door.acl_context.AuthMethods}."""
+        """Return an identity with all fields of this method, all of them empty."""
 
     async def identify(self, token: str, now: float) -> Identity:
-        """See L{txconsul.door.acl_context.AuthMethods}."""
+        """Verify a bearer token at this time, in seconds since 1970, and return its identity."""
 
 
 #: The class of each type, C{module:class}, imported when it is first used.

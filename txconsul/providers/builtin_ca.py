@@ -44,9 +44,9 @@ def provider_state(configuration: CAConfiguration) -> dict[str, str] | None:
     The provider state to store with a configuration: the content of C{test_state}, which clients of the API use for
     tests, or else the present state. The built-in authority needs none itself.
     """
-    given = (configuration.config or {}).get("test_state")
-    if isinstance(given, dict):
-        return {name: value for name, value in given.items() if isinstance(value, str)}
+    test_state = (configuration.config or {}).get("test_state")
+    if isinstance(test_state, dict):
+        return {name: value for name, value in test_state.items() if isinstance(value, str)}
     return configuration.state or None
 
 
@@ -151,7 +151,7 @@ class BuiltinCA:
     async def renew(self, root: str, ask: Callable[[str], Awaitable[str]]) -> str:
         """Replace the signing key. The old key signs until the new one has its certificate."""
         settings = self._settings
-        key, written = await self._worker.run(
+        key, key_pem = await self._worker.run(
             signing.new_key, settings.private_key_type, settings.private_key_bits, self._entropy
         )
         name = signing.authority_name("consul", self._cluster_id, self._entropy, primary=False)
@@ -159,7 +159,7 @@ class BuiltinCA:
         pem = await ask(await self._worker.run(signing.new_intermediate_request, id, key, name))
         check_intermediate(pem, root, key, id)
         await self._write(
-            CAConsulProviderState(id=self._id, private_key=written, root_cert=root, intermediate_cert=pem)
+            CAConsulProviderState(id=self._id, private_key=key_pem, root_cert=root, intermediate_cert=pem)
         )
         return pem
 

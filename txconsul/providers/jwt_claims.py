@@ -24,13 +24,13 @@ _OIDC_SKEW = 300
 # ---- validation ----
 
 
-def _leeway(given: int, usual: int) -> float:
+def _leeway(configured: int, default: int) -> float:
     """
-    Seconds of a setting.
+    Return a leeway setting in seconds.
 
-    @param given: in ns; 0 means the default, a negative number none.
+    @param configured: in ns; 0 means the default, a negative number none.
     """
-    return given / SECOND if given > 0 else 0 if given < 0 else usual
+    return configured / SECOND if configured > 0 else 0 if configured < 0 else default
 
 
 def _time(claims: Mapping[str, object], name: str) -> float:
@@ -52,14 +52,14 @@ def check_times(claims: Mapping[str, object], now: float, *, expiration: int, no
     @param skew: allowed difference between clocks, in ns.
     @raise InvalidRequest: the token is not valid now.
     """
-    issued, ends, begins = [_time(claims, name) for name in ("iat", "exp", "nbf")]
-    if not issued and not ends and not begins:
+    issued, ends, starts = [_time(claims, name) for name in ("iat", "exp", "nbf")]
+    if not issued and not ends and not starts:
         raise InvalidRequest("no issue time, notbefore, or expiration time encoded in token")
-    ends = ends or max(issued, begins) + _leeway(expiration, LEEWAY)
-    begins = begins or issued or ends - _leeway(not_before, LEEWAY)
+    ends = ends or max(issued, starts) + _leeway(expiration, LEEWAY)
+    starts = starts or issued or ends - _leeway(not_before, LEEWAY)
     allowed_skew = _leeway(skew, SKEW)
     failed = "error validating claims: go-jose/go-jose/jwt: validation failed, token"
-    if now + allowed_skew < begins:
+    if now + allowed_skew < starts:
         raise InvalidRequest(f"{failed} not valid yet (nbf)")
     if now - allowed_skew > ends:
         raise InvalidRequest(f"{failed} is expired (exp)")
@@ -73,12 +73,12 @@ def check_oidc_times(claims: Mapping[str, object], now: float) -> None:
 
     @raise InvalidRequest: the token is not valid now.
     """
-    ends, begins = _time(claims, "exp"), _time(claims, "nbf")
+    ends, starts = _time(claims, "exp"), _time(claims, "nbf")
     if ends < now:
         raise InvalidRequest(f"error validating signature: oidc: token is expired (exp: {ends:g}, now: {now:.0f})")
-    if begins > now + _OIDC_SKEW:
+    if starts > now + _OIDC_SKEW:
         raise InvalidRequest(
-            f"error validating signature: oidc: current time {now:.0f} before the nbf time: {begins:g}"
+            f"error validating signature: oidc: current time {now:.0f} before the nbf time: {starts:g}"
         )
 
 
@@ -90,8 +90,8 @@ def check_audience(claims: Mapping[str, object], bound: tuple[str, ...], *, stri
     @param strict: if C{bound} is empty, refuse tokens that have an audience.
     @raise InvalidRequest: the audience does not match.
     """
-    given = claims.get("aud")
-    audiences = given if isinstance(given, list) else [] if given in (None, "") else [given]
+    claim = claims.get("aud")
+    audiences = claim if isinstance(claim, list) else [] if claim in (None, "") else [claim]
     if not bound:
         if strict and audiences:
             raise InvalidRequest("error validating claims: audience claim found in JWT but no audiences are bound")
@@ -118,8 +118,8 @@ def _claim(claims: Mapping[str, object], name: str) -> object:
     return value
 
 
-def _text(value: object) -> str | None:
-    """A scalar as text; numbers without their fraction."""
+def _as_string(value: object) -> str | None:
+    """A scalar as a string; numbers without their fraction."""
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, int | float):
@@ -137,10 +137,10 @@ def map_claims(claims: Mapping[str, object], mappings: Mapping[str, str]) -> dic
     for source, target in mappings.items():
         value = _claim(claims, source)
         if value is not None:
-            text = _text(value)
-            if text is None:
+            string = _as_string(value)
+            if string is None:
                 raise InvalidRequest(f"error converting claim '{source}' to string from unknown type")
-            mapped[target] = text
+            mapped[target] = string
     return mapped
 
 
@@ -155,8 +155,8 @@ def map_list_claims(claims: Mapping[str, object], mappings: Mapping[str, str]) -
         value = _claim(claims, source)
         if value is None:
             continue
-        texts = [_text(item) for item in (value if isinstance(value, list) else [value])]
-        if None in texts:
+        strings = [_as_string(item) for item in (value if isinstance(value, list) else [value])]
+        if None in strings:
             raise InvalidRequest(f"{quote(source)} list claim could not be converted to string list")
-        mapped[target] = tuple([text for text in texts if text])
+        mapped[target] = tuple([string for string in strings if string])
     return mapped

@@ -68,8 +68,8 @@ class JWTFields(Record, frozen=True):
     list_: dict[str, tuple[str, ...]] = msgspec.field(name="list", default_factory=dict)
 
 
-def _public_key(text: str) -> _PublicKey:
-    block = _PEM.search(text.encode("utf-8", "surrogateescape"))
+def _public_key(pem: str) -> _PublicKey:
+    block = _PEM.search(pem.encode("utf-8", "surrogateescape"))
     if block is not None:
         try:
             if block[1] == b"CERTIFICATE":
@@ -87,9 +87,9 @@ def _algorithms_of(key: object) -> list[str]:
     return next((names for kind, names in _KEY_ALGORITHMS if isinstance(key, kind)), [])
 
 
-def _supported_algorithms(about: object) -> tuple[str, ...]:
+def _supported_algorithms(metadata: object) -> tuple[str, ...]:
     """The signature algorithms of an OpenID provider that are supported here."""
-    algorithms = about.get("id_token_signing_alg_values_supported") if isinstance(about, dict) else None
+    algorithms = metadata.get("id_token_signing_alg_values_supported") if isinstance(metadata, dict) else None
     known = {name for _, names in _KEY_ALGORITHMS for name in names}
     return tuple([algorithm for algorithm in algorithms if algorithm in known]) if isinstance(algorithms, list) else ()
 
@@ -123,8 +123,8 @@ class JWTMethod:
             config = self._config = json.from_json(_Config, method.config, strict=True)
         except json.BadJSON as error:
             raise InvalidRequest(f"error decoding config: {error}") from None
-        ways = [config.jwt_validation_pub_keys, config.jwks_url, config.oidc_discovery_url]
-        if sum(map(bool, ways)) != 1:
+        key_sources = [config.jwt_validation_pub_keys, config.jwks_url, config.oidc_discovery_url]
+        if sum(map(bool, key_sources)) != 1:
             raise InvalidRequest(
                 "exactly one of 'JWTValidationPubKeys', 'JWKSURL', or 'OIDCDiscoveryURL' must be set for type"
                 f" {quote(method.type)}"
@@ -134,9 +134,9 @@ class JWTMethod:
         if config.oidc_discovery_ca_cert and not config.oidc_discovery_url:
             raise InvalidRequest("'OIDCDiscoveryCACert' should not be set unless 'OIDCDiscoveryURL' is set")
         self._keys: list[_PublicKey] = []
-        for number, text in enumerate(config.jwt_validation_pub_keys):
+        for number, pem in enumerate(config.jwt_validation_pub_keys):
             try:
-                self._keys.append(_public_key(text))
+                self._keys.append(_public_key(pem))
             except InvalidRequest as error:
                 raise InvalidRequest(f"error parsing public key JWTValidationPubKeys[{number}]: {error}") from None
         for name in config.jwt_supported_algs:
@@ -147,9 +147,9 @@ class JWTMethod:
             ("ListClaimMappings", config.list_claim_mappings),
         ):
             targets = list(mappings.values())
-            twice = next((target for target in targets if targets.count(target) > 1), None)
-            if twice is not None:
-                raise InvalidRequest(f"{field} contains multiple mappings for key {quote(twice)}")
+            duplicate = next((target for target in targets if targets.count(target) > 1), None)
+            if duplicate is not None:
+                raise InvalidRequest(f"{field} contains multiple mappings for key {quote(duplicate)}")
         self._fetcher = Fetcher(network, config.jwks_ca_cert or config.oidc_discovery_ca_cert, environment)
         self._key_set, self._issuer = config.jwks_url, config.bound_issuer
         #: Accepted signature algorithms; empty for any.
@@ -235,8 +235,10 @@ class JWTMethod:
         """Fetch the keys, and with OIDC discovery first their URL."""
         base = self._config.oidc_discovery_url
         if base and not self._key_set:
-            about = await self._fetcher.document(f"{base.rstrip('/')}/.well-known/openid-configuration")
-            issuer, where = (about.get("issuer"), about.get("jwks_uri")) if isinstance(about, dict) else ("", "")
+            metadata = await self._fetcher.document(f"{base.rstrip('/')}/.well-known/openid-configuration")
+            issuer, where = (
+                (metadata.get("issuer"), metadata.get("jwks_uri")) if isinstance(metadata, dict) else ("", "")
+            )
             if issuer != base:
                 raise InvalidRequest(
                     "oidc: issuer did not match the issuer returned by provider,"
@@ -245,13 +247,13 @@ class JWTMethod:
             if not isinstance(where, str) or not where:
                 raise InvalidRequest("oidc: the provider names no keys")
             self._issuer, self._key_set = base, where
-            self._allowed = self._config.jwt_supported_algs or _supported_algorithms(about) or ("RS256",)
+            self._allowed = self._config.jwt_supported_algs or _supported_algorithms(metadata) or ("RS256",)
         document = await self._fetcher.document(self._key_set)
-        given = document.get("keys") if isinstance(document, dict) else None
-        if not isinstance(given, list):
+        jwks = document.get("keys") if isinstance(document, dict) else None
+        if not isinstance(jwks, list):
             raise InvalidRequest("oidc: failed to decode keys: there are none")
         keys = []
-        for jwk in given[:_KEYS_MAX]:
+        for jwk in jwks[:_KEYS_MAX]:
             try:
                 key = jwt.PyJWK(jwk).key
             except (jwt.PyJWTError, ValueError, TypeError, AttributeError):

@@ -73,8 +73,8 @@ class KubernetesMethod:
             config = json.from_json(_Config, method.config, strict=True)
         except json.BadJSON as error:
             raise InvalidRequest(f"error decoding config: {error}") from None
-        needed = {"Host": config.host, "CACert": config.ca_cert, "ServiceAccountJWT": config.service_account_jwt}
-        for name, value in needed.items():
+        required = {"Host": config.host, "CACert": config.ca_cert, "ServiceAccountJWT": config.service_account_jwt}
+        for name, value in required.items():
             if not value:
                 raise InvalidRequest(f"Config.{name} is required")
         if not _is_jwt(config.service_account_jwt):
@@ -101,8 +101,8 @@ class KubernetesMethod:
         if not _is_jwt(token):
             raise InvalidRequest("failed to parse and validate JWT: not a JWT")
         review = {"kind": "TokenReview", "apiVersion": "authentication.k8s.io/v1", "spec": {"token": token}}
-        reviewed = await self._ask("/apis/authentication.k8s.io/v1/tokenreviews", "POST", json.encode(review))
-        status = _part(reviewed, "status")
+        response = await self._request("/apis/authentication.k8s.io/v1/tokenreviews", "POST", json.encode(review))
+        status = _part(response, "status")
         if status.get("error"):
             raise InvalidRequest(f"lookup failed: {status['error']}")
         if status.get("authenticated") is not True:
@@ -120,12 +120,12 @@ class KubernetesMethod:
     async def _service_name(self, namespace: str, name: str) -> str:
         path = f"/api/v1/namespaces/{escaped(namespace, '')}/serviceaccounts/{escaped(name, '')}"
         try:
-            account = await self._ask(path)
+            account = await self._request(path)
         except InvalidRequest as error:
             raise InvalidRequest(f"annotation lookup failed: {error}") from None
         return str(_part(_part(account, "metadata"), "annotations").get(_SERVICE_NAME, name))
 
-    async def _ask(self, path: str, method: str = "GET", body: bytes = b"") -> object:
+    async def _request(self, path: str, method: str = "GET", body: bytes = b"") -> object:
         """
         Send a request to the API server.
 
@@ -148,7 +148,7 @@ def _explanation(response: Response) -> str:
     return str(document.get("message", "")) if isinstance(document, dict) else ""
 
 
-def _part(of: object, name: str) -> dict[str, object]:
+def _part(document: object, name: str) -> dict[str, object]:
     """An object within a document; empty if it is missing."""
-    value = of.get(name) if isinstance(of, dict) else None
+    value = document.get(name) if isinstance(document, dict) else None
     return value if isinstance(value, dict) else {}

@@ -76,7 +76,7 @@ class AutoEncryptTests(Files):
     def shown(self) -> str:
         """Return the serial number of the client's certificate."""
         assert self.client.agent is not None
-        return str(self.client.agent.tls.given.chain[0].get_serial_number())
+        return str(self.client.agent.tls.issued_identity.chain[0].get_serial_number())
 
     def test_given(self) -> None:
         """The client gets a certificate, and then uses normal RPC; without it, the server refuses all connections."""
@@ -191,13 +191,13 @@ class AutoEncryptTests(Files):
         del self.server.configuration["auto_encrypt"]
         self.start()
         assert self.client.agent is not None
-        self.assertFalse(self.client.agent.tls.given.chain)
+        self.assertFalse(self.client.agent.tls.issued_identity.chain)
         self.cluster.result(self.server.stop())
         self.server.configuration["auto_encrypt"] = {"allow_tls": True}
         self.server.configuration["tls"] = {"defaults": {**self.files(STRANGER, CA), "verify_incoming": True}}
         self.server.start()
         self.cluster.advance(100)
-        self.assertFalse(self.client.agent.tls.given.chain)
+        self.assertFalse(self.client.agent.tls.issued_identity.chain)
 
     def test_nothingElse(self) -> None:
         """A client without a certificate can request one, and nothing else."""
@@ -224,7 +224,7 @@ class AutoEncryptTests(Files):
         self.assertNotEqual(self.shown(), first)
         self.assertEqual(self.presented(), self.shown())
         assert client.agent is not None
-        self.assertEqual(client.agent._check_environment.tls._identity.chain, client.agent.tls.given.chain)
+        self.assertEqual(client.agent._check_environment.tls._identity.chain, client.agent.tls.issued_identity.chain)
 
     def presented(self) -> str:
         """Return the serial number of the certificate at the client's HTTPS port."""

@@ -9,7 +9,7 @@ from twisted.logger import globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.tls.test_contexts import SERVER
-from txconsul.agent.certificates.expiry import LOOK_SECONDS, CertificateExpiry
+from txconsul.agent.certificates.expiry import CHECK_SECONDS, CertificateExpiry
 from txconsul.metrics.metrics import Gauge
 
 BEGAN = SERVER[0].not_valid_before_utc.timestamp()
@@ -32,7 +32,7 @@ class ExpiryTests(SynchronousTestCase):
         clock = Clock()
         expiry = CertificateExpiry(lambda: SERVER[0], lambda: BEGAN + clock.seconds(), clock)
         expiry.startService()
-        clock.pump([LOOK_SECONDS] * (HOURS + 1))
+        clock.pump([CHECK_SECONDS] * (HOURS + 1))
         self.assertEqual(self.said, ["warn"] * 9 + ["error"] * 2)
         self.assertEqual([*expiry.gauges()], [Gauge("agent.tls.cert.expiry", -3600)])
         expiry.stopService()

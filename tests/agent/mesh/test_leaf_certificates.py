@@ -14,7 +14,7 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.making import CLUSTER, NOW, TRUST, authority
-from txconsul.agent.mesh.leaf_certificates import KEPT_SECONDS, LeafCertificates, SigningContext, Subject
+from txconsul.agent.mesh.leaf_certificates import UNUSED_SECONDS_MAX, LeafCertificates, SigningContext, Subject
 from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import nanoseconds, read_certificate, read_key, root_record
 from txconsul.connect.leaf_signing_requests import read_leaf_subject
@@ -160,9 +160,9 @@ class LeavesTests(SynchronousTestCase):
         self.pass_days(2.8)
         self.assertGreater(self.get().index, first.index)
         asked = len(self.authority.signed)
-        self.pass_days(2 * KEPT_SECONDS / DAY + 3)
+        self.pass_days(2 * UNUSED_SECONDS_MAX / DAY + 3)
         self.assertLessEqual(len(self.authority.signed), asked + 2)
-        self.assertEqual(self.leaves._held, {})
+        self.assertEqual(self.leaves._cached, {})
 
     def set_clocks(self, days: float) -> None:
         """Set the wall clock, as after a suspension of the machine."""
@@ -203,8 +203,8 @@ class LeavesTests(SynchronousTestCase):
 
     def test_many(self) -> None:
         """The number of certificates is limited; those that were never issued are dropped, too."""
-        with patch("txconsul.agent.mesh.leaf_certificates.HELD_MAX", 3):
-            self.leaves.keep(Subject(node="n1"), self.get("a").value, lambda issued, roots: None)
+        with patch("txconsul.agent.mesh.leaf_certificates.CACHED_MAX", 3):
+            self.leaves.adopt(Subject(node="n1"), self.get("a").value, lambda issued, roots: None)
             for name in "abcda":
                 self.get(name)
             self.authority.refused = NoKnownServers()
@@ -213,8 +213,8 @@ class LeavesTests(SynchronousTestCase):
                 assert isinstance(refused, Deferred)
                 self.clock.advance(0)
                 self.failureResultOf(refused, NoKnownServers)
-        self.assertIn(Subject(node="n1"), self.leaves._held)
-        self.assertLessEqual(len(self.leaves._held), 3)
+        self.assertIn(Subject(node="n1"), self.leaves._cached)
+        self.assertLessEqual(len(self.leaves._cached), 3)
 
     def test_notGiven(self) -> None:
         """If no certificate can be issued, the error has the reason; a valid old one is still returned."""
@@ -255,7 +255,7 @@ class LeavesTests(SynchronousTestCase):
         """The agent's own certificate is always renewed, and each change is reported."""
         own = Subject(node="n1", names=("localhost",))
         issued_leaves: list[tuple[IssuedCert, IndexedCARoots]] = []
-        self.leaves.keep(own, self.get().value, lambda issued, roots: issued_leaves.append((issued, roots)))
+        self.leaves.adopt(own, self.get().value, lambda issued, roots: issued_leaves.append((issued, roots)))
         self.pass_days(30)
         self.assertGreater(len(issued_leaves), 9)
         names = read_certificate(issued_leaves[-1][0].cert_pem).extensions.get_extension_for_class(

@@ -11,7 +11,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.checks.peers import PeerCase
-from txconsul.agent.pools.dns_over_tcp import ask, first_nameserver, system_nameserver
+from txconsul.agent.pools.dns_over_tcp import first_nameserver, resolve_over_tcp, system_nameserver
 from txconsul.agent.pools.join_addresses import CannotJoin, CannotResolve, join_all, resolve
 from txconsul.dns.message import AAAA, ANY, CNAME, NXDOMAIN, A, Message, Record, decode, encode, make_name
 from txconsul.gossip.addresses import BadAddress
@@ -71,7 +71,7 @@ class ResolveTests(SynchronousTestCase):
 
     def test_nameserverAway(self) -> None:
         """If no DNS server responds over TCP, the resolver is used; names without dots always use the resolver."""
-        found = resolve(self.network, "db.example.com", 8301, nameserver=("192.0.2.1", 53))
+        found = Deferred.fromCoroutine(resolve(self.network, "db.example.com", 8301, nameserver=("192.0.2.1", 53)))
         self.assertEqual(self.successResultOf(found), [("10.0.0.3", 8301)])
         self.assertEqual(self.network.dialled, ["tcp:192.0.2.1:53"])
         self.successResultOf(resolve(self.network, "db1", 8301, nameserver=("192.0.2.1", 53)))
@@ -96,13 +96,15 @@ class JoinTests(SynchronousTestCase):
         """
         All addresses of each name are tried, and the successful joins are counted, whatever happens to the others.
         """
-        joined = join_all(self.network, ["db", "nowhere", "[fd00::9]:1", "10.0.0.2:7"], 8301, self.join)
+        joined = Deferred.fromCoroutine(
+            join_all(self.network, ["db", "nowhere", "[fd00::9]:1", "10.0.0.2:7"], 8301, self.join)
+        )
         self.assertEqual(self.successResultOf(joined), 2)
         self.assertEqual(self.tried, [("10.0.0.1", 8301), ("10.0.0.2", 8301), ("fd00::9", 1), ("10.0.0.2", 7)])
 
     def test_nobody(self) -> None:
         """If no join succeeds, each failure has its own line."""
-        joined = join_all(self.network, ["fd00::9", "nowhere", "h:x"], 8301, self.join)
+        joined = Deferred.fromCoroutine(join_all(self.network, ["fd00::9", "nowhere", "h:x"], 8301, self.join))
         failure = self.failureResultOf(joined, CannotJoin)
         self.assertEqual(
             failure.getErrorMessage(),
@@ -141,7 +143,7 @@ class NameserverTests(PeerCase):
     async def ask(self, name: str = "db.example.com") -> list[str]:
         """Send a query."""
         host, _, port = (await self.listen(Factory.forProtocol(Nameserver))).partition(":")
-        found = await ask(self.network, name, (host, int(port)))
+        found = await resolve_over_tcp(self.network, name, (host, int(port)))
         await self.settled()
         return found
 

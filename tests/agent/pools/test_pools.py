@@ -361,7 +361,7 @@ class LeavingTests(PoolsTestCase):
                     await first
                 done.append("handed over")
 
-            async def be_removed(self) -> None:
+            async def wait_for_removal(self) -> None:
                 """Record the call."""
                 done.append("removed")
 

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.vectors import load
-from txconsul.agent.pools.recent_user_events import EVENTS_KEPT, BadEvent, UserEvents, is_meant, read_event
+from txconsul.agent.pools.recent_user_events import EVENTS_MAX, BadEvent, UserEvents, matches_filters, read_event
 from txconsul.codec.gomsgpack import encode, encode_apart, pack
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.event import EventPayload, UserEvent
@@ -109,7 +109,7 @@ class MeaningTests(SynchronousTestCase):
             ("n2", "web", "", False),
         ):
             event = UserEvent(node_filter=node, service_filter=service, tag_filter=tag)
-            self.assertEqual(is_meant(event, "n1", SERVICES), meant, (node, service, tag))
+            self.assertEqual(matches_filters(event, "n1", SERVICES), meant, (node, service, tag))
 
 
 class HoldingTests(SynchronousTestCase):
@@ -124,7 +124,7 @@ class HoldingTests(SynchronousTestCase):
 
     def test_lastOnes(self) -> None:
         """The last 256 events are stored in order, and can be selected by name."""
-        for number in range(EVENTS_KEPT + 3):
+        for number in range(EVENTS_MAX + 3):
             self.events.receive("consul:event:x", payload(number & 0xFF, name=f"e{number}"), number)
         held = self.events.recent()
         self.assertEqual((len(held), held[0].name, held[-1].name), (256, "e3", "e258"))

@@ -7,7 +7,7 @@ from twisted.internet.task import Clock
 from twisted.logger import LogLevel, capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.server.bootstrap_expect import ATTEMPTS, PAUSE_SECONDS, BootstrapExpect, Verdict, judge
+from txconsul.agent.server.bootstrap_expect import ATTEMPTS, PAUSE_SECONDS, BootstrapExpect, Verdict, check_servers
 from txconsul.errors import NoKnownServers
 from txconsul.records.raft.log import Configuration, Suffrage
 from txconsul.serf.members import Member
@@ -25,24 +25,24 @@ def server(name: str, status: Status = Status.ALIVE, **tags: str) -> ServerParts
 
 
 class JudgeTests(SynchronousTestCase):
-    """L{judge} decides whether a group may start."""
+    """L{check_servers} decides whether a group may start."""
 
     def test_waits(self) -> None:
         """The group starts only with all expected servers. Those that left or are in other datacenters do not count."""
         found = [server("a"), server("b"), server("c", dc="dc2"), server("d", Status.LEFT)]
-        self.assertEqual(judge(3, "dc1", found), Verdict())
+        self.assertEqual(check_servers(3, "dc1", found), Verdict())
 
     def test_begins(self) -> None:
         """The group contains all servers, also more than expected. Read replicas do not count, but are members."""
         found = [server("a"), server("b"), server("r", read_replica="1")]
-        self.assertEqual(judge(3, "dc1", found), Verdict())
+        self.assertEqual(check_servers(3, "dc1", found), Verdict())
         found.append(server("c"))
-        self.assertEqual(judge(3, "dc1", found), Verdict(tuple(found)))
+        self.assertEqual(check_servers(3, "dc1", found), Verdict(tuple(found)))
 
     def test_disagreement(self) -> None:
         """Different values of C{bootstrap_expect}, and servers in bootstrap mode, are errors of the configuration."""
-        self.assertIn("b expects 5", judge(3, "dc1", [server("a"), server("b", expect="5")]).problem)
-        self.assertIn("bootstrap mode", judge(3, "dc1", [server("a"), server("b", bootstrap="1")]).problem)
+        self.assertIn("b expects 5", check_servers(3, "dc1", [server("a"), server("b", expect="5")]).problem)
+        self.assertIn("bootstrap mode", check_servers(3, "dc1", [server("a"), server("b", bootstrap="1")]).problem)
 
 
 class Raft:
@@ -84,35 +84,35 @@ class GatheringTests(SynchronousTestCase):
 
     def test_begins(self) -> None:
         """All servers are there and have no group. All are voters of the new one."""
-        self.gathering.look()
+        self.gathering.try_bootstrap()
         (configuration,) = self.raft.begun
         self.assertEqual([(one.id, one.address, one.suffrage) for one in configuration.servers], [
             (f"id-{name}", f"10.0.0.{ord(name)}:8300", Suffrage.VOTER) for name in "abc"
         ])  # fmt: skip
-        self.gathering.look()
+        self.gathering.try_bootstrap()
         self.assertEqual(len(self.raft.begun), 1)
 
     def test_waits(self) -> None:
         """The group starts when the third server joins the gossip pool."""
         third = self.pool.pop()
-        self.gathering.look()
+        self.gathering.try_bootstrap()
         self.assertEqual(self.raft.begun, [])
         self.pool.append(third)
-        self.gathering.look()
+        self.gathering.try_bootstrap()
         self.assertEqual(len(self.raft.begun), 1)
 
     def test_groupExists(self) -> None:
         """If one server already belongs to a group, no group is started: its leader will add this server."""
         self.groups["b"] = ["10.0.0.9:8300"]
-        self.gathering.look()
+        self.gathering.try_bootstrap()
         self.groups.clear()
-        self.gathering.look()
+        self.gathering.try_bootstrap()
         self.assertEqual(self.raft.begun, [])
 
     def mistakes(self) -> int:
         """Look at the pool again. @return: the number of logged errors."""
         with capturedLogs() as events:
-            self.gathering.look()
+            self.gathering.try_bootstrap()
         return sum(event["log_level"] is LogLevel.error for event in events)
 
     def test_disagreement(self) -> None:
@@ -129,13 +129,13 @@ class GatheringTests(SynchronousTestCase):
     def test_stored(self) -> None:
         """A server with stored data starts no group."""
         self.raft.is_blank = False
-        self.gathering.look()
+        self.gathering.try_bootstrap()
         self.assertEqual(self.raft.begun, [])
 
     def test_silent(self) -> None:
         """A server without an answer is asked again, after growing pauses. At last it counts as one without a group."""
         self.groups["b"] = NoKnownServers()
-        self.gathering.look()
+        self.gathering.try_bootstrap()
         for attempt in range(ATTEMPTS):
             self.assertEqual(self.raft.begun, [])
             self.clock.advance(PAUSE_SECONDS * 2**attempt)
@@ -144,7 +144,7 @@ class GatheringTests(SynchronousTestCase):
     def test_stopped(self) -> None:
         """After the stop, no call is scheduled."""
         self.groups["b"] = NoKnownServers()
-        self.gathering.look()
+        self.gathering.try_bootstrap()
         self.gathering.stopService()
         self.assertEqual(self.clock.getDelayedCalls(), [])
         self.gathering.startService()

@@ -10,7 +10,7 @@ from twisted.internet.task import Clock
 
 from tests.agent.configuring import ConfigurationTestCase
 from txconsul.agent.configuration.agent_configuration import Configuration
-from txconsul.agent.server.last_seen import NOTE_SECONDS, AwayTooLong, LastSeen, check_last_seen, last_seen_file
+from txconsul.agent.server.last_seen import WRITE_SECONDS, AwayTooLong, LastSeen, check_last_seen, last_seen_file
 from txconsul.storage.disk_thread import Inline
 
 WEEK = 7 * 24 * 3600.0
@@ -35,7 +35,7 @@ class LastSeenTests(ConfigurationTestCase):
         service.startService()
         self.assertEqual(json.loads(path.read_bytes()), {"last_seen_unix": 1000})
         self.assertEqual(path.stat().st_mode & 0o777, 0o600)
-        clock.advance(NOTE_SECONDS)
+        clock.advance(WRITE_SECONDS)
         self.assertEqual(json.loads(path.read_bytes()), {"last_seen_unix": 4600})
         service.stopService()
         self.assertEqual((clock.getDelayedCalls(), os.listdir(self.data)), ([], ["server_metadata.json"]))
@@ -74,6 +74,6 @@ class LastSeenTests(ConfigurationTestCase):
         service = LastSeen(path, clock.seconds, clock, Inline())
         service.startService()
         path.parent.mkdir()
-        clock.advance(NOTE_SECONDS)
+        clock.advance(WRITE_SECONDS)
         self.assertTrue(path.exists())
         service.stopService()

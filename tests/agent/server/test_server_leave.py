@@ -54,7 +54,7 @@ class DepartingTests(SynchronousTestCase):
         departing, clock = self.departing(group)
         self.hand_over(departing)
         self.assertEqual(group.asked, ["transfer"])
-        removed = Deferred.fromCoroutine(departing.be_removed())
+        removed = Deferred.fromCoroutine(departing.wait_for_removal())
         clock.advance(1)
         self.assertNoResult(removed)
         group.configuration = Configuration(servers=(Server(id="b"),))
@@ -69,7 +69,7 @@ class DepartingTests(SynchronousTestCase):
             departing, _ = self.departing(group)
             self.hand_over(departing)
             self.assertEqual(group.asked, ["transfer", "remove a"])
-            self.successResultOf(Deferred.fromCoroutine(departing.be_removed()))
+            self.successResultOf(Deferred.fromCoroutine(departing.wait_for_removal()))
 
     def test_alone(self) -> None:
         """The only voter neither transfers the leadership nor removes itself."""
@@ -77,7 +77,7 @@ class DepartingTests(SynchronousTestCase):
         group.configuration = Configuration(servers=(Server(id="a"), Server(id="b", suffrage=Suffrage.NONVOTER)))
         departing, _ = self.departing(group)
         self.hand_over(departing)
-        self.successResultOf(Deferred.fromCoroutine(departing.be_removed()))
+        self.successResultOf(Deferred.fromCoroutine(departing.wait_for_removal()))
         self.assertEqual(group.asked, [])
 
     def test_follower(self) -> None:
@@ -85,7 +85,7 @@ class DepartingTests(SynchronousTestCase):
         group = Group("a", "b")
         departing, clock = self.departing(group)
         self.hand_over(departing)
-        removed = Deferred.fromCoroutine(departing.be_removed())
+        removed = Deferred.fromCoroutine(departing.wait_for_removal())
         clock.pump([0.05] * int(REMOVAL_SECONDS / 0.05 - 1))
         self.assertNoResult(removed)
         clock.pump([0.05] * 3)

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.state.driving import Driven
-from txconsul.leader.peering.exports import ALL_SERVICES, present_state, server_addresses, ways_of
+from txconsul.leader.peering.exports import ALL_SERVICES, present_state, resources_of, server_addresses
 from txconsul.leader.peering.imports import of_list, of_service
 from txconsul.records.catalog.nodes import DeregisterRequest
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceAddress
@@ -48,7 +48,7 @@ class Clusters:
             self.there.apply(command, record)
         count = len(changes)
         for name in shared:
-            found = present_state(self.here.store, "east", ways_of(name)[0])
+            found = present_state(self.here.store, "east", resources_of(name)[0])
             changes = of_service(self.there.store, "far", name, found.nodes)  # type: ignore[attr-defined]
             for command, record in changes:
                 self.there.apply(command, record)
@@ -84,11 +84,11 @@ class CatalogTests(SynchronousTestCase):
         it.here.register("n1", service=proxy)
         it.here.check("n1", "node", "warning")
         it.here.check("n1", "web", "critical", service_id="w")
-        (one,) = present_state(it.here.store, "east", ways_of("web")[0]).nodes  # type: ignore[attr-defined]
+        (one,) = present_state(it.here.store, "east", resources_of("web")[0]).nodes  # type: ignore[attr-defined]
         self.assertEqual(one.service.tagged_addresses, {"lan": ServiceAddress(address="10.0.0.1")})
         self.assertEqual([(check.check_id, check.status) for check in one.checks], [("w:overall-check", "critical")])
         it.here.check("n1", "_node_maintenance", "critical")
-        (one,) = present_state(it.here.store, "east", ways_of("web")[0]).nodes  # type: ignore[attr-defined]
+        (one,) = present_state(it.here.store, "east", resources_of("web")[0]).nodes  # type: ignore[attr-defined]
         self.assertEqual(one.checks[0].status, "maintenance")
         it.share("*")
         self.assertEqual(present_state(it.here.store, "east", ALL_SERVICES).services, ("web",))  # type: ignore[attr-defined]
@@ -97,7 +97,7 @@ class CatalogTests(SynchronousTestCase):
     def test_gateways(self) -> None:
         """In the mesh, a service is reached through the gateways, which are exported as its proxies."""
         it = Clusters()
-        way = ways_of("web")[1]
+        way = resources_of("web")[1]
         self.assertEqual(present_state(it.here.store, "east", way).nodes, ())  # type: ignore[attr-defined]
         cluster = CAConfiguration(cluster_id="11111111-2222-3333-4444-555555555555", provider="consul")
         it.here.apply(Command.CONNECT_CA, CARequest(op="set-config", config=cluster))

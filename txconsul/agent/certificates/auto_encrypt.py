@@ -42,11 +42,11 @@ from txconsul.state.db.watches import table
 from txconsul.state.store import Store
 
 #: Timeout in seconds for the request of the first certificate.
-ANSWER_SECONDS = 15.0
+RESPONSE_SECONDS = 15.0
 #: Pause in seconds before the next attempt. It doubles each time, and up to half of it is added at random.
 PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX = 1.0, 60.0
 #: Seconds between two checks whether the certificate has expired.
-LOOK_SECONDS = 60.0
+CHECK_SECONDS = 60.0
 _SIGN = sign_first.name
 #: Names and addresses in every agent's certificate.
 _NAMES = ("localhost",)
@@ -69,7 +69,7 @@ class AutoEncrypt(Service):
         dialer: Dialer,
         leaves: LeafCertificates,
         servers: Callable[[], Awaitable[list[str]]],
-        making: SigningContext,
+        signing_context: SigningContext,
         renewed: Callable[[], object],
     ) -> None:
         """
@@ -83,8 +83,8 @@ class AutoEncrypt(Service):
         self._dialer = dialer
         self._leaves = leaves
         self._servers = servers
-        self._making = making
-        self._clock = making.clock
+        self._signing_context = signing_context
+        self._clock = signing_context.clock
         settings = configuration.auto_encrypt
         self._subject = Subject(
             node=configuration.node_name,
@@ -92,7 +92,7 @@ class AutoEncrypt(Service):
             addresses=tuple([ip_address(address) for address in (*_ADDRESSES, *settings.ip_san)]),
             token=AgentTokens(configuration.acl.tokens).agent,
         )
-        self._given = SignedResponse()
+        self._signed = SignedResponse()
         self._work: Deferred[None] | None = None
         self.first: Deferred[None] = Deferred()
         self._renewed = renewed
@@ -109,15 +109,17 @@ class AutoEncrypt(Service):
 
     async def _run(self) -> None:
         while True:
-            given = await self._begin()
+            signed = await self._request_first()
             if not self.first.called:
                 self.first.callback(None)
-            self._leaves.keep(self._subject, given.issued_cert, self._changed)
-            while (left := unpack_time(self._given.issued_cert.valid_before) / SECOND - self._making.now()) > 0:
-                await deferLater(self._clock, min(left, LOOK_SECONDS))  # the wall clock may be set in the meantime
+            self._leaves.adopt(self._subject, signed.issued_cert, self._on_renewal)
+            while (
+                left := unpack_time(self._signed.issued_cert.valid_before) / SECOND - self._signing_context.now()
+            ) > 0:
+                await deferLater(self._clock, min(left, CHECK_SECONDS))  # the wall clock may be set in the meantime
             self._log.warn("The agent's certificate has expired before it could be renewed")
 
-    async def _begin(self) -> SignedResponse:
+    async def _request_first(self) -> SignedResponse:
         """Request the first certificate from the servers, until one responds."""
         pause = PAUSE_SECONDS_MIN
         while True:
@@ -125,9 +127,9 @@ class AutoEncrypt(Service):
             addresses = await self._servers()
             for address in addresses:
                 try:
-                    given = await self._ask(address, csr)
-                    given = replace(given, issued_cert=replace(given.issued_cert, private_key_pem=key))
-                    self._use(given)
+                    signed = await self._request_from(address, csr)
+                    signed = replace(signed, issued_cert=replace(signed.issued_cert, private_key_pem=key))
+                    self._use(signed)
                 except TxconsulError as error:
                     self._log.warn(
                         "Cannot get a certificate from a server address={address}: {error}",
@@ -136,55 +138,59 @@ class AutoEncrypt(Service):
                     )
                 else:
                     self._log.info("Received the agent's certificate from a server address={address}", address=address)
-                    return given
+                    return signed
             if addresses:
                 self._log.error("No server issued a certificate for this agent, which needs one for all other requests")
             else:
                 self._log.error("No server is known that could issue this agent's certificate: check retry_join")
-            await deferLater(self._clock, pause * (1 + self._making.rng.random() / 2))
+            await deferLater(self._clock, pause * (1 + self._signing_context.rng.random() / 2))
             pause = min(2 * pause, PAUSE_SECONDS_MAX)
 
-    async def _ask(self, address: str, csr: str) -> SignedResponse:
+    async def _request_from(self, address: str, csr: str) -> SignedResponse:
         datacenter = self._configuration.datacenter
         request = CASignRequest(csr=csr, datacenter=datacenter)
         row = WITHOUT_CERTIFICATE[_SIGN]
         body = row.request.encode(request, self._subject.token)
         response = await one_shot_call(
-            self._dialer, self._clock, Peer(address, address, datacenter), _SIGN, body, ANSWER_SECONDS
+            self._dialer, self._clock, Peer(address, address, datacenter), _SIGN, body, RESPONSE_SECONDS
         )
-        given: SignedResponse = row.reply.decode(response, request)
-        return given
+        signed: SignedResponse = row.reply.decode(response, request)
+        return signed
 
     async def _new_request(self) -> tuple[str, str]:
         """Return a new private key and its certificate signing request, as PEM."""
         settings = AuthoritySettings.read(self._configuration.connect.ca_config)
-        key, pem = await self._making.worker.run(
-            signing.new_key, settings.private_key_type, settings.private_key_bits, self._making.entropy
+        key, pem = await self._signing_context.worker.run(
+            signing.new_key, settings.private_key_type, settings.private_key_bits, self._signing_context.entropy
         )
         subject = self._subject
         id = subject.id(UNKNOWN_DOMAIN, self._configuration.datacenter)
         return pem, signing.new_request(id, key, subject.names, subject.addresses)
 
-    def _use(self, given: SignedResponse) -> None:
-        """@raise TLSUnusable: the certificate is malformed, or does not match the private key."""
-        issued = given.issued_cert
-        servers = tuple(_loaded(given.manual_ca_roots or ()))
-        mesh = tuple(_loaded(root.root_cert for root in given.connect_ca_roots.roots))
+    def _use(self, signed: SignedResponse) -> None:
+        """
+        Use a new certificate and its CAs for connections to servers.
+
+        @raise TLSUnusable: the certificate is malformed, or does not match the private key.
+        """
+        issued = signed.issued_cert
+        servers = tuple(_parse_certificates(signed.manual_ca_roots or ()))
+        mesh = tuple(_parse_certificates(root.root_cert for root in signed.connect_ca_roots.roots))
         identity = pair(issued.cert_pem.encode(), issued.private_key_pem.encode())
         identity = identity._replace(trusted=(*servers, *mesh))
-        self._tls.receive(identity, servers, verify_server_hostname=given.verify_server_hostname)
-        self._given = given
+        self._tls.receive(identity, servers, verify_server_hostname=signed.verify_server_hostname)
+        self._signed = signed
         self._renewed()
 
-    def _changed(self, issued: IssuedCert, roots: IndexedCARoots) -> None:
+    def _on_renewal(self, issued: IssuedCert, roots: IndexedCARoots) -> None:
         """The certificate or the trusted CAs have changed."""
         try:
-            self._use(replace(self._given, issued_cert=issued, connect_ca_roots=roots))
+            self._use(replace(self._signed, issued_cert=issued, connect_ca_roots=roots))
         except TLSUnusable as error:
             self._log.error("The agent's new certificate cannot be used: {error}", error=error)
 
 
-def _loaded(pems: Iterable[str]) -> Iterable[X509]:
+def _parse_certificates(pems: Iterable[str]) -> Iterable[X509]:
     return (certificate for pem in pems for certificate in certificates(pem.encode()))
 
 
@@ -201,6 +207,6 @@ class MeshTrust(StateWatcher):
         """Trust the current roots."""
         self._watch_keys(table("connect-ca-roots"))
         try:
-            self._tls.trust(_loaded(root.root_cert for root in self._store.tables.ca_roots.rows.values()))
+            self._tls.trust(_parse_certificates(root.root_cert for root in self._store.tables.ca_roots.rows.values()))
         except TLSUnusable as error:
             self._log.error("A root certificate of the mesh cannot be used: {error}", error=error)

@@ -18,7 +18,7 @@ from txconsul.metrics.metrics import Gauge
 
 _DAY = 86400.0
 #: Seconds between two checks.
-LOOK_SECONDS = 3600.0
+CHECK_SECONDS = 3600.0
 
 
 class CertificateExpiry(PeriodicService):
@@ -26,29 +26,29 @@ class CertificateExpiry(PeriodicService):
 
     def __init__(
         self,
-        shown: Callable[[], Certificate | None],
+        get_certificate: Callable[[], Certificate | None],
         now_utc: Callable[[], float],
         clock: IReactorTime,
         *,
         renewed: bool = False,
     ) -> None:
         """
-        @param shown: returns the certificate, or None.
+        @param get_certificate: returns the certificate, or None.
         @param renewed: the servers renew it (C{auto_encrypt}), so no warning is needed.
         """
-        super().__init__(clock, LOOK_SECONDS, "Watching the expiry of the agent's certificate has stopped")
+        super().__init__(clock, CHECK_SECONDS, "Watching the expiry of the agent's certificate has stopped")
         self._renewed = renewed
-        self._shown = shown
+        self._get_certificate = get_certificate
         self._now_utc = now_utc
 
     def gauges(self) -> Iterator[Gauge]:
-        """The remaining seconds; NaN without a certificate."""
-        certificate = self._shown()
+        """The seconds until the certificate expires; NaN without a certificate."""
+        certificate = self._get_certificate()
         left = nan if certificate is None else int(certificate.not_valid_after_utc.timestamp() - self._now_utc())
         yield Gauge("agent.tls.cert.expiry", left)
 
     def _act(self) -> None:
-        certificate = self._shown()
+        certificate = self._get_certificate()
         if certificate is None or self._renewed:
             return
         started, end = certificate.not_valid_before_utc.timestamp(), certificate.not_valid_after_utc.timestamp()

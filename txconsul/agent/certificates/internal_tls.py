@@ -42,9 +42,9 @@ class InternalTLS:
 
     def __init__(self, configuration: Configuration) -> None:
         """@raise TLSUnusable: a file or a setting is invalid."""
-        self._given = ANONYMOUS
-        self._given_servers: tuple[crypto.X509, ...] = ()
-        self._given_verify_name = False
+        self._issued = ANONYMOUS
+        self._received_server_cas: tuple[crypto.X509, ...] = ()
+        self._received_verify_name = False
         self._mesh: tuple[crypto.X509, ...] = ()
         self.prepare(configuration)()
 
@@ -61,15 +61,15 @@ class InternalTLS:
         own = identity(settings.cert_file, settings.key_file, settings.ca_file, settings.ca_path)
         protocol_arguments(settings.tls_min_version, settings.tls_cipher_suites)
 
-        def take_up() -> None:
+        def apply() -> None:
             self._configuration = configuration
             self._own = own
-            self._renew()
-            self._look_at_own_name()
+            self._update_options()
+            self._check_own_name()
 
-        return take_up
+        return apply
 
-    def _look_at_own_name(self) -> None:
+    def _check_own_name(self) -> None:
         """
         Warn if this server's certificate has a wrong name. Other servers refuse it, but the error would only be in
         their logs.
@@ -83,21 +83,21 @@ class InternalTLS:
                 name=name,
             )
 
-    def receive(self, given: Identity, servers: Iterable[crypto.X509], *, verify_server_hostname: bool) -> None:
+    def receive(self, issued: Identity, servers: Iterable[crypto.X509], *, verify_server_hostname: bool) -> None:
         """
         Use the certificate that the servers issued for this client (C{auto_encrypt.tls}) for connections to them,
         instead of its own.
 
-        @param given: the certificate, and all CAs that the servers sent.
+        @param issued: the certificate, and all CAs that the servers sent.
         @param servers: the CAs for the servers' own certificates. They are trusted in addition to the configured ones.
             The service mesh CA is trusted for servers only if there are no others, since it signs any name that a
             client requests.
         @param verify_server_hostname: whether to verify the servers' names.
         """
-        self._given = given
-        self._given_servers = tuple(servers) or given.trusted
-        self._given_verify_name = verify_server_hostname
-        self._renew()
+        self._issued = issued
+        self._received_server_cas = tuple(servers) or issued.trusted
+        self._received_verify_name = verify_server_hostname
+        self._update_options()
 
     def trust(self, authorities: Iterable[crypto.X509]) -> None:
         """
@@ -106,21 +106,25 @@ class InternalTLS:
         @param authorities: all its root certificates. They replace the earlier ones.
         """
         self._mesh = tuple(authorities)
-        self._renew()
+        self._update_options()
 
-    def _renew(self) -> None:
+    def _update_options(self) -> None:
         settings = self._configuration.tls.internal_rpc
         version, suites = settings.tls_min_version, settings.tls_cipher_suites
-        shown = self._own if self._own.chain else self._given
-        shown = shown._replace(trusted=(*self._own.trusted, *self._given.trusted, *self._mesh))
+        presented = self._own if self._own.chain else self._issued
+        presented = presented._replace(trusted=(*self._own.trusted, *self._issued.trusted, *self._mesh))
         self.incoming = self.insecure = None
-        if shown.chain:
+        if presented.chain:
             self.incoming = server_options(
-                shown, verify_incoming=settings.verify_incoming, protocols=(), min_version=version, cipher_suites=suites
+                presented,
+                verify_incoming=settings.verify_incoming,
+                protocols=(),
+                min_version=version,
+                cipher_suites=suites,
             )
-            self.insecure = server_options(shown, protocols=(), min_version=version, cipher_suites=suites)
-        caller = self._given if self._given.chain else self._own
-        caller = caller._replace(trusted=(*self._own.trusted, *self._given_servers))
+            self.insecure = server_options(presented, protocols=(), min_version=version, cipher_suites=suites)
+        caller = self._issued if self._issued.chain else self._own
+        caller = caller._replace(trusted=(*self._own.trusted, *self._received_server_cas))
         # An agent without a certificate may not have the CA's certificate yet.
         self._client = ClientTLS(caller, verify=bool(caller.trusted), min_version=version, cipher_suites=suites)
         self._authorities = crypto.X509Store()
@@ -129,9 +133,9 @@ class InternalTLS:
             self._authorities.add_cert(authority)
 
     @property
-    def given(self) -> Identity:
+    def issued_identity(self) -> Identity:
         """The certificate that the servers issued for this client."""
-        return self._given
+        return self._issued
 
     def introduction(self) -> Introduction:
         """The settings by which clients verify the servers of this datacenter."""
@@ -143,7 +147,7 @@ class InternalTLS:
     @property
     def certificate(self) -> Certificate | None:
         """The certificate for connections to servers, or None."""
-        chain = (self._given if self._given.chain else self._own).chain
+        chain = (self._issued if self._issued.chain else self._own).chain
         return chain[0].to_cryptography() if chain else None
 
     # ---- connections to servers ----
@@ -151,7 +155,7 @@ class InternalTLS:
     @property
     def verify_server_hostname(self) -> bool:
         """Whether to verify the name in a server's certificate."""
-        return self._configuration.tls.internal_rpc.verify_server_hostname or self._given_verify_name
+        return self._configuration.tls.internal_rpc.verify_server_hostname or self._received_verify_name
 
     def server_name(self, datacenter: str) -> str:
         """The name in the certificates of a datacenter's servers."""

@@ -49,7 +49,7 @@ class Auditing:
         self._clock = clock
         self._environment = environment
         self._facility = facility
-        self._used: tuple[AuditSink, ...] = ()
+        self._configured_sinks: tuple[AuditSink, ...] = ()
         self._sinks: AuditSinks | None = None
         self._log: AuditLog | None = None
 
@@ -71,7 +71,7 @@ class Auditing:
         """
         audit = configuration.audit
         sinks = audit.sinks if audit.enabled else ()
-        if sinks == self._used:
+        if sinks == self._configured_sinks:
             return self.reopen
         from txconsul.agent.monitoring.audit_sinks import AuditSinks, opener
         from txconsul.api.audit_log import AuditLog
@@ -81,7 +81,7 @@ class Auditing:
             open().close()
 
         def change() -> None:
-            self._used = sinks
+            self._configured_sinks = sinks
             if self._sinks is None:
                 self._sinks = AuditSinks(self._clock, self._worker)
             self._sinks.change(destinations)
@@ -97,7 +97,7 @@ class Auditing:
     def serve(
         self, http: HTTPFactory, application: Application, refused: Callable[[Request, Exception], Response]
     ) -> None:
-        """Let an HTTP server answer like this, with events if there are sinks."""
+        """Install the handlers of an HTTP server. If there are audit sinks, wrap them so that they write events."""
         log = self._log
         if log is None:
             http.application, http.refused, http.unreadable = application, refused, refuse_unreadable

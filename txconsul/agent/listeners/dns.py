@@ -19,30 +19,30 @@ from txconsul.metrics.metrics import Metrics
 DNS_PORT = 53
 
 
-def recursor_address(text: str) -> tuple[str, int]:
+def recursor_address(address: str) -> tuple[str, int]:
     """
     Parse an address and port: C{HOST}, C{HOST:PORT} or C{[IPV6]:PORT}. A host name is resolved once, by the system's
     resolver.
 
     @raise ValueError: the port is invalid, or the host name cannot be resolved.
     """
-    host, port = text, str(DNS_PORT)
-    if text.startswith("["):
-        host, _, rest = text[1:].partition("]")
+    host, port = address, str(DNS_PORT)
+    if address.startswith("["):
+        host, _, rest = address[1:].partition("]")
         port = rest.removeprefix(":") or port
-    elif text.count(":") == 1:
-        host, _, port = text.partition(":")
+    elif address.count(":") == 1:
+        host, _, port = address.partition(":")
     if not (port.isascii() and port.isdigit() and 0 < int(port) < 65536):
-        raise ValueError(f"invalid recursor address: {text}")
+        raise ValueError(f"invalid recursor address: {address}")
     try:
         return str(ipaddress.ip_address(host)), int(port)
     except ValueError:
         pass
     try:
-        found = socket.getaddrinfo(host, int(port), type=socket.SOCK_DGRAM)
+        addresses = socket.getaddrinfo(host, int(port), type=socket.SOCK_DGRAM)
     except OSError as error:
-        raise ValueError(f"invalid recursor address: {text}: {error}") from error
-    return str(found[0][4][0]), int(port)
+        raise ValueError(f"invalid recursor address: {address}: {error}") from error
+    return str(addresses[0][4][0]), int(port)
 
 
 def dns_settings(configuration: Configuration) -> DNSSettings:
@@ -74,7 +74,7 @@ def dns_settings(configuration: Configuration) -> DNSSettings:
         soa_retry=settings.soa.retry,
         soa_expire=settings.soa.expire,
         soa_minimum=settings.soa.min_ttl,
-        recursors=tuple([recursor_address(text) for text in settings.recursors]),
+        recursors=tuple([recursor_address(address) for address in settings.recursors]),
         recursor_timeout=settings.recursor_timeout,
         recursor_random=settings.recursor_strategy == "random",
     )

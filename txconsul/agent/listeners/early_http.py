@@ -22,11 +22,11 @@ def open_early(configuration: Configuration) -> dict[str, socket.socket]:
     @return: the sockets by their endpoint strings, for L{DirectNetwork<txconsul.net.direct.DirectNetwork>}. A port that
         cannot be opened is left out: the agent reports the error later.
     """
-    opened: dict[str, socket.socket] = {}
+    sockets: dict[str, socket.socket] = {}
     if configuration.auto_encrypt.tls:  # the agent first needs a certificate from the servers, which may take any time
-        return opened
+        return sockets
     for address in wildcard_last(configuration.http_addresses):
         if not address.is_unix:
             with suppress(OSError):
-                opened[address.endpoint()] = open_listener(address.host, address.port)
-    return opened
+                sockets[address.endpoint()] = open_listener(address.host, address.port)
+    return sockets

@@ -41,7 +41,7 @@ class _Service(NamedTuple):
 
 @implementer(IOpenSSLServerConnectionCreator)
 class GRPCTLSPort:
-    """It is open while it serves Envoys or peers."""
+    """The gRPC port with TLS. It is open while it serves Envoys or cluster peers."""
 
     _log = Logger("txconsul.agent")
 
@@ -84,14 +84,14 @@ class GRPCTLSPort:
         self._envoys = None
         await self._close_unused()
 
-    def envoy_options(self, configuration: Configuration, given: Identity) -> CertificateOptions:
+    def envoy_options(self, configuration: Configuration, issued: Identity) -> CertificateOptions:
         """
         The options for Envoys, from C{tls.grpc}.
 
-        @param given: the certificate that the servers issued for this client.
+        @param issued: the certificate that the servers issued for this client.
         @raise TLSUnusable: a file or a setting is invalid.
         """
-        options = grpc_options(configuration, given)
+        options = grpc_options(configuration, issued)
         options.getContext().set_tlsext_servername_callback(self._name_received)
         return options
 
@@ -133,7 +133,7 @@ class GRPCTLSPort:
         return SSL.Connection(service.options.options.getContext(), None)
 
     def _name_received(self, connection: SSL.Connection) -> None:
-        """A client of the Envoys' port has named the server that it wants. Peers need no certificate, as in Consul."""
+        """Switch to the peering certificate if SNI names it. Peers need no certificate, as in Consul."""
         peers = self._peers
         if peers is not None and connection.get_servername() == peers.name:
             connection.set_context(peers.options.options.getContext())

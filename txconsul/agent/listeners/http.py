@@ -52,7 +52,7 @@ def http_routes(configuration: Configuration, network: INetwork, worker: Worker)
         return [*routes, *disabled_routes(ui.content_path)]
     metrics = NO_METRICS
     if ui.metrics_url:
-        headers = {one["name"]: one["value"] for one in ui.metrics_headers}
+        headers = {header["name"]: header["value"] for header in ui.metrics_headers}
         metrics = metrics_route(ui.metrics_url, ui.metrics_paths, metrics_fetcher(network, headers))
     options = {
         "metrics": ui.metrics_provider if ui.metrics_url else "",

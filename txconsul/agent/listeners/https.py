@@ -20,22 +20,22 @@ class HTTPSOptions(RenewableOptions):
     get it by C{auto_encrypt}, and servers sign their own. Every handshake fails while there is none.
     """
 
-    def __init__(self, configuration: Configuration, given: Identity = ANONYMOUS) -> None:
+    def __init__(self, configuration: Configuration, issued: Identity = ANONYMOUS) -> None:
         """The parameters and errors are those of L{prepare}."""
         self._signed = ANONYMOUS
-        self.prepare(configuration, given)()
+        self.prepare(configuration, issued)()
 
-    def prepare(self, configuration: Configuration, given: Identity) -> Callable[[], None]:
+    def prepare(self, configuration: Configuration, issued: Identity) -> Callable[[], None]:
         """
         Read the files.
 
-        @param given: the certificate that the servers issued for this client.
+        @param issued: the certificate that the servers issued for this client.
         @return: a function that applies them.
         @raise TLSUnusable: a file or a setting is invalid.
         """
         settings = configuration.tls.https
-        own = _configured(settings)
-        options = _options(settings, own, given if given.chain else self._signed, _HTTP1)
+        own = _read_identity(settings)
+        options = _options(settings, own, issued if issued.chain else self._signed, _HTTP1)
 
         def apply() -> None:
             self._settings, self._own, self.options = settings, own, options
@@ -43,7 +43,7 @@ class HTTPSOptions(RenewableOptions):
         return apply
 
     def use(self, signed: Identity) -> None:
-        """This server has a new certificate from the mesh's CA."""
+        """Use this server's new certificate from the mesh's CA, unless one is configured."""
         self._signed = signed
         self.options = _options(self._settings, self._own, signed, _HTTP1)
 
@@ -55,22 +55,22 @@ def serves_envoys(configuration: Configuration) -> bool:
     return has_certificate and bool(configuration.grpc_tls_addresses)
 
 
-def grpc_options(configuration: Configuration, given: Identity = ANONYMOUS) -> CertificateOptions:
+def grpc_options(configuration: Configuration, issued: Identity = ANONYMOUS) -> CertificateOptions:
     """Return the options from C{tls.grpc}; see L{HTTPSOptions.prepare}."""
     settings = configuration.tls.grpc
-    return _options(settings, _configured(settings), given if settings.use_auto_cert else ANONYMOUS, (b"h2",))
+    return _options(settings, _read_identity(settings), issued if settings.use_auto_cert else ANONYMOUS, (b"h2",))
 
 
-def _configured(settings: TLSProtocol) -> Identity:
+def _read_identity(settings: TLSProtocol) -> Identity:
     return identity(settings.cert_file, settings.key_file, settings.ca_file, settings.ca_path)
 
 
-def _options(settings: TLSProtocol, own: Identity, given: Identity, protocols: Sequence[bytes]) -> CertificateOptions:
-    shown = own if own.chain else given
-    if not shown.chain:
+def _options(settings: TLSProtocol, own: Identity, issued: Identity, protocols: Sequence[bytes]) -> CertificateOptions:
+    presented = own if own.chain else issued
+    if not presented.chain:
         return CertificateOptions(**protocol_arguments(settings.tls_min_version, settings.tls_cipher_suites))
     return server_options(
-        shown._replace(trusted=(*own.trusted, *given.trusted)),
+        presented._replace(trusted=(*own.trusted, *issued.trusted)),
         verify_incoming=settings.verify_incoming,
         min_version=settings.tls_min_version,
         cipher_suites=settings.tls_cipher_suites,

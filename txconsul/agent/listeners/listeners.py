@@ -53,7 +53,7 @@ COUNTINGS_MAX = 16
 
 class Listeners:
     """
-    They are opened when the agent is ready, and closed before it stops.
+    The listeners of one agent. They are opened when the agent is ready, and closed before it stops.
 
     @ivar dns: the DNS server; None before it listens, and without a DNS port.
     """
@@ -122,7 +122,7 @@ class Listeners:
         for address in wildcard_last(config.http_addresses):
             await self._ports.listen("HTTP", address, http)
         if config.https_addresses:
-            self._https = HTTPSOptions(config, self._tls.given)
+            self._https = HTTPSOptions(config, self._tls.issued_identity)
             if self._server is not None and config.connect.enabled and not config.tls.https.cert_file:
                 self._https_renewal = ServerCertificateRenewal(self._server, self._environment.now_utc, self._https.use)
                 self._https_renewal.startService()
@@ -149,7 +149,7 @@ class Listeners:
                 await self._ports.listen("DNS", address, self.dns.streams)
 
     async def _serve_envoys_with_tls(self, envoys: XDSServer) -> None:
-        """Without this port the agent goes on: it has one by default if the agents have certificates."""
+        """Open C{ports.grpc_tls} for Envoys. If that fails, the agent continues, since it is enabled by default."""
         options = RenewableOptions(self._grpc_options(self._configuration))
         try:
             await self._grpc_tls.serve_envoys(options, envoys.grpc)
@@ -159,7 +159,7 @@ class Listeners:
             self._envoys_tls = options
 
     def _grpc_options(self, configuration: Configuration) -> CertificateOptions:
-        return self._grpc_tls.envoy_options(configuration, self._tls.given)
+        return self._grpc_tls.envoy_options(configuration, self._tls.issued_identity)
 
     def _http_factory(self) -> HTTPFactory:
         config = self._configuration
@@ -176,10 +176,10 @@ class Listeners:
         )
 
     def _choose_application(self) -> None:
-        """Log and count HTTP requests only while this is wanted, since it takes time."""
+        """Log and count HTTP requests only while that is needed, since it takes time."""
         if self._http is not None:
-            shown = LEVELS[self._log_level.lower()] is LogLevel.debug or self._log.shows_debug
-            application: Application = RequestLog(self._api) if shown else self._api
+            is_logged = LEVELS[self._log_level.lower()] is LogLevel.debug or self._log.shows_debug
+            application: Application = RequestLog(self._api) if is_logged else self._api
             for counting in self._countings:
                 application = counting.before(application)
             self._auditing.serve(self._http, application, self._bodies.refused)
@@ -197,16 +197,16 @@ class Listeners:
         self._choose_application()
         done: Deferred[None] = deferLater(self._network.clock, seconds, lambda: None)
 
-        def ended(result: Failure | None) -> Failure | None:
+        def stop_counting(result: Failure | None) -> Failure | None:
             self._countings.remove(counting)
             self._choose_application()
             return result
 
-        def counted(_: None) -> RequestCounts:
+        def collect(_: None) -> RequestCounts:
             connections = self._http.connections if self._http is not None else ()
-            return counting.result(seconds, [request for one in connections for request in one.waiting()])
+            return counting.result(seconds, [request for connection in connections for request in connection.waiting()])
 
-        return done.addBoth(ended).addCallback(counted)
+        return done.addBoth(stop_counting).addCallback(collect)
 
     def _change_log_level(self, configuration: Configuration) -> None:
         self._log_level = configuration.log.level
@@ -215,11 +215,11 @@ class Listeners:
     def _change_audit_log(self, configuration: Configuration) -> reloading.Change:
         change = self._auditing.prepare(configuration)
 
-        def changed() -> None:
+        def apply() -> None:
             change()
             self._choose_application()
 
-        return changed
+        return apply
 
     def reloadable(self) -> list[reloading.Part]:
         """Return the parts that a reload can change."""
@@ -237,20 +237,20 @@ class Listeners:
         parts: list[reloading.Part] = []
         if self._https is not None:
             https = self._https
-            parts.append(lambda configuration: https.prepare(configuration, self._tls.given))
+            parts.append(lambda configuration: https.prepare(configuration, self._tls.issued_identity))
         if self._envoys_tls is not None:
             parts.append(reloading.certificates(self._envoys_tls, self._grpc_options))
         return parts
 
-    def shown_certificates(self) -> Iterator[tuple[str, Certificate]]:
+    def configured_certificates(self) -> Iterator[tuple[str, Certificate]]:
         """Return the certificates from C{tls.https} and C{tls.grpc} that clients get, with their purposes."""
         tls = self._configuration.tls
-        for name, shown, file in (
+        for name, renewable, file in (
             ("HTTPS certificate", self._https, tls.https.cert_file),
             ("gRPC certificate", self._envoys_tls, tls.grpc.cert_file),
         ):
-            if shown is not None and file and shown.options.certificate is not None:
-                yield name, shown.options.certificate.to_cryptography()
+            if renewable is not None and file and renewable.options.certificate is not None:
+                yield name, renewable.options.certificate.to_cryptography()
 
     async def close(self) -> None:
         """Accept no more requests. Pending HTTP requests still get a response."""

@@ -25,28 +25,28 @@ class Ports:
         self._sockets = sockets
         self._open: list[IListeningPort] = []
 
-    async def listen(self, what: str, address: Address, factory: IProtocolFactory) -> None:
+    async def listen(self, protocol: str, address: Address, factory: IProtocolFactory) -> None:
         """
         Accept connections.
 
-        @param what: the protocol, for the log.
+        @param protocol: the protocol, for the log.
         @raise CannotStart: the agent cannot listen here. The text has the reason.
         """
         try:
             self._open.append(await self._network.listen(address.endpoint(self._sockets.mode), factory))
         except CannotListenError as error:
-            raise _cannot_listen(what, address, error) from error
+            raise _cannot_listen(protocol, address, error) from error
         if address.path:
-            _give(address.path, self._sockets)
-        self._log.info("Listening for {what} on {address}", what=what, address=str(address))
+            _change_owner(address.path, self._sockets)
+        self._log.info("Listening for {what} on {address}", what=protocol, address=str(address))
 
-    async def datagrams(self, what: str, address: Address, receiver: object) -> None:
+    async def datagrams(self, protocol: str, address: Address, receiver: object) -> None:
         """Receive datagrams. The parameters and errors are those of L{listen}."""
         try:
             self._open.append(await self._network.datagrams(address.datagrams(), receiver))
         except CannotListenError as error:
-            raise _cannot_listen(f"{what} (UDP)", address, error) from error
-        self._log.info("Listening for {what} on {address} (UDP)", what=what, address=str(address))
+            raise _cannot_listen(f"{protocol} (UDP)", address, error) from error
+        self._log.info("Listening for {what} on {address} (UDP)", what=protocol, address=str(address))
 
     async def close(self) -> None:
         """Close all ports. Open connections stay open."""
@@ -54,21 +54,21 @@ class Ports:
             await maybeDeferred(port.stopListening)
 
 
-def _cannot_listen(what: str, address: Address, error: CannotListenError) -> CannotStart:
+def _cannot_listen(protocol: str, address: Address, error: CannotListenError) -> CannotStart:
     reason = getattr(error.socketError, "strerror", None) or error.socketError
-    return CannotStart(f"Failed to listen for {what} at {address}: {reason}")
+    return CannotStart(f"Failed to listen for {protocol} at {address}: {reason}")
 
 
-def _give(path: str, to: UnixSockets) -> None:
+def _change_owner(path: str, sockets: UnixSockets) -> None:
     """
     Change the owner of a socket to the configured user and group, given by name or number.
 
     @raise CannotStart: the user or group does not exist, or the agent has no permission.
     """
-    if to.user or to.group:
-        owner, group = (int(name) if name.isdigit() else name or None for name in (to.user, to.group))
+    if sockets.user or sockets.group:
+        owner, group = (int(name) if name.isdigit() else name or None for name in (sockets.user, sockets.group))
         try:
             shutil.chown(path, owner, group)  # type: ignore[arg-type]  # typeshed wants one of them
         except (OSError, LookupError) as error:
-            why = error.strerror if isinstance(error, OSError) else error.args[0]
-            raise CannotStart(f"unix_sockets.user and group, of {path}: {why}") from error
+            reason = error.strerror if isinstance(error, OSError) else error.args[0]
+            raise CannotStart(f"unix_sockets.user and group, of {path}: {reason}") from error

@@ -22,7 +22,11 @@ _log = Logger("txconsul.http")
 
 
 def metrics_fetcher(network: INetwork, headers: Mapping[str, str]) -> Fetch:
-    """@param headers: of each request, such as one with credentials."""
+    """
+    Return a function that fetches a URL from the metrics server.
+
+    @param headers: of each request, such as one with credentials.
+    """
 
     async def fetch(url: str) -> tuple[int, str, bytes]:
         client = HTTPClient(

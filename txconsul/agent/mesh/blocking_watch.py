@@ -40,7 +40,7 @@ class BlockingWatch(Generic[T]):
         self._changed = changed
         self._clock = clock
         self._is_stopped = False
-        self._asking: Deferred[None] = in_background(
+        self._running: Deferred[None] = in_background(
             self._run(), self._log, "A query for a proxy's configuration stopped"
         )
 
@@ -52,7 +52,7 @@ class BlockingWatch(Generic[T]):
     def stop(self) -> None:
         """Stop the query."""
         self._is_stopped = True
-        self._asking.cancel()
+        self._running.cancel()
 
     async def _run(self) -> None:
         index = 0
@@ -63,7 +63,7 @@ class BlockingWatch(Generic[T]):
             except Exception as error:
                 if self._is_stopped:
                     raise CancelledError() from None
-                self._failed(error)
+                self._record_failure(error)
                 if self.value is None:
                     index = 0  # the next response must not wait for a change
                 await deferLater(self._clock, PAUSE_SECONDS)
@@ -75,7 +75,7 @@ class BlockingWatch(Generic[T]):
             elif not is_new:
                 await deferLater(self._clock, PAUSE_SECONDS)
 
-    def _failed(self, error: Exception) -> None:
+    def _record_failure(self, error: Exception) -> None:
         """Keep the first error of an outage, so that it is reported once. A refusal is not part of an outage."""
         is_refusal = isinstance(error, PermissionDenied)
         if self.error is not None and is_refusal == isinstance(self.error, PermissionDenied):

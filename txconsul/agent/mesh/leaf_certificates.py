@@ -1,5 +1,5 @@
 """
-Hold the leaf certificates of mesh services, and the agent's own. They are requested when a client needs one, and
+Cache the leaf certificates of mesh services, and the agent's own. They are requested when a client needs one, and
 renewed while they are in use.
 
 Certificates expire by the wall clock, while timers use a monotonic clock. The wall clock may be set, and the machine
@@ -48,9 +48,9 @@ from txconsul.records.query import Context, QueryOptions
 from txconsul.storage.disk_thread import Worker
 
 #: A service's certificate is renewed for this long after its last use.
-KEPT_SECONDS = 72 * 3600.0
+UNUSED_SECONDS_MAX = 72 * 3600.0
 #: Maximum number of certificates: more than an agent has services. Beyond it, the least recently used is dropped.
-HELD_MAX = 4096
+CACHED_MAX = 4096
 #: Certificates that are requested at the same time. The default rate limit of the CA lets this many wait.
 REQUESTS_MAX = 16
 #: Seconds before a failed query for the CA's roots is repeated.
@@ -58,7 +58,7 @@ ROOTS_PAUSE_SECONDS = 5.0
 #: Maximum duration of one blocking query for the roots, in seconds.
 ROOTS_SECONDS = 600
 #: Seconds between two comparisons of the clocks, and the smallest difference that counts.
-CLOCK_LOOK_SECONDS, CLOCK_SET_SECONDS = 30.0, 1.0
+CLOCK_CHECK_SECONDS, CLOCK_SET_SECONDS = 30.0, 1.0
 
 
 class SigningContext(NamedTuple):
@@ -98,9 +98,9 @@ class Subject(NamedTuple):
         return AgentID(trust, datacenter, self.node)
 
 
-class _Held:
+class _CachedLeaf:
     """
-    One certificate.
+    One cached leaf certificate, and the queries that wait for it.
 
     @ivar issued: the certificate with its private key; None before it is issued.
     @ivar waiting: blocking queries, with their minimum index and timeout.
@@ -112,7 +112,7 @@ class _Held:
         self.driver: Driver
         self.issued: IssuedCert | None = None
         self.issued_at = 0.0
-        self.asked_at = 0.0
+        self.used_at = 0.0
         self.waiting: dict[Deferred[ReadResponse[IssuedCert]], tuple[int, IDelayedCall]] = {}
         self.changed: Callable[[IssuedCert, IndexedCARoots], object] | None = None
 
@@ -137,12 +137,12 @@ class LeafCertificates(Service):
         self._signing_context = signing_context
         self._clock = signing_context.clock
         self._wait = wait
-        self._held: dict[Subject, _Held] = {}
+        self._cached: dict[Subject, _CachedLeaf] = {}
         self._requesting = ConcurrencyLimit(REQUESTS_MAX, signing_context.clock)
         self._roots = IndexedCARoots()
         self._watching: Deferred[None] | None = None
-        self._ahead = self._time_of_day()
-        self._clock_check = LoopingCall(self._follow_time_of_day)
+        self._offset = self._clock_offset()
+        self._clock_check = LoopingCall(self._adjust_to_wall_clock)
         self._clock_check.clock = signing_context.clock
 
     def stopService(self) -> None:
@@ -151,26 +151,26 @@ class LeafCertificates(Service):
         if self._clock_check.running:
             self._clock_check.stop()
         cancel(self._watching)
-        for held in self._held.values():
-            held.driver.stop()
-            for done in list(held.waiting):
-                if held.life.valid(self._clock.seconds()):
-                    self._respond(held, done)
+        for leaf in self._cached.values():
+            leaf.driver.stop()
+            for done in list(leaf.waiting):
+                if leaf.life.valid(self._clock.seconds()):
+                    self._respond(leaf, done)
                 else:
                     done.cancel()
 
-    def _time_of_day(self) -> float:
+    def _clock_offset(self) -> float:
         """Return the difference between the wall clock and the monotonic clock, in seconds."""
         return self._signing_context.now() - self._clock.seconds()
 
-    def _follow_time_of_day(self) -> None:
-        ahead = self._time_of_day()
-        set_by = ahead - self._ahead
+    def _adjust_to_wall_clock(self) -> None:
+        offset = self._clock_offset()
+        set_by = offset - self._offset
         if abs(set_by) >= CLOCK_SET_SECONDS:
-            self._ahead = ahead
-            for held in self._held.values():
-                held.life.moved(-set_by)
-                held.driver.schedule_drain()
+            self._offset = offset
+            for leaf in self._cached.values():
+                leaf.life.moved(-set_by)
+                leaf.driver.schedule_drain()
 
     # ---- queries ----
 
@@ -184,22 +184,22 @@ class LeafCertificates(Service):
         @param seconds: the maximum duration, after which the current certificate is returned; 0 for the default.
         @return: the response includes whether it was cached. It fails if no certificate can be issued.
         """
-        self._follow_time_of_day()
+        self._adjust_to_wall_clock()
         now = self._clock.seconds()
-        held = self._get_or_add(subject)
-        self._held[subject] = self._held.pop(subject)  # move it to the end, as the most recently used
-        held.asked_at = now
-        valid = held.life.valid(now)
-        if valid and min_index and held.issued is not None and held.issued.modify_index > min_index:
-            return _response(held.issued, CacheStatus(True, now - held.issued_at))
+        leaf = self._get_or_add(subject)
+        self._cached[subject] = self._cached.pop(subject)  # move it to the end, as the most recently used
+        leaf.used_at = now
+        valid = leaf.life.valid(now)
+        if valid and min_index and leaf.issued is not None and leaf.issued.modify_index > min_index:
+            return _response(leaf.issued, CacheStatus(True, now - leaf.issued_at))
         if not min_index or not valid:
-            held.life.want(now)
-            held.driver.schedule_drain()
-            if held.issued is not None and held.life.good(now):
-                return _response(held.issued)
-        done: Deferred[ReadResponse[IssuedCert]] = Deferred(partial(self._remove_waiter, held))
-        timer = self._clock.callLater(seconds or self._wait, self._time_up, held, done)
-        held.waiting[done] = (min_index, timer)
+            leaf.life.want(now)
+            leaf.driver.schedule_drain()
+            if leaf.issued is not None and leaf.life.good(now):
+                return _response(leaf.issued)
+        done: Deferred[ReadResponse[IssuedCert]] = Deferred(partial(self._remove_waiter, leaf))
+        timer = self._clock.callLater(seconds or self._wait, self._on_timeout, leaf, done)
+        leaf.waiting[done] = (min_index, timer)
         return done
 
     def of_service(
@@ -208,7 +208,7 @@ class LeafCertificates(Service):
         """Return the certificate of a service, as L{get} does."""
         return self.get(Subject(service=name, token=token), min_index, seconds)
 
-    def keep(
+    def adopt(
         self, subject: Subject, issued: IssuedCert, changed: Callable[[IssuedCert, IndexedCARoots], object]
     ) -> None:
         """
@@ -216,55 +216,55 @@ class LeafCertificates(Service):
 
         @param changed: called with each new certificate, and when the trusted roots have changed.
         """
-        held = self._get_or_add(subject)
-        held.changed = changed
-        self._store(held, issued)
+        leaf = self._get_or_add(subject)
+        leaf.changed = changed
+        self._store(leaf, issued)
 
-    def _remove_waiter(self, held: _Held, done: Deferred[ReadResponse[IssuedCert]]) -> None:
-        _, timer = held.waiting.pop(done)
+    def _remove_waiter(self, leaf: _CachedLeaf, done: Deferred[ReadResponse[IssuedCert]]) -> None:
+        _, timer = leaf.waiting.pop(done)
         cancel(timer)
 
-    def _time_up(self, held: _Held, done: Deferred[ReadResponse[IssuedCert]]) -> None:
-        self._follow_time_of_day()
-        if held.life.valid(self._clock.seconds()):
-            self._respond(held, done)
+    def _on_timeout(self, leaf: _CachedLeaf, done: Deferred[ReadResponse[IssuedCert]]) -> None:
+        self._adjust_to_wall_clock()
+        if leaf.life.valid(self._clock.seconds()):
+            self._respond(leaf, done)
         else:
-            held.waiting.pop(done)
+            leaf.waiting.pop(done)
             done.errback(TxconsulError("no certificate was issued in time"))
 
-    def _respond(self, held: _Held, done: Deferred[ReadResponse[IssuedCert]]) -> None:
-        assert held.issued is not None
-        self._remove_waiter(held, done)
-        done.callback(_response(held.issued))
+    def _respond(self, leaf: _CachedLeaf, done: Deferred[ReadResponse[IssuedCert]]) -> None:
+        assert leaf.issued is not None
+        self._remove_waiter(leaf, done)
+        done.callback(_response(leaf.issued))
 
-    # ---- held certificates ----
+    # ---- cached certificates ----
 
-    def _get_or_add(self, subject: Subject) -> _Held:
-        held = self._held.get(subject)
-        if held is None:
-            held = self._held[subject] = _Held(Leaf(self._signing_context.rng))
-            held.driver = Driver(held.life, self._clock, {RequestLeaf: lambda _: self._ask(subject, held)})
+    def _get_or_add(self, subject: Subject) -> _CachedLeaf:
+        leaf = self._cached.get(subject)
+        if leaf is None:
+            leaf = self._cached[subject] = _CachedLeaf(Leaf(self._signing_context.rng))
+            leaf.driver = Driver(leaf.life, self._clock, {RequestLeaf: lambda _: self._request(subject, leaf)})
             if not self._clock_check.running:
-                self._clock_check.start(CLOCK_LOOK_SECONDS, now=False)
+                self._clock_check.start(CLOCK_CHECK_SECONDS, now=False)
             if self._watching is None:
                 self._watching = in_background(self._watch(), self._log, "The query for the CA's roots stopped")
-            if len(self._held) > HELD_MAX:
+            if len(self._cached) > CACHED_MAX:
                 for oldest in islice(
-                    (candidate for candidate, other in self._held.items() if other.idle and candidate != subject), 1
+                    (candidate for candidate, other in self._cached.items() if other.idle and candidate != subject), 1
                 ):
                     self._drop(oldest)
-        return held
+        return leaf
 
     def _drop(self, subject: Subject) -> None:
-        self._held.pop(subject).driver.stop()
+        self._cached.pop(subject).driver.stop()
 
-    def _ask(self, subject: Subject, held: _Held) -> None:
+    def _request(self, subject: Subject, leaf: _CachedLeaf) -> None:
         """Request a new certificate. If the old one was not used for long, drop it instead."""
-        if held.idle and self._clock.seconds() - held.asked_at > KEPT_SECONDS:
+        if leaf.idle and self._clock.seconds() - leaf.used_at > UNUSED_SECONDS_MAX:
             self._drop(subject)
             return
-        request = Deferred.fromCoroutine(self._sign(subject)).addCallback(partial(self._store, held))
-        request.addErrback(self._signing_failed, subject, held)
+        request = Deferred.fromCoroutine(self._sign(subject)).addCallback(partial(self._store, leaf))
+        request.addErrback(self._signing_failed, subject, leaf)
 
     async def _sign(self, subject: Subject) -> IssuedCert:
         context = Context(token=subject.token)
@@ -279,41 +279,41 @@ class LeafCertificates(Service):
             issued = await call_method(self._cache.call, ca.sign, signing_request, context)
         return replace(issued, private_key_pem=pem)
 
-    def _store(self, held: _Held, issued: IssuedCert) -> None:
+    def _store(self, leaf: _CachedLeaf, issued: IssuedCert) -> None:
         """Store a new certificate."""
-        self._follow_time_of_day()
+        self._adjust_to_wall_clock()
         clock = self._clock.seconds()
         starts, ends = (
-            unpack_time(moment) / SECOND - self._ahead for moment in (issued.valid_after, issued.valid_before)
+            unpack_time(moment) / SECOND - self._offset for moment in (issued.valid_after, issued.valid_before)
         )
-        held.life.signed(authority_key_id(read_certificate(issued.cert_pem)), starts, ends, clock)
-        held.driver.schedule_drain()
-        held.issued, held.issued_at = issued, clock
-        for done, (min_index, _) in list(held.waiting.items()):
+        leaf.life.signed(authority_key_id(read_certificate(issued.cert_pem)), starts, ends, clock)
+        leaf.driver.schedule_drain()
+        leaf.issued, leaf.issued_at = issued, clock
+        for done, (min_index, _) in list(leaf.waiting.items()):
             if issued.modify_index > min_index:
-                self._respond(held, done)
-        self._notify(held)
+                self._respond(leaf, done)
+        self._notify(leaf)
 
-    def _signing_failed(self, reason: Failure, subject: Subject, held: _Held) -> None:
+    def _signing_failed(self, reason: Failure, subject: Subject, leaf: _CachedLeaf) -> None:
         """Report the error to waiting clients, unless the old certificate is still valid."""
-        self._follow_time_of_day()
+        self._adjust_to_wall_clock()
         now, error = self._clock.seconds(), reason.value
-        held.life.failed(now, busy=isinstance(error, ca.SigningTooOften))
-        held.driver.schedule_drain()
-        valid = held.life.valid(now)
+        leaf.life.failed(now, busy=isinstance(error, ca.SigningTooOften))
+        leaf.driver.schedule_drain()
+        valid = leaf.life.valid(now)
         self._log.debug("Cannot get a leaf certificate: {error}", error=error)
-        if held.issued is None and self._held.get(subject) is held:
+        if leaf.issued is None and self._cached.get(subject) is leaf:
             self._drop(subject)  # the next query requests it again, also if it comes from a client that gets this error
-        for done, (min_index, _) in list(held.waiting.items()):
+        for done, (min_index, _) in list(leaf.waiting.items()):
             if not valid:
-                self._remove_waiter(held, done)
+                self._remove_waiter(leaf, done)
                 done.errback(error)
             elif not min_index:
-                self._respond(held, done)
+                self._respond(leaf, done)
 
-    def _notify(self, held: _Held) -> None:
-        if held.changed is not None and held.issued is not None and self._roots.roots:
-            held.changed(held.issued, self._roots)
+    def _notify(self, leaf: _CachedLeaf) -> None:
+        if leaf.changed is not None and leaf.issued is not None and self._roots.roots:
+            leaf.changed(leaf.issued, self._roots)
 
     # ---- the CA ----
 
@@ -336,10 +336,10 @@ class LeafCertificates(Service):
                 await deferLater(self._clock, ROOTS_PAUSE_SECONDS)
             if changed:
                 signer = next((root.signing_key_id for root in roots.roots if root.active), "")
-                for held in self._held.values():
-                    held.life.root(signer, self._clock.seconds())
-                    held.driver.schedule_drain()
-                    self._notify(held)
+                for leaf in self._cached.values():
+                    leaf.life.root(signer, self._clock.seconds())
+                    leaf.driver.schedule_drain()
+                    self._notify(leaf)
 
 
 def _key_and_request(id: SpiffeID, subject: Subject, entropy: Callable[[int], bytes]) -> tuple[str, str]:

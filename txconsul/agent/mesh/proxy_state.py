@@ -51,13 +51,7 @@ from txconsul.records.mesh.intentions import Intention, IntentionMatchEntry, Int
 from txconsul.records.mesh.service_config import ServiceConfigRequest, ServiceConfigResponse
 from txconsul.records.peering import PeerTrust
 from txconsul.records.query import Context, QueryOptions
-from txconsul.xds.config_snapshot import (
-    ConfigSnapshot,
-    IngressPort,
-    LinkedService,
-    PeeredService,
-    UpstreamTarget,
-)
+from txconsul.xds.config_snapshot import ConfigSnapshot, IngressPort, LinkedService, PeeredService, UpstreamTarget
 from txconsul.xds.proxy_config import upstream_settings
 from txconsul.xds.resources import is_served
 from txconsul.xds.unsupported_listeners import asks_for_tls
@@ -76,7 +70,7 @@ Request = TypeVar(
 
 #: Maximum duration of one blocking query, in seconds.
 _WAIT_SECONDS = 600
-#: The beginning of a server's error for an unknown method.
+#: The start of a server's error for an unknown method.
 _UNKNOWN = "rpc: can't find"
 
 
@@ -122,14 +116,14 @@ class ProxyState:
         #: The latest result of the query for the central configuration, by the service's name.
         self._defaults: dict[str, ServiceConfigResponse] = {}
         self._kinds: dict[str, Callable[[ConfigSnapshot], Steps[ConfigSnapshot]]] = {
-            "connect-proxy": self._sidecar,
-            "ingress-gateway": self._ingress,
-            "mesh-gateway": self._mesh,
-            "terminating-gateway": self._terminating,
+            "connect-proxy": self._sidecar_snapshot,
+            "ingress-gateway": self._ingress_snapshot,
+            "mesh-gateway": self._mesh_gateway_snapshot,
+            "terminating-gateway": self._terminating_snapshot,
         }
 
     def serves(self, kind: str) -> bool:
-        """Whether this is a kind of proxy."""
+        """Whether xDS can configure services of this kind."""
         return kind in self._kinds
 
     def snapshot(self, service: NodeService, authorizer: Authorizer, *, merge: bool) -> Steps[ConfigSnapshot | None]:
@@ -141,7 +135,7 @@ class ProxyState:
         @raise PermissionDenied: the token may not read required data.
         """
         self._used, self._authorizer, self.was_pending = {}, authorizer, False
-        required = self._required(service)
+        required = self._required_snapshot(service)
         merged = self._merge_defaults(service) if merge else service
         if required is None:
             return None
@@ -164,14 +158,14 @@ class ProxyState:
             if self._watches[key].is_pending:
                 self._watches[key].error = Unavailable("no response yet")
 
-    def stopping(self) -> Steps[None]:
+    def stop_in_steps(self) -> Steps[None]:
         """Stop all queries."""
         self._used = {}
         while self._watches:
             self._watches.popitem()[1].stop()
             yield None
 
-    def _result(self, name: str, ask: Query[T], request: Hashable = None) -> T | None:
+    def _result(self, name: str, query: Query[T], request: Hashable = None) -> T | None:
         """
         Return the result of a query, which is started if needed; None if there is none.
 
@@ -181,7 +175,7 @@ class ProxyState:
         self._used[key] = name
         watch = self._watches.get(key)
         if watch is None:
-            watch = self._watches[key] = BlockingWatch(ask, self._changed, self._sources.clock)
+            watch = self._watches[key] = BlockingWatch(query, self._changed, self._sources.clock)
         self.was_pending |= watch.is_pending
         value: T | None = watch.value
         return value
@@ -196,16 +190,13 @@ class ProxyState:
         self, method: Method[Request, ReadResponse[T]], request: Request, index: int
     ) -> Deferred[ReadResponse[T]]:
         options = QueryOptions(
-            use_cache=True,
-            min_query_index=index,
-            max_query_time=_WAIT_SECONDS * SECOND,
-            filter=request.options.filter,
+            use_cache=True, min_query_index=index, max_query_time=_WAIT_SECONDS * SECOND, filter=request.options.filter
         )
         return call_method(self._sources.door.call, method, replace(request, options=options), self._context)
 
     # ---- kinds of proxies ----
 
-    def _required(self, service: NodeService) -> ConfigSnapshot | None:
+    def _required_snapshot(self, service: NodeService) -> ConfigSnapshot | None:
         """Return a snapshot with only the required data."""
         name = service_name_of(service)
         roots, mesh = self._roots(), self._entry(MeshConfigEntry, "mesh")
@@ -234,25 +225,29 @@ class ProxyState:
         The agent merges its registrations too, but with their own tokens, which may have been deleted since.
         """
         request = replace(asked_for(service.service, service.kind, service.proxy), datacenter=self._sources.datacenter)
-        ask = self._reader(resolve_service_config, request)
-        defaults = self._result(f"the defaults of {request.name}", ask, request) or self._defaults.get(request.name)
+        query = self._reader(resolve_service_config, request)
+        defaults = self._result(f"the defaults of {request.name}", query, request) or self._defaults.get(request.name)
         if defaults is None:
             return None
         self._defaults = {request.name: defaults}  # other upstreams need a new query, which must not close a listener
         return replace(service, proxy=merged_proxy(service.proxy, defaults))
 
-    def _sidecar(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
+    def _sidecar_snapshot(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
         proxy = required.service.proxy
         upstreams = [
             upstream if upstream.mesh_gateway.mode else replace(upstream, mesh_gateway=proxy.mesh_gateway)
             for upstream in proxy.upstreams or ()
             if is_served(upstream)
         ]
-        reached = yield from _available(self._upstream_target(each) for each in upstreams if not each.destination_peer)
-        peered = yield from _available(self._peered_service(each) for each in upstreams if each.destination_peer)
+        reached = yield from _without_none(
+            self._upstream_target(upstream) for upstream in upstreams if not upstream.destination_peer
+        )
+        peered = yield from _without_none(
+            self._peered_service(upstream) for upstream in upstreams if upstream.destination_peer
+        )
         return replace(required, reached=reached, peers=self._peers(), peered=peered)
 
-    def _ingress(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
+    def _ingress_snapshot(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
         service = required.service
         entry = self._entry(IngressGatewayConfigEntry, service.service) or IngressGatewayConfigEntry()
         ports = []
@@ -261,27 +256,27 @@ class ProxyState:
         reached = tuple([reached for port in ports for _, reached in port.services])
         return replace(required, entrances=tuple(ports), reached=reached)
 
-    def _terminating(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
-        links = self._links(required.service)
+    def _terminating_snapshot(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
+        links = self._gateway_services(required.service)
         # The agent keeps a certificate until it expires, also if the token has lost its permission.
-        permitted = [link for link in links if self._authorizer.may("write", "service", link.service.name)]
-        refused = {link.service.name for link in links} - {link.service.name for link in permitted}
-        linked = yield from _available(map(self._linked_service, permitted))
+        allowed_links = [link for link in links if self._authorizer.may("write", "service", link.service.name)]
+        refused = {link.service.name for link in links} - {link.service.name for link in allowed_links}
+        linked = yield from _without_none(map(self._linked_service, allowed_links))
         return replace(required, linked=linked, refused=tuple(sorted(refused)))
 
-    def _mesh(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
+    def _mesh_gateway_snapshot(self, required: ConfigSnapshot) -> Steps[ConfigSnapshot]:
         here = self._sources.datacenter
         names = self._result("the list of services", self._reader(reads.services, DCSpecificRequest(datacenter=here)))
         request = ConfigEntryQuery(datacenter=here, kind=ServiceResolverConfigEntry.KIND)
         resolvers = self._result("the list of resolvers", self._reader(config_entries.list_, request))
         subsets = {resolver.name: resolver.subsets or {} for resolver in resolvers or ()}
-        behind = {}
+        instances_by_name = {}
         for name in sorted(names or ()):
-            for subset, chosen in {"": ServiceResolverSubset(), **subsets.get(name, {})}.items():
-                if instances := self._instances(name, chosen, here):
-                    behind[name_within(required.roots.trust_domain, here, name, subset)] = instances
+            for subset, subset_config in {"": ServiceResolverSubset(), **subsets.get(name, {})}.items():
+                if instances := self._instances(name, subset_config, here):
+                    instances_by_name[name_within(required.roots.trust_domain, here, name, subset)] = instances
                 yield None
-        return replace(required, behind=behind, gateways=self._gateways(), peers=self._peers())
+        return replace(required, behind=instances_by_name, gateways=self._gateways(), peers=self._peers())
 
     # ---- parts ----
 
@@ -294,7 +289,7 @@ class ProxyState:
         return self._result("the CA's roots", self._reader(ca.roots, request))
 
     def _intentions(self, name: str) -> list[list[Intention]] | None:
-        """Return a list that contains the list of intentions."""
+        """Return the intentions with this destination, as the only item of a list."""
         match = IntentionQueryMatch(entries=(IntentionMatchEntry(name=name),), type="destination")
         request = IntentionQueryRequest(datacenter=self._sources.datacenter, match=match)
         return self._result(f"the intentions of {name}", self._reader(match_intentions, request))
@@ -304,11 +299,11 @@ class ProxyState:
         kind = type_.KIND
         request = ConfigEntryQuery(datacenter=self._sources.datacenter, kind=kind, name=name)
 
-        async def ask(index: int) -> ReadResponse[tuple[Entry | None]]:
+        async def query(index: int) -> ReadResponse[tuple[Entry | None]]:
             response: ReadResponse = await self._read(config_entries.get, request, index)
             return replace(response, value=(response.value,))
 
-        result = self._result(f"the {kind} entry {name}", ask)
+        result = self._result(f"the {kind} entry {name}", query)
         return None if result is None else result[0] or type_()
 
     def _peers(self) -> tuple[PeerTrust, ...]:
@@ -317,30 +312,30 @@ class ProxyState:
         support this query.
         """
         request, clock = DCSpecificRequest(datacenter=self._sources.datacenter), self._sources.clock
-        are_none = False
+        is_unsupported = False
 
-        async def ask(index: int) -> ReadResponse[list[PeerTrust]]:
-            nonlocal are_none
-            if are_none:  # Consul's servers log an error for each such request
+        async def query(index: int) -> ReadResponse[list[PeerTrust]]:
+            nonlocal is_unsupported
+            if is_unsupported:  # Consul's servers log an error for each such request
                 await deferLater(clock, _WAIT_SECONDS)
             try:
                 return await self._read(trusted, request, index)
             except TxconsulError as error:
                 if _UNKNOWN in str(error) or PeeringDisabled.text in str(error):
-                    are_none = True
+                    is_unsupported = True
                     return ReadResponse(0, [])
                 raise
 
-        return tuple(self._result("the cluster peers", ask) or ())
+        return tuple(self._result("the cluster peers", query) or ())
 
     def _peered_service(self, upstream: Upstream) -> PeeredService:
-        """Return the service of a peer."""
+        """Return the instances and the trust bundle for an upstream in a peered cluster."""
         name, peer_name = upstream.destination_name, upstream.destination_peer
         request = ServiceSpecificRequest(
             datacenter=self._sources.datacenter, service_name=name, peer_name=peer_name, connect=True
         )
-        ask = self._reader(reads.health_service_nodes, request)
-        instances = self._result(f"the instances of {name} of the peer {peer_name}", ask, request)
+        query = self._reader(reads.health_service_nodes, request)
+        instances = self._result(f"the instances of {name} of the peer {peer_name}", query, request)
         trust = next((peer for peer in self._peers() if peer.name.lower() == peer_name.lower()), PeerTrust())
         return PeeredService(upstream=upstream, instances=instances or (), trust=trust)
 
@@ -349,10 +344,10 @@ class ProxyState:
         request = DCSpecificRequest(datacenter=self._sources.datacenter)
         return self._result("the mesh gateways", self._reader(federation.mesh_gateways, request)) or {}
 
-    def _links(self, gateway: NodeService) -> list[GatewayService]:
+    def _gateway_services(self, gateway: NodeService) -> list[GatewayService]:
         request = ServiceSpecificRequest(datacenter=self._sources.datacenter, service_name=gateway.service)
-        ask = self._reader(gateways.gateway_services, request)
-        return self._result(f"the services of {gateway.service}", ask) or []
+        query = self._reader(gateways.gateway_services, request)
+        return self._result(f"the services of {gateway.service}", query) or []
 
     def _chain(self, upstream: Upstream) -> CompiledDiscoveryChain | None:
         datacenter, config = self._sources.datacenter, upstream_settings(upstream.config)
@@ -364,8 +359,8 @@ class ProxyState:
             override_connect_timeout=config.connect_timeout,
             override_mesh_gateway=upstream.mesh_gateway,
         )
-        ask = self._reader(discovery_chain.get, request)
-        result = self._result(f"the discovery chain of {upstream.destination_name}", ask, request)
+        query = self._reader(discovery_chain.get, request)
+        result = self._result(f"the discovery chain of {upstream.destination_name}", query, request)
         return None if result is None else result[0]
 
     def _upstream_target(self, upstream: Upstream) -> UpstreamTarget | None:
@@ -403,16 +398,16 @@ class ProxyState:
             must_be_passing=subset.only_passing,
             options=QueryOptions(filter=subset.filter),
         )
-        ask = self._reader(reads.health_service_nodes, request)
-        return self._result(f"the instances of {name} in {datacenter}", ask, request) or ()
+        query = self._reader(reads.health_service_nodes, request)
+        return self._result(f"the instances of {name} in {datacenter}", query, request) or ()
 
     def _ingress_port(
         self, gateway: NodeService, entry: IngressGatewayConfigEntry, listener: IngressListener
     ) -> Steps[IngressPort]:
-        """Return the services behind one port."""
+        """Return the services behind one listener of an ingress gateway."""
         services = listener.services or ()
         if any(service.name == ANY_SERVICE for service in services):
-            all_names = [link.service.name for link in self._links(gateway) if link.port == listener.port]
+            all_names = [link.service.name for link in self._gateway_services(gateway) if link.port == listener.port]
             named = {service.name: service for service in services}
             services = tuple([named.get(name) or replace(named[ANY_SERVICE], name=name) for name in all_names])
         targets = []
@@ -449,7 +444,7 @@ def service_name_of(proxy: NodeService) -> str:
     return proxy.proxy.destination_service_name if proxy.kind == "connect-proxy" else proxy.service
 
 
-def _available(results: Iterable[T | None]) -> Steps[tuple[T, ...]]:
+def _without_none(results: Iterable[T | None]) -> Steps[tuple[T, ...]]:
     available = []
     for result in results:
         if result is not None:
@@ -462,5 +457,5 @@ def _limits(service: IngressService, defaults: IngressServiceConfig) -> dict[str
     """Convert the limits to the format of an upstream's configuration."""
     names = ("max_connections", "max_pending_requests", "max_concurrent_requests")
     limits = {name: getattr(service, name) or getattr(defaults, name) or None for name in names}
-    watched = service.passive_health_check or defaults.passive_health_check
-    return {"limits": limits, "passive_health_check": None if watched is None else asdict(watched)}
+    health_check = service.passive_health_check or defaults.passive_health_check
+    return {"limits": limits, "passive_health_check": None if health_check is None else asdict(health_check)}

@@ -31,7 +31,7 @@ _STREAM = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregate
 #: Maximum size of a request. It lists the resources that Envoy already has.
 _REQUEST_BYTES_MAX = 4 << 20
 #: Envoy's latest reasons for rejections are remembered, so that each is logged once.
-_REJECTIONS_KEPT = 32
+_REJECTIONS_MAX = 32
 #: Characters that are logged from each end of a long reason.
 _REASON_END_CHARACTERS = 500
 _PEM = re.compile(r"-----BEGIN[^-]*-----[^-]*")
@@ -59,7 +59,7 @@ class XDSServer(Factory):
         self.rate = UpdateRate(updates_per_second, clock)
         self._sources = sources
         self.grpc = GRPCServer(
-            clock, {}, ThrottledLog(clock), {_STREAM: self._converse}, keepalive, GRPCMetrics(metrics, "external")
+            clock, {}, ThrottledLog(clock), {_STREAM: self._accept_stream}, keepalive, GRPCMetrics(metrics, "external")
         )
         self._metrics = _XDSMetrics(metrics, clock.seconds)
 
@@ -71,7 +71,7 @@ class XDSServer(Factory):
         """Close all connections. The proxies keep their configuration, and reconnect."""
         self.grpc.close()
 
-    def _converse(self, stream: Stream) -> _Envoy:
+    def _accept_stream(self, stream: Stream) -> _Envoy:
         return _Envoy(stream, self._sources, self.rate, self._metrics)
 
 
@@ -90,8 +90,8 @@ class _XDSMetrics:
         self.started = metrics.sample("xds.server.streamStart")
 
 
-def _loggable(reason: str) -> str:
-    """Envoy's reason for a rejection may quote the whole resource, with its private key, before the problem."""
+def _redact(reason: str) -> str:
+    """Shorten Envoy's reason for a rejection for the log. It may quote the whole resource, with its private key."""
     reason = _PEM.sub("", reason)
     if len(reason) > 2 * _REASON_END_CHARACTERS:
         return f"{reason[:_REASON_END_CHARACTERS]} ... {reason[-_REASON_END_CHARACTERS:]}"
@@ -106,7 +106,7 @@ class _Envoy:
 
     def __init__(self, stream: Stream, sources: ProxySources, rate: UpdateRate, metrics: _XDSMetrics) -> None:
         self._metrics = metrics
-        self._began: float | None = metrics.seconds()
+        self._started_at: float | None = metrics.seconds()
         self._has_token = "x-consul-token" in stream.metadata
         metrics.streams.value += 1
         metrics.without_token.value += not self._has_token
@@ -114,42 +114,36 @@ class _Envoy:
         self._rate = rate
         self._sources = sources
         self._deltas = Deltas()
-        self._following: XDSStream | None = None
+        self._updates: XDSStream | None = None
         self._id = ""
-        self._rejections: deque[str] = deque(maxlen=_REJECTIONS_KEPT)
+        self._rejections: deque[str] = deque(maxlen=_REJECTIONS_MAX)
 
     def received(self, message: bytes) -> None:
         """Handle the next message."""
         request = read("DeltaDiscoveryRequest", message)
-        problem = _loggable(self._deltas.requested(request))
+        problem = _redact(self._deltas.requested(request))
         if problem and problem not in self._rejections:
             self._rejections.append(problem)
             self._log.warn("Envoy rejected its configuration proxy={id}: {error}", id=self._id, error=problem)
-        if self._following is None:
+        if self._updates is None:
             self._id = request.node.id
             if not self._id:
                 raise BadRequest("the first request must name the proxy: node.id")
             token = self._stream.metadata.get("x-consul-token", "")
-            self._following = XDSStream(
-                self._id,
-                token,
-                self._sources,
-                self._rate,
-                self._send,
-                self._refused,
-                self._deltas.has_earlier_listeners,
+            self._updates = XDSStream(
+                self._id, token, self._sources, self._rate, self._send, self._refuse, self._deltas.has_earlier_listeners
             )
             self._log.info("Envoy connected proxy={id}", id=self._id)
         self._stream.wake()
 
-    def _refused(self, error: TxconsulError) -> None:
+    def _refuse(self, error: TxconsulError) -> None:
         self._log.warn("Envoy gets no configuration proxy={id}: {error}", id=self._id, error=error)
         self._stream.fail(error)
 
     def _send(self, config: Configuration) -> None:
-        if self._began is not None:
-            self._metrics.started.add((self._metrics.seconds() - self._began) * 1000)
-            self._began = None
+        if self._started_at is not None:
+            self._metrics.started.add((self._metrics.seconds() - self._started_at) * 1000)
+            self._started_at = None
         self._deltas.change(config.resources, config.authorizing)
         self._stream.wake()
 
@@ -165,5 +159,5 @@ class _Envoy:
         """The connection was lost."""
         self._metrics.streams.value -= 1
         self._metrics.without_token.value -= not self._has_token
-        if self._following is not None:
-            self._following.stop()
+        if self._updates is not None:
+            self._updates.stop()

@@ -94,7 +94,7 @@ class XDSStream:
         self._configured = configured
         self._refused = refused
         self._has_earlier_listeners = has_earlier_listeners
-        self._state = ProxyState(token, sources, self._changed)
+        self._state = ProxyState(token, sources, self._schedule_update)
         self._authorizer: Authorizer | None = None
         self._service: NodeService | None = None
         self._merge = False
@@ -107,7 +107,7 @@ class XDSStream:
         self._gathering: IDelayedCall | None = None
         self._waiting: IDelayedCall | None = None
         self._resuming: IDelayedCall | None = None
-        self._unwatch = sources.local.watch(id, self._changed)
+        self._unwatch = sources.local.watch(id, self._schedule_update)
         self._authorizing = sources.clock.callLater(0, self._resolve_token)
 
     def stop(self) -> None:
@@ -118,7 +118,7 @@ class XDSStream:
             cancel(timer)
         if self._updating is not None:
             self._updating.cancel()
-        self._rate.slices.run(self._state.stopping())
+        self._rate.slices.run(self._state.stop_in_steps())
 
     # ---- permissions ----
 
@@ -132,22 +132,22 @@ class XDSStream:
             authorizer = self._sources.authorizer(self._token)
         except TokenUnresolved as unresolved:
             unresolved.known.addCallbacks(
-                lambda _: self._resolve_token(), lambda reason: self._unresolved(reason.value)
+                lambda _: self._resolve_token(), lambda reason: self._on_token_error(reason.value)
             )
         except TxconsulError as error:
-            self._unresolved(error)
+            self._on_token_error(error)
         else:
             before, self._authorizer = self._authorizer, authorizer
             if before is None or before.decision is not authorizer.decision:
-                self._changed()
+                self._schedule_update()
 
-    def _unresolved(self, error: BaseException) -> None:
+    def _on_token_error(self, error: BaseException) -> None:
         if isinstance(error, PermissionDenied) and not self._is_stopped:
             self._authorizer = None
             self._refused(error)
 
     def _authorize(self, authorizer: Authorizer, service: NodeService | None) -> None:
-        """@raise PermissionDenied: the token may not write the proxy's service; any service, if that is unknown."""
+        """Raise L{PermissionDenied} unless the token may write the proxy's service; any service, if that is unknown."""
         if service is not None:
             authorizer.require("write", "service", service_name_of(service))
         elif authorizer.decision is not None and not authorizer.decision.may_some("write", "service"):
@@ -155,7 +155,7 @@ class XDSStream:
 
     # ---- updates ----
 
-    def _changed(self) -> None:
+    def _schedule_update(self) -> None:
         if self._updating is not None:
             self._is_outdated = True
         elif self._gathering is None and not self._is_stopped:
@@ -167,8 +167,8 @@ class XDSStream:
         self._gathering = None
         if self._authorizer is not None and not self._is_stopped:
             self._is_outdated = False
-            self._updating = self._rate.slices.queue(self._configuring(self._authorizer))
-            self._updating.addCallback(self._send).addErrback(self._update_failed).addCallback(self._updated)
+            self._updating = self._rate.slices.queue(self._build_configuration(self._authorizer))
+            self._updating.addCallback(self._send).addErrback(self._update_failed).addCallback(self._on_update_done)
 
     def _send(self, config: Configuration | None) -> None:
         if config is not None:
@@ -181,12 +181,12 @@ class XDSStream:
         elif not reason.check(CancelledError):
             self._log.failure("Cannot compute Envoy's configuration proxy={id}", reason, id=self._id)
 
-    def _updated(self, _: None) -> None:
+    def _on_update_done(self, _: None) -> None:
         self._updating = None
         if self._is_outdated:
-            self._changed()
+            self._schedule_update()
 
-    def _configuring(self, authorizer: Authorizer) -> Steps[Configuration | None]:
+    def _build_configuration(self, authorizer: Authorizer) -> Steps[Configuration | None]:
         """Start missing queries, and return the configuration if the required data is there."""
         local = self._sources.local
         # Envoy continues to listen after a deregistration, so it still needs the changes of its intentions.
@@ -214,12 +214,12 @@ class XDSStream:
         clock = self._sources.clock
         if snapshot.lacks_defaults and self._has_earlier_listeners():
             if self._resuming is None:
-                self._resuming = clock.callLater(RESUME_SECONDS, self._changed)
+                self._resuming = clock.callLater(RESUME_SECONDS, self._schedule_update)
             if self._resuming.active():
                 return True
         if self._state.was_pending:
             if self._waiting is None:
-                self._waiting = clock.callLater(PENDING_SECONDS, self._changed)
+                self._waiting = clock.callLater(PENDING_SECONDS, self._schedule_update)
             if self._waiting.active():
                 return True
             self._state.stop_waiting()
@@ -240,9 +240,9 @@ class XDSStream:
         self._logged_failures = {*failures}
 
     def _log_problems(self, config: Configuration) -> None:
-        lines = [(LogLevel.error, "Envoy cannot listen on a port", what) for what in config.closed]
-        lines += [(LogLevel.error, "Envoy's configuration has an invalid value", what) for what in config.problems]
-        lines += [(LogLevel.warn, "Envoy's configuration is incomplete", what) for what in config.missing]
+        lines = [(LogLevel.error, "Envoy cannot listen on a port", detail) for detail in config.closed]
+        lines += [(LogLevel.error, "Envoy's configuration has an invalid value", detail) for detail in config.problems]
+        lines += [(LogLevel.warn, "Envoy's configuration is incomplete", detail) for detail in config.missing]
         self._log_once(lines)
 
     def _log_once(self, lines: list[_LogLine]) -> None:

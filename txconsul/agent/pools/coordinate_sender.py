@@ -65,21 +65,21 @@ class CoordinateSender(Service):
         self._clock = clock
         self._rng = rng
         self._call: IDelayedCall | None = None
-        self._telling: Deferred[None] | None = None
+        self._sending: Deferred[None] | None = None
 
     def startService(self) -> None:
         """The first update follows after one interval."""
         super().startService()
-        self._again()
+        self._schedule_next()
 
     def stopService(self) -> None:
         """Stop sending updates."""
         super().stopService()
         cancel(self._call)
-        cancel(self._telling)
+        cancel(self._sending)
 
-    def _again(self, _: object = None) -> None:
-        self._telling = None
+    def _schedule_next(self, _: object = None) -> None:
+        self._sending = None
         if self.running:
             wait = interval(self._members())
             self._call = self._clock.callLater(wait + self._rng.random() * wait, self._send)
@@ -88,9 +88,9 @@ class CoordinateSender(Service):
         self._call = None
         position = self._position()
         if position is None:
-            self._again()
+            self._schedule_next()
             return
         request = CoordinateUpdateRequest(coord=position, datacenter=self._datacenter, node=self._node)
-        self._telling = sending = call_method(self._door.call, coordinates.update, request, Context())
+        self._sending = sending = call_method(self._door.call, coordinates.update, request, Context())
         sending.addErrback(lambda reason: self._log.error("Coordinate update error: error={error}", error=reason.value))
-        sending.addBoth(self._again)
+        sending.addBoth(self._schedule_next)

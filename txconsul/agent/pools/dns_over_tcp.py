@@ -25,14 +25,14 @@ PORT = 53
 Nameserver = tuple[str, int]
 
 
-def first_nameserver(text: str) -> Nameserver | None:
+def first_nameserver(content: str) -> Nameserver | None:
     """
     Return the first server in a resolver's configuration (resolv.conf(5)).
 
     >>> first_nameserver("search example.com\\nnameserver 10.0.0.2\\nnameserver 10.0.0.3\\n")
     ('10.0.0.2', 53)
     """
-    for line in text.splitlines():
+    for line in content.splitlines():
         words = line.split()
         if len(words) > 1 and words[0] == "nameserver":
             return words[1], PORT
@@ -47,7 +47,7 @@ def system_nameserver(path: str = RESOLV_CONF) -> Nameserver | None:
         return None
 
 
-async def ask(network: INetwork, name: str, nameserver: Nameserver) -> list[str]:
+async def resolve_over_tcp(network: INetwork, name: str, nameserver: Nameserver) -> list[str]:
     """
     Return all addresses of a fully qualified name, without duplicates. The list is empty if there is no response or no
     such name.

@@ -8,6 +8,7 @@ docs/internals/wire/gossip.md, section 7.
 from __future__ import annotations
 
 from twisted.internet.interfaces import IReactorTime
+from twisted.python.failure import Failure
 
 from txconsul.agent.pools.tags import wide_name
 from txconsul.agent.timers import PeriodicService
@@ -58,11 +59,11 @@ class FloodJoin(PeriodicService):
             return
         self._joining.add(name)
         joining = self._wan.join(server.host, server.wan_join_port, ignore_old=True)
-        joining.addErrback(self._not_joined, name).addBoth(lambda _: self._joining.discard(name))
+        joining.addErrback(self._log_join_failure, name).addBoth(lambda _: self._joining.discard(name))
 
-    def _not_joined(self, reason: object, name: str) -> None:
-        error = getattr(reason, "value", reason)
+    def _log_join_failure(self, reason: Failure, name: str) -> None:
+        error = reason.value
         if not isinstance(error, JoinFailed):
-            self._log.failure("Cannot join a server to the WAN pool server={name}", reason, name=name)  # type: ignore[arg-type]
+            self._log.failure("Cannot join a server to the WAN pool server={name}", reason, name=name)
             return
         self._log.debug("Cannot join a server to the WAN pool server={name}: {error}", name=name, error=error)

@@ -9,11 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 
-from twisted.internet.defer import Deferred
 from twisted.internet.error import DNSLookupError
 from twisted.logger import Logger
 
-from txconsul.agent.pools.dns_over_tcp import Nameserver, ask
+from txconsul.agent.pools.dns_over_tcp import Nameserver, resolve_over_tcp
 from txconsul.errors import TxconsulError, Unavailable, several
 from txconsul.gossip.addresses import BadAddress, address_of, format_address, parse
 from txconsul.interfaces import INetwork
@@ -29,73 +28,57 @@ class CannotJoin(TxconsulError):
     """No agent could be joined. The text has the reason for each address, one a line."""
 
 
-def resolve(
-    network: INetwork, text: str, default_port: int, *, nameserver: Nameserver | None = None
-) -> Deferred[list[tuple[str, int]]]:
+async def resolve(
+    network: INetwork, address: str, default_port: int, *, nameserver: Nameserver | None = None
+) -> list[tuple[str, int]]:
     """
     Resolve an address from a user.
 
-    @param text: see L{parse}.
-    @param default_port: used if the text has none.
+    @param address: see L{parse}.
+    @param default_port: used if the address has none.
     @param nameserver: is queried over TCP before the resolver; None for no such query.
-    @return: a Deferred firing with IP addresses and ports, at least one; it fails with L{BadAddress} or
-        L{CannotResolve}.
+    @return: IP addresses and ports, at least one.
+    @raise BadAddress, CannotResolve: there are none.
     """
-    return Deferred.fromCoroutine(_resolve(network, text, default_port, nameserver))
-
-
-async def _resolve(
-    network: INetwork, text: str, default_port: int, nameserver: Nameserver | None
-) -> list[tuple[str, int]]:
-    _, host, port = parse(text, default_port)
-    address = address_of(host)
-    if address is not None:
-        return [(address, port)]
-    found = [] if nameserver is None else await ask(network, host, nameserver)
-    if not found:
+    _, host, port = parse(address, default_port)
+    literal = address_of(host)
+    if literal is not None:
+        return [(literal, port)]
+    ips = [] if nameserver is None else await resolve_over_tcp(network, host, nameserver)
+    if not ips:
         try:
-            found = await network.resolve_all(host)
+            ips = await network.resolve_all(host)
         except DNSLookupError:
             raise CannotResolve(f"lookup {host}: no such host") from None
-    return [(each, port) for each in found]
+    return [(ip, port) for ip in ips]
 
 
-def join_all(
+async def join_all(
     network: INetwork,
-    texts: Sequence[str],
+    addresses: Sequence[str],
     default_port: int,
     join: Callable[[str, int], Awaitable[object]],
     *,
     nameserver: Nameserver | None = None,
-) -> Deferred[int]:
+) -> int:
     """
     Join through all given addresses, one after the other, to learn the members that each of them knows.
 
-    @param texts: see L{parse}.
+    @param addresses: see L{parse}.
     @param join: joins through the agent at an IP address and a port; its failure gives the reason.
-    @return: a Deferred firing with the number of agents that were joined; it fails with L{CannotJoin} if there were
-        none.
+    @return: the number of agents that were joined.
+    @raise CannotJoin: there were none.
     """
-    return Deferred.fromCoroutine(_join_all(network, texts, default_port, join, nameserver))
-
-
-async def _join_all(
-    network: INetwork,
-    texts: Sequence[str],
-    default_port: int,
-    join: Callable[[str, int], Awaitable[object]],
-    nameserver: Nameserver | None,
-) -> int:
     joined = 0
     problems: list[str] = []
-    for text in texts:
+    for address in addresses:
         try:
-            places = await resolve(network, text, default_port, nameserver=nameserver)
+            resolved = await resolve(network, address, default_port, nameserver=nameserver)
         except (BadAddress, CannotResolve) as error:
-            problems.append(f"Failed to resolve {text}: {error}")
+            problems.append(f"Failed to resolve {address}: {error}")
             _log.warn("{problem}", problem=problems[-1])
             continue
-        for host, port in places:
+        for host, port in resolved:
             try:
                 await join(host, port)
             except Exception as error:  # for any error, the other addresses are still tried

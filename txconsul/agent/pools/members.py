@@ -22,8 +22,8 @@ _VERSIONS = ("ProtocolMin", "ProtocolMax", "ProtocolCur", "DelegateMin", "Delega
 AREA = "wan"
 
 
-def shown(member: Member) -> dict[str, object]:
-    """Format one member."""
+def format_member(member: Member) -> dict[str, object]:
+    """Return a member as C{/v1/agent/members} shows it."""
     return {
         "Name": member.name,
         "Addr": inet_ntoa(member.addr) if len(member.addr) == 4 else str(ip_address(member.addr)),
@@ -38,13 +38,13 @@ def members_of(pool: GossipPool) -> Iterator[dict[str, object]]:
     """Yield all members that are known, sorted by name; none before the pool is open."""
     if pool.node is not None:
         for member in sorted(pool.node.members, key=lambda member: member.name):
-            yield shown(member)
+            yield format_member(member)
 
 
 def member_of(pool: GossipPool) -> dict[str, object]:
     """Format this node itself; empty before the pool is open."""
     own = None if pool.node is None else pool.node.members.get(str(pool.name))
-    return {} if own is None else shown(own)
+    return {} if own is None else format_member(own)
 
 
 def stats_of(pool: GossipPool) -> dict[str, str]:
@@ -52,7 +52,7 @@ def stats_of(pool: GossipPool) -> dict[str, str]:
     node = pool.core
     member_time, event_time, query_time = node.l_times()
     intents, queries, events = (len(queue) for queue in node.queues)
-    found: dict[str, object] = {
+    stats: dict[str, object] = {
         "members": len(node.members),
         "failed": len(node.members.failed),
         "left": len(node.members.left),
@@ -66,25 +66,25 @@ def stats_of(pool: GossipPool) -> dict[str, str]:
         "encrypted": str(pool.keyring is not None).lower(),
         "coordinate_resets": 0 if node.vivaldi is None else node.vivaldi.resets,
     }
-    return {name: str(number) for name, number in found.items()}
+    return {name: str(number) for name, number in stats.items()}
 
 
-def places(wan: GossipPool | None) -> list[DatacenterMap]:
+def server_coordinates(wan: GossipPool | None) -> list[DatacenterMap]:
     """
     Return the servers that have not left and have coordinates, by datacenter. Their names are without the datacenter.
     """
     if wan is None or wan.node is None:
         return []
     node = wan.node
-    known: dict[str, list[Coordinate]] = {}
+    by_datacenter: dict[str, list[Coordinate]] = {}
     for member in sorted(node.members, key=lambda member: member.name):
         server = None if member.status is Status.LEFT else server_of(member)
         position = node.positions.get(member.name)
         if position is None and member.name == node.name and node.vivaldi is not None:
             position = node.vivaldi.position
         if server is not None and position is not None:
-            known.setdefault(server.datacenter, []).append(Coordinate(coord=position, node=server.short_name))
+            by_datacenter.setdefault(server.datacenter, []).append(Coordinate(coord=position, node=server.short_name))
     return [
-        DatacenterMap(area_id=AREA, coordinates=tuple(found), datacenter=datacenter)
-        for datacenter, found in sorted(known.items())
+        DatacenterMap(area_id=AREA, coordinates=tuple(coordinates), datacenter=datacenter)
+        for datacenter, coordinates in sorted(by_datacenter.items())
     ]

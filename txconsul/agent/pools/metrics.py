@@ -44,12 +44,7 @@ _MEASURED = (
 )
 #: Serf's names for the queues of L{SerfNode<txconsul.serf.node.SerfNode>}, in its order.
 _QUEUES = ("Intent", "Query", "Event")
-_EVENTS = {
-    EventKind.JOIN: "join",
-    EventKind.LEAVE: "left",
-    EventKind.FAILED: "failed",
-    EventKind.UPDATE: "update",
-}
+_EVENTS = {EventKind.JOIN: "join", EventKind.LEAVE: "left", EventKind.FAILED: "failed", EventKind.UPDATE: "update"}
 _STATES = {State.ALIVE: "alive", State.SUSPECT: "suspect", State.DEAD: "dead", State.LEFT: "left"}
 
 
@@ -62,9 +57,9 @@ class PoolMetrics(PeriodicService):
         self._labels = (("datacenter", datacenter),)
         self._networks = {"lan": pools.lan} if pools.wan is None else {"lan": pools.lan, "wan": pools.wan}
         self._counters = {
-            (pool, kind): metrics.counter(f"serf.member.{word}", network=network)
+            (pool, kind): metrics.counter(f"serf.member.{label}", network=network)
             for network, pool in self._networks.items()
-            for kind, word in _EVENTS.items()
+            for kind, label in _EVENTS.items()
         }
         self._clock = clock
         self._metrics = metrics
@@ -87,13 +82,13 @@ class PoolMetrics(PeriodicService):
             for name in _OF_POOL:
                 metrics.counted(f"memberlist.{name}", partial(pool.counts.__getitem__, name), network=network)
             for name in _OF_NODE:
-                metrics.counted(f"memberlist.{name}", partial(_counted_by_node, pool, name), network=network)
+                metrics.counted(f"memberlist.{name}", partial(_node_counter, pool, name), network=network)
             samples = {name: metrics.sample(name, network=network) for name in _MEASURED}
-            pool.on_measured = partial(_measured, samples)
+            pool.on_measured = partial(_add_sample, samples)
         metrics.gauges(self.gauges)
-        pools.listen(self._hear)
+        pools.listen(self._on_event)
 
-    def _hear(self, pool: GossipPool, event: Event) -> None:
+    def _on_event(self, pool: GossipPool, event: Event) -> None:
         if isinstance(event, MemberEvent):
             counter = self._counters.get((pool, event.kind))
             if counter is not None:
@@ -137,9 +132,9 @@ class PoolMetrics(PeriodicService):
                 yield Gauge(f"memberlist.size.{where}", size, (("network", network),))
             swim = pool.node.swim
             yield Gauge("memberlist.health.score", swim.health_score, (("network", network),))
-            found = Counts(member.state for member in swim.members)
-            for state, word in _STATES.items():
-                yield Gauge("memberlist.node.instances", found[state], (("network", network), ("node_state", word)))
+            counts = Counts(member.state for member in swim.members)
+            for state, label in _STATES.items():
+                yield Gauge("memberlist.node.instances", counts[state], (("network", network), ("node_state", label)))
         lan = self._pools.lan.node
         alive = [member for member in lan.members if member.status is Status.ALIVE] if lan is not None else []
         servers = sum(1 for member in alive if member.tags.get("role") == "consul")
@@ -147,10 +142,10 @@ class PoolMetrics(PeriodicService):
         yield Gauge("members.clients", len(alive) - servers, self._labels)
 
 
-def _counted_by_node(pool: GossipPool, name: str) -> int:
+def _node_counter(pool: GossipPool, name: str) -> int:
     """Return a counter of the pool's SWIM node; 0 before there is one."""
     return 0 if pool.node is None else pool.node.swim.counts[name]
 
 
-def _measured(samples: Mapping[str, Sample], name: str, value: float) -> None:
+def _add_sample(samples: Mapping[str, Sample], name: str, value: float) -> None:
     samples[name].add(value)

@@ -27,7 +27,7 @@ from txconsul.agent.configuration.sections.cluster import Gossip
 from txconsul.agent.pools.dns_over_tcp import Nameserver
 from txconsul.agent.pools.flood_join import FloodJoin
 from txconsul.agent.pools.join_addresses import join_all
-from txconsul.agent.pools.members import places, stats_of
+from txconsul.agent.pools.members import server_coordinates, stats_of
 from txconsul.agent.pools.tags import LANRules, WANRules, client_tags, server_tags, tls_tags, wide_name
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.gossip.pool import GossipPool
@@ -149,7 +149,7 @@ class Pools(MultiService):
         allowed: Sequence[str],
         compress: bool = False,
     ) -> GossipPool:
-        """@param file: the prefix of the pool's files."""
+        """Create a gossip pool. @param file: the prefix of its files."""
         configuration = self._configuration
         keyring, keyring_file = self._keys(file)
         pool = GossipPool(
@@ -161,7 +161,7 @@ class Pools(MultiService):
             advertise=(advertise.host, advertise.port),
             keyring=keyring,
             keyring_file=keyring_file,
-            snapshot=os.path.join(self._directory, f"{file}.snapshot") if self._keeps_snapshots else None,
+            snapshot=os.path.join(self._directory, f"{file}.snapshot") if self._writes_snapshots else None,
             rejoin_after_leave=configuration.rejoin_after_leave,
             worker=self._worker,
             verify_incoming=configuration.encrypt_verify_incoming,
@@ -177,7 +177,7 @@ class Pools(MultiService):
         return pool
 
     @property
-    def _keeps_snapshots(self) -> bool:
+    def _writes_snapshots(self) -> bool:
         return bool(self._directory) and not self._configuration.dev_mode
 
     def _keys(self, file: str) -> tuple[Keyring | None, str | None]:
@@ -241,8 +241,8 @@ class Pools(MultiService):
         return None if node is None or node.vivaldi is None else node.vivaldi.position
 
     def places(self) -> list[DatacenterMap]:
-        """See L{places}."""
-        return places(self.wan)
+        """Return the coordinates of the servers in the WAN pool, by datacenter."""
+        return server_coordinates(self.wan)
 
     def stats(self) -> dict[str, dict[str, str]]:
         """Return the statistics of each open pool, by its name in C{/v1/agent/self}."""
@@ -297,13 +297,13 @@ class Pools(MultiService):
             nameserver=self._nameserver(),
         )
 
-        def joined(count: int) -> int:
+        def log_join(count: int) -> int:
             self._log.info("({area}) joined {count} nodes", area=area, count=count)
             if not wan:
                 self._joined()
             return count
 
-        return joining.addCallback(joined)
+        return Deferred.fromCoroutine(joining).addCallback(log_join)
 
     def force_leave(self, name: str, *, wan: bool = False, prune: bool = False) -> Deferred[None]:
         """
@@ -319,15 +319,15 @@ class Pools(MultiService):
         self._log.info("Force leaving node: {name}", name=name)
         if wan and not configuration.server:
             raise InvalidRequest("Must be a server to force-leave a node from the WAN cluster")
-        wide = (
+        wan_name = (
             name if wan or name.endswith(f".{configuration.datacenter}") else wide_name(name, configuration.datacenter)
         )
-        candidates = [(self.wan, wide)] if wan else [(self.lan, name), (self.wan, wide)]
-        found = [(pool, member) for pool, member in candidates if pool is not None and _is_known(pool, member)]
-        if not found:
+        candidates = [(self.wan, wan_name)] if wan else [(self.lan, name), (self.wan, wan_name)]
+        matches = [(pool, member) for pool, member in candidates if pool is not None and _is_known(pool, member)]
+        if not matches:
             raise InvalidRequest(f"agent: No node found with name '{'' if wan else name}'")
-        requests = [pool.force_leave(member, prune=prune) for pool, member in found]
-        return Deferred.fromCoroutine(_all_sent(requests))
+        requests = [pool.force_leave(member, prune=prune) for pool, member in matches]
+        return Deferred.fromCoroutine(_wait_for_all(requests))
 
     def change_tls(self, configuration: Configuration) -> None:
         """Update the tag for this server's TLS. The other tags do not change before a restart."""
@@ -368,7 +368,7 @@ def _is_known(pool: GossipPool, name: str) -> bool:
     )
 
 
-async def _all_sent(requests: list[Deferred[None]]) -> None:
+async def _wait_for_all(requests: list[Deferred[None]]) -> None:
     for _, result in await DeferredList(requests, consumeErrors=True):
         if isinstance(result, Failure):
             result.raiseException()

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from txconsul.agent.pools.pools import Pools
 
 #: Consul's number. A client that polls rarely gets only the last ones.
-EVENTS_KEPT = 256
+EVENTS_MAX = 256
 
 _OF_CONSUL = "consul:"
 _OF_USERS = "consul:event:"
@@ -49,27 +49,27 @@ def read_event(payload: bytes, l_time: int) -> UserEvent:
     @raise BadEvent: it is malformed, or its ID, from which indexes are computed, is not a UUID.
     """
     try:
-        read = gomsgpack.decode(EventPayload, payload)
+        decoded = gomsgpack.decode(EventPayload, payload)
     except gomsgpack.BadMessage as error:
         raise BadEvent(str(error)) from None
     try:
-        if str(UUID(read.id)) != read.id.lower():
+        if str(UUID(decoded.id)) != decoded.id.lower():
             raise ValueError
     except ValueError:
         raise BadEvent("its ID is no UUID") from None
     return UserEvent(
-        id=read.id,
-        name=read.name,
-        payload=read.payload,
-        node_filter=read.node_filter,
-        service_filter=read.service_filter,
-        tag_filter=read.tag_filter,
-        version=read.version,
+        id=decoded.id,
+        name=decoded.name,
+        payload=decoded.payload,
+        node_filter=decoded.node_filter,
+        service_filter=decoded.service_filter,
+        tag_filter=decoded.tag_filter,
+        version=decoded.version,
         l_time=l_time,
     )
 
 
-def is_meant(event: UserEvent, node: str, services: Mapping[str, NodeService]) -> bool:
+def matches_filters(event: UserEvent, node: str, services: Mapping[str, NodeService]) -> bool:
     """
     Return whether an event's filters match this agent.
 
@@ -114,17 +114,17 @@ class UserEvents:
         self._run_command = run_command
         self._node = node
         self._services = services
-        self._held: deque[UserEvent] = deque(maxlen=EVENTS_KEPT)
+        self._events: deque[UserEvent] = deque(maxlen=EVENTS_MAX)
         self._waiting: dict[object, Callable[[], object]] = {}
 
     def recent(self, name: str = "") -> list[UserEvent]:
         """Return the stored events, the oldest first; only those with C{name} if it is given."""
-        return [event for event in self._held if not name or event.name == name]
+        return [event for event in self._events if not name or event.name == name]
 
-    def watch(self, woken: Callable[[], object]) -> Callable[[], None]:
-        """Call C{woken} for each new event. @return: a function that ends this."""
+    def watch(self, callback: Callable[[], object]) -> Callable[[], None]:
+        """Call C{callback} for each new event. @return: a function that ends this."""
         waiting = object()
-        self._waiting[waiting] = woken
+        self._waiting[waiting] = callback
 
         def stop() -> None:
             self._waiting.pop(waiting, None)
@@ -143,14 +143,14 @@ class UserEvents:
     def receive(self, name: str, payload: bytes, l_time: int) -> None:
         """Handle an event of the LAN pool."""
         if name == _NEW_LEADER:
-            _log.info("New leader elected: payload={leader}", leader=_shown(payload.decode("utf-8", "replace")))
+            _log.info("New leader elected: payload={leader}", leader=_escape(payload.decode("utf-8", "replace")))
             self._new_leader()
         elif name.startswith(_OF_USERS):
-            self._hear_users(name, payload, l_time)
+            self._receive_user_event(name, payload, l_time)
         elif name.startswith(_OF_CONSUL):
-            _log.warn("Unhandled local event: {name}", name=_shown(name))
+            _log.warn("Unhandled local event: {name}", name=_escape(name))
 
-    def _hear_users(self, name: str, payload: bytes, l_time: int) -> None:
+    def _receive_user_event(self, name: str, payload: bytes, l_time: int) -> None:
         try:
             event = read_event(payload, l_time)
         except BadEvent as error:
@@ -160,41 +160,37 @@ class UserEvents:
             _log.warn(
                 "Event version may have unsupported features: version={version} event={name}",
                 version=event.version,
-                name=_shown(event.name),
+                name=_escape(event.name),
             )
         try:
-            matches = is_meant(event, self._node, self._services())
+            matches = matches_filters(event, self._node, self._services())
         except (BadRegexp, TooCostly) as error:
             _log.error(
-                "Failed to apply the filters of event {id}: error={error}", id=event.id, error=_shown(str(error))
+                "Failed to apply the filters of event {id}: error={error}", id=event.id, error=_escape(str(error))
             )
             return
         if matches:
-            self._take(event)
+            self._deliver(event)
 
-    def _take(self, event: UserEvent) -> None:
+    def _deliver(self, event: UserEvent) -> None:
         if event.name == COMMAND_EVENT:
             if self._run_command is None:
                 _log.info("ignoring remote exec event, disabled.: event_id={id}", id=event.id)
             else:
                 self._run_command(event)
             return
-        _log.debug(
-            "new event: event_name={name} event_id={id}",
-            name=_shown(event.name),
-            id=event.id,
-        )
-        self._held.append(event)
+        _log.debug("new event: event_name={name} event_id={id}", name=_escape(event.name), id=event.id)
+        self._events.append(event)
         self.wake()
 
     def wake(self) -> None:
         """Wake all blocking queries."""
         for waiting in list(self._waiting):
-            woken = self._waiting.get(waiting)
-            if woken is not None:
-                woken()
+            callback = self._waiting.get(waiting)
+            if callback is not None:
+                callback()
 
 
-def _shown(text: str) -> str:
-    """Escape text from other agents for the log, without control characters."""
-    return ascii(text)[1:-1]
+def _escape(string: str) -> str:
+    """Escape a string from other agents for the log, without control characters."""
+    return ascii(string)[1:-1]

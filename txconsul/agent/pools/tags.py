@@ -99,12 +99,12 @@ class LANRules:
         """Return why some members are refused; empty if they are accepted."""
         names: dict[str, str] = {}
         for member in members:
-            problem = self._shared_id(member, names) or self._foreign(member) or _enterprise(member)
+            problem = self._id_conflict(member, names) or self._wrong_datacenter(member) or _enterprise_error(member)
             if problem:
                 return problem
         return ""
 
-    def _shared_id(self, member: Member, names: dict[str, str]) -> str:
+    def _id_conflict(self, member: Member, names: dict[str, str]) -> str:
         node_id = member.tags.get("id", "")
         if not node_id or member.status is Status.LEFT:
             return ""
@@ -120,8 +120,8 @@ class LANRules:
             pass
         return ""
 
-    def _foreign(self, member: Member) -> str:
-        """Only Consul's agents have a datacenter."""
+    def _wrong_datacenter(self, member: Member) -> str:
+        """Return an error for an agent of another datacenter. Members that are not Consul's agents have none."""
         is_agent = member.tags.get("role") == "node" or server_of(member) is not None
         datacenter = member.tags.get("dc", "")
         if is_agent and datacenter != self._datacenter:
@@ -129,7 +129,7 @@ class LANRules:
         return ""
 
 
-def _enterprise(member: Member) -> str:
+def _enterprise_error(member: Member) -> str:
     """Return an error for features of Consul Enterprise."""
     tags = member.tags
     if tags.get("fips"):

@@ -22,7 +22,7 @@ _NUMBER = re.compile(r"\s*([0-9]{1,20})", re.ASCII)
 
 class BootstrapReset:
     """
-    The file.
+    Reads and deletes the file C{acl-bootstrap-reset}.
 
     @param directory: the data directory; empty for none.
     """

@@ -40,7 +40,7 @@ class Verdict(NamedTuple):
     problem: str = ""
 
 
-def judge(expect: int, datacenter: str, servers: Iterable[ServerParts]) -> Verdict:
+def check_servers(expect: int, datacenter: str, servers: Iterable[ServerParts]) -> Verdict:
     """Whether the servers in the pool can form a group."""
     local_servers = [
         server for server in servers if server.datacenter == datacenter and server.status is not Status.LEFT
@@ -51,7 +51,7 @@ def judge(expect: int, datacenter: str, servers: Iterable[ServerParts]) -> Verdi
             return Verdict(tuple(local_servers), problem)
         if server.bootstrap:
             return Verdict(
-                tuple(local_servers), f"{server.short_name} is in bootstrap mode: it begins a group of its own"
+                tuple(local_servers), f"{server.short_name} is in bootstrap mode: it starts a group of its own"
             )
     if sum(not server.read_replica for server in local_servers) < expect:
         return Verdict()
@@ -82,42 +82,42 @@ class BootstrapExpect(Service):
         self._peers = peers
         self._consensus = consensus
         self._clock = clock
-        self._asking: Deferred[None] | None = None
-        self._told = ""
-        self._over = False
+        self._bootstrapping: Deferred[None] | None = None
+        self._logged_problem = ""
+        self._is_done = False
 
     def stopService(self) -> None:
         """Stop trying."""
         super().stopService()
-        cancel(self._asking)
+        cancel(self._bootstrapping)
 
-    def look(self) -> None:
-        """Try after a change in the gossip pool."""
-        if self._over or self._asking is not None or not self.running or not self._consensus.is_blank:
+    def try_bootstrap(self) -> None:
+        """Form the Raft group if enough servers are known. Call this after each change in the gossip pool."""
+        if self._is_done or self._bootstrapping is not None or not self.running or not self._consensus.is_blank:
             return
-        verdict = judge(self._expect, self._datacenter, self._servers())
-        if verdict.servers and not (verdict.problem and verdict.problem == self._told):
-            self._told = verdict.problem
-            self._asking = in_background(self._bootstrap(*verdict), self._log, "The servers cannot be asked")
-            self._asking.addBoth(self._asked)
+        verdict = check_servers(self._expect, self._datacenter, self._servers())
+        if verdict.servers and not (verdict.problem and verdict.problem == self._logged_problem):
+            self._logged_problem = verdict.problem
+            self._bootstrapping = in_background(self._bootstrap(*verdict), self._log, "The servers cannot be asked")
+            self._bootstrapping.addBoth(self._on_attempt_done)
 
-    def _asked(self, _: object) -> None:
-        self._asking = None
+    def _on_attempt_done(self, _: object) -> None:
+        self._bootstrapping = None
 
     async def _bootstrap(self, servers: tuple[ServerParts, ...], problem: str) -> None:
         for server in servers:
-            if await self._group_of(server):
+            if await self._peers_of(server):
                 self._log.info("{server} belongs to a group already, which will take this one in", server=server.name)
-                self._over = True
+                self._is_done = True
                 return
         if not self._consensus.is_blank:  # another server was faster
             return
         if problem:
-            self._log.error("No group of servers is begun: {problem}", problem=problem)
+            self._log.error("Cannot bootstrap the cluster: {problem}", problem=problem)
             return
         addresses = ", ".join(server.address for server in servers)
-        self._log.info("All expected servers are here: a group begins: {addresses}", addresses=addresses)
-        self._over = True
+        self._log.info("All expected servers are here, bootstrapping the cluster: {addresses}", addresses=addresses)
+        self._is_done = True
         self._consensus.bootstrap(
             Configuration(
                 servers=tuple(
@@ -131,8 +131,8 @@ class BootstrapExpect(Service):
             )
         )
 
-    async def _group_of(self, server: ServerParts) -> list[str]:
-        """The addresses of a server's group; none if it does not answer."""
+    async def _peers_of(self, server: ServerParts) -> list[str]:
+        """The addresses of a server's group; none if it does not respond."""
         for attempt in range(ATTEMPTS):
             try:
                 return await maybeDeferred(self._peers, server)

@@ -77,28 +77,30 @@ class PeerPort(StateWatcher):
         performance = configuration.performance
         self._grpc = GRPCServer(
             port.clock,
-            {EXCHANGE: self._exchange},
+            {EXCHANGE: self._exchange_secret},
             ThrottledLog(port.clock),
             {STREAM: peers.accept},
             Keepalive(performance.grpc_keepalive_interval, performance.grpc_keepalive_timeout),
             GRPCMetrics(server.context.metrics, "external"),
         )
-        self._shown: RenewableOptions | None = None
+        self._options: RenewableOptions | None = None
         self._certificate = ServerCertificate(server.context, now_utc)
-        self._working = DeferredLock()
+        self._lock = DeferredLock()
 
     def stopService(self) -> Deferred[None]:
         """Close the port."""
         super().stopService()
-        return self._working.run(lambda: Deferred.fromCoroutine(self._close()))
+        return self._lock.run(lambda: Deferred.fromCoroutine(self._close()))
 
     def _check(self) -> None:
         """Open or close the port, as the peerings need it."""
         self._watch_keys(table("peering"), table(ROOTS))
         if any(peering.is_active and not peering.dials for peering in self._store.peerings.all()):
-            self._working.run(lambda: Deferred.fromCoroutine(self._open())).addCallbacks(self._opened, self._not_opened)
-        elif self._shown is not None:
-            self._working.run(lambda: Deferred.fromCoroutine(self._close()))
+            self._lock.run(lambda: Deferred.fromCoroutine(self._open())).addCallbacks(
+                self._on_open, self._on_open_failure
+            )
+        elif self._options is not None:
+            self._lock.run(lambda: Deferred.fromCoroutine(self._close()))
 
     async def _open(self) -> None:
         """Make a new certificate, and listen."""
@@ -106,22 +108,22 @@ class PeerPort(StateWatcher):
         if not self.running:
             return
         is_renewed = await certificate.renew()
-        if not certificate.identity.chain or (self._shown is not None and not is_renewed):
+        if not certificate.identity.chain or (self._options is not None and not is_renewed):
             return
         options = server_options(certificate.identity, protocols=_HTTP2)
-        if self._shown is None:
-            self._shown = RenewableOptions(options)
+        if self._options is None:
+            self._options = RenewableOptions(options)
             try:
-                await self._port.serve_peers(self._shown, self._grpc, certificate.name)
+                await self._port.serve_peers(self._options, self._grpc, certificate.name)
             except (CannotListenError, OSError):
                 await self._close()
                 raise
-        self._shown.options = options
+        self._options.options = options
 
-    def _opened(self, _: object) -> None:
+    def _on_open(self, _: object) -> None:
         self._check_in(CHECK_SECONDS)
 
-    def _not_opened(self, reason: Failure) -> None:
+    def _on_open_failure(self, reason: Failure) -> None:
         if not reason.check(CannotListenError, OSError):
             self._log.warn("Cannot open the port for cluster peers yet: {error}", error=reason.getErrorMessage())
         else:
@@ -129,14 +131,14 @@ class PeerPort(StateWatcher):
         self._check_in(RETRY_SECONDS)
 
     async def _close(self) -> None:
-        self._shown = None
+        self._options = None
         await self._port.end_peers()
         if not self.running:  # otherwise streams are still sending the end of their peering
             self._grpc.close()
 
     # ---- what is served ----
 
-    def _exchange(self, body: bytes, stream: Stream) -> UnaryAnswer:
+    def _exchange_secret(self, body: bytes, stream: Stream) -> UnaryAnswer:
         try:
             request = decode(ExchangeSecretRequest, body)
         except BadMessage as error:
@@ -148,12 +150,7 @@ class PeerPort(StateWatcher):
 
 
 def call_peer(
-    network: INetwork,
-    now: Callable[[], float],
-    metrics: GRPCClientMetrics,
-    address: str,
-    peering: Peering,
-    call: Call,
+    network: INetwork, now: Callable[[], float], metrics: GRPCClientMetrics, address: str, peering: Peering, call: Call
 ) -> Deferred[None]:
     """
     Open a connection to a server of a peer, whose certificate must match the peering. See

@@ -33,37 +33,39 @@ class Alone:
         self._servers = [Known(id, name, address, NodeStatus.ALIVE, CONSUL_VERSION)]
 
     def members(self) -> Iterable[Member]:
-        """None are known."""
+        """No members: there is no gossip pool."""
         return ()
 
     def servers(self) -> list[Known]:
-        """This server."""
+        """Only this server."""
         return self._servers
 
     def releases(self) -> dict[str, tuple[int, int, int]]:
-        """Its own release."""
+        """This server's txconsul release, by its ID."""
         return {server.id: release_of(BUILD) for server in self._servers}
 
     def name_of(self, id: str) -> str:
-        """Its own name, for its own ID."""
+        """This server's name if the ID is its own; otherwise empty."""
         return next((server.name for server in self._servers if server.id == id), "")
 
     def stats(self, server: Known) -> Deferred[Stats]:
-        """There are no others."""
+        """Fail: there are no other servers."""
         return fail(NoKnownServers())
 
     def force_leave(self, name: str) -> None:
-        """There are no others."""
+        """Do nothing: there are no other members."""
 
 
 class ServersOfPool:
     """The members of a gossip pool; see L{txconsul.leader.autopilot.Group}."""
 
-    def __init__(self, pool: GossipPool, datacenter: str, ask: Callable[[ServerParts], Deferred[Stats]]) -> None:
-        """@param ask: requests the Raft statistics of a server."""
+    def __init__(
+        self, pool: GossipPool, datacenter: str, request_stats: Callable[[ServerParts], Deferred[Stats]]
+    ) -> None:
+        """@param request_stats: requests the Raft statistics of a server."""
         self._pool = pool
         self._datacenter = datacenter
-        self._ask = ask
+        self._request_stats = request_stats
 
     def members(self) -> Iterable[Member]:
         return () if self._pool.node is None else list(self._pool.node.members)
@@ -99,7 +101,7 @@ class ServersOfPool:
     def stats(self, server: Known) -> Deferred[Stats]:
         for part in self.parts():
             if part.id == server.id:
-                return self._ask(part)
+                return self._request_stats(part)
         return fail(NoKnownServers())
 
     def force_leave(self, name: str) -> None:

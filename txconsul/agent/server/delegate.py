@@ -55,9 +55,9 @@ class ServerDelegate(MultiService):
     """
     See L{Delegate<txconsul.agent.delegate.Delegate>}.
 
-    @ivar port: where servers meet.
-    @ivar departing: what it does for its group when it leaves.
-    @ivar server: what replicates the state and serves it.
+    @ivar port: the server port, for Raft and RPC.
+    @ivar departing: takes this server out of its Raft group.
+    @ivar server: replicates the state and serves it.
     """
 
     _log = Logger("txconsul.acl")
@@ -143,7 +143,9 @@ class ServerDelegate(MultiService):
     ) -> None:
         settings, server = self._configuration.snapshot_agent, self.server
         names = Names(self._configuration.datacenter)
-        destinations = [Archiving(storage, names, stores.prove, settings.retain) for storage in storages_of(settings)]
+        destinations = [
+            Archiving(storage, names, stores.verify_archive, settings.retain) for storage in storages_of(settings)
+        ]
         if not destinations:
             return
         ScheduledSnapshots(
@@ -158,21 +160,25 @@ class ServerDelegate(MultiService):
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
         if pool is self._pools.lan and isinstance(event, MemberEvent):
-            self._compare_access_control(event)
+            self._check_acl_setting(event)
             self.server.duties.reconcile.member_changed(event.member, reaped=event.kind is EventKind.REAP)
-            self._bootstrap_expect.look()
+            self._bootstrap_expect.try_bootstrap()
 
-    def _compare_access_control(self, event: MemberEvent) -> None:
+    def _check_acl_setting(self, event: MemberEvent) -> None:
         """Log an error if only some servers have ACLs enabled: the others permit everything."""
         tags = event.member.tags
-        has = tags.get("acls") == "1"
-        if event.kind is not EventKind.JOIN or tags.get("role") != "consul" or has is self._configuration.acl.enabled:
+        has_acls = tags.get("acls") == "1"
+        if (
+            event.kind is not EventKind.JOIN
+            or tags.get("role") != "consul"
+            or has_acls is self._configuration.acl.enabled
+        ):
             return
         self._log.error(
             "acl.enabled is {there} at server {name}, and {here} here: the server without it asks for no tokens",
-            there=str(has).lower(),
+            there=str(has_acls).lower(),
             name=event.member.name,
-            here=str(not has).lower(),
+            here=str(not has_acls).lower(),
         )
 
     def leader_address(self) -> str:

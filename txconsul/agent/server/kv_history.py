@@ -23,7 +23,7 @@ WRITE_SECONDS = 1.0
 
 
 class EventRecorder(Service):
-    """@ivar feed: where clients get the events."""
+    """Records the changes of keys. @ivar feed: where clients get the events."""
 
     _log = Logger("txconsul.server")
 
@@ -52,18 +52,18 @@ class EventRecorder(Service):
         self._next: IDelayedCall | None = None
 
     def startService(self) -> None:
-        """Write regularly."""
+        """Start to write the history once a second."""
         super().startService()
-        self._next = self._clock.callLater(WRITE_SECONDS, self._due)
+        self._next = self._clock.callLater(WRITE_SECONDS, self._write_if_changed)
 
     def stopService(self) -> Deferred[None]:
-        """Write what there is."""
+        """Stop, and write the remaining events."""
         super().stopService()
         cancel(self._next)
         return self._write()
 
-    def _due(self) -> None:
-        self._next = self._clock.callLater(WRITE_SECONDS, self._due)
+    def _write_if_changed(self) -> None:
+        self._next = self._clock.callLater(WRITE_SECONDS, self._write_if_changed)
         history = self.feed.history
         if history.last != self._written:
             self._written = history.last
@@ -72,12 +72,12 @@ class EventRecorder(Service):
 
     def _write(self) -> Deferred[None]:
         written: Deferred[int] = self._store.sync()
-        return written.addCallbacks(self._was_written, self._not_written)
+        return written.addCallbacks(self._on_written, self._on_write_failure)
 
-    def _was_written(self, index: int) -> None:
+    def _on_written(self, index: int) -> None:
         self._has_failed = False
 
-    def _not_written(self, failure: Failure) -> None:
+    def _on_write_failure(self, failure: Failure) -> None:
         error = failure.trap(DiskFull, DiskFailed)
         if not self._has_failed:  # once, not every second
             self._has_failed = True

@@ -25,7 +25,7 @@ from txconsul.storage.directory import replace_text
 from txconsul.storage.disk_thread import Worker
 
 #: Seconds between two writes.
-NOTE_SECONDS = 3600.0
+WRITE_SECONDS = 3600.0
 
 _log = Logger("txconsul.server")
 
@@ -34,7 +34,7 @@ class AwayTooLong(TxconsulError):
     """The server was away for too long; the text says what to do."""
 
 
-class _Note(msgspec.Struct):
+class _Metadata(msgspec.Struct):
     """@ivar last_seen_unix: in seconds since 1970."""
 
     last_seen_unix: int
@@ -82,7 +82,7 @@ def _read_last_seen(path: Path) -> float:
     """
     modified = path.stat().st_mtime
     try:
-        return msgspec.json.decode(path.read_bytes(), type=_Note).last_seen_unix
+        return msgspec.json.decode(path.read_bytes(), type=_Metadata).last_seen_unix
     except (OSError, ValueError, msgspec.MsgspecError) as error:
         _log.warn("{path} is damaged, and is written again: {error}", path=str(path), error=error)
         return modified
@@ -93,15 +93,15 @@ class LastSeen(PeriodicService):
 
     def __init__(self, path: Path, now_utc: Callable[[], float], clock: IReactorTime, worker: Worker) -> None:
         """@param worker: runs what blocks. It is not closed."""
-        super().__init__(clock, NOTE_SECONDS, "Noting that this server runs has stopped")
+        super().__init__(clock, WRITE_SECONDS, "Updating server_metadata.json has stopped")
         self._path = path
         self._now_utc = now_utc
         self._worker = worker
 
     def _act(self) -> Deferred[None]:
-        note = msgspec.json.encode(_Note(int(self._now_utc()))).decode()
-        return self._worker.run(replace_text, self._path, note).addErrback(
+        content = msgspec.json.encode(_Metadata(int(self._now_utc()))).decode()
+        return self._worker.run(replace_text, self._path, content).addErrback(
             lambda reason: self._log.error(
-                "It could not be noted that this server runs: {error}", error=reason.getErrorMessage()
+                "Cannot update server_metadata.json: {error}", error=reason.getErrorMessage()
             )
         )

@@ -37,7 +37,7 @@ from txconsul.records.kv.replication import KeyReplicationStatus
 
 class LeaderDuties(MultiService):
     """
-    The duties of one server. They run from the moment when the leader may answer until it loses leadership.
+    The duties of one server. They run from the moment when the leader may respond until it loses leadership.
 
     @ivar timers: the session timers.
     @ivar reconcile: keeps the catalog equal to the gossip pool.
@@ -73,7 +73,7 @@ class LeaderDuties(MultiService):
             group,
             settings.registration,
             clock,
-            guarded=bool(settings.access),
+            acls_enabled=bool(settings.access),
             metrics=server.metrics,
         )
         for duty in (
@@ -85,9 +85,9 @@ class LeaderDuties(MultiService):
             *self._mesh_duties(),
             # after the features: services that config entries name get virtual addresses
             FirstWrites(door, lambda: config_entries(store, datacenter, settings.config_entries)),
-            *self._acl(),
+            *self._acl_duties(),
             *([mesh.peers] if mesh.peers is not None else ()),
-            *self._replication(),
+            *self._replication_duties(),
             membership,
             NewLeaderEvent(server),
             self.reconcile,
@@ -96,8 +96,10 @@ class LeaderDuties(MultiService):
 
     def restart(self) -> None:
         """
-        The state was replaced: its sessions need timers, its nodes may be others, and what the first leader writes may
-        be missing. The leader is still the same, so there is no event about it. After that event, agents would remove
+        Restart the duties after a snapshot was restored: its sessions need timers, its nodes may be others, and the
+        initial writes may be missing.
+
+        The leader is still the same, so there is no event about it. After that event, agents would remove
         restored services that they do not know within a second.
         """
         duties = [duty for duty in self if not isinstance(duty, NewLeaderEvent)]
@@ -124,8 +126,8 @@ class LeaderDuties(MultiService):
             yield APIGateways(server.store, server.consensus.propose, self._wall, server.clock)
             yield Federation(server, datacenter)
 
-    def _acl(self) -> Iterator[Service]:
-        """The primary datacenter owns policies and roles; the others replicate them."""
+    def _acl_duties(self) -> Iterator[Service]:
+        """The duties for ACLs. The primary datacenter owns policies and roles; the others replicate them."""
         settings, server = self._settings, self._server
         if not settings.access:
             return
@@ -139,7 +141,7 @@ class LeaderDuties(MultiService):
         if self._acl_replication is not None:
             yield self._acl_replication
 
-    def _replication(self) -> Iterator[Service]:
+    def _replication_duties(self) -> Iterator[Service]:
         if self._settings.primary:
             yield Replicator(self._server, ConfigEntries(self._server))
             yield Replicator(self._server, FederationStates(self._server))

@@ -53,7 +53,11 @@ def make_mesh(
     metrics: Metrics,
     dial_peer: Dial,
 ) -> Mesh:
-    """@param signing: makes keys and certificates, which may take seconds."""
+    """
+    Create the certificate authority and the parts for cluster peering, as far as they are enabled.
+
+    @param signing: makes keys and certificates, which may take seconds.
+    """
     authority = peers = tokens = None
     if settings.authority is not None:
         kind = partial(SecondaryAuthority, ask, settings.primary, acl.replication_token)

@@ -113,9 +113,9 @@ class PeersFile:
 
         @raise DiskFull, DiskFailed: it cannot be written.
         """
-        text = msgspec.json.format(msgspec.json.encode(peers)).decode()
+        content = msgspec.json.format(msgspec.json.encode(peers)).decode()
         with DiskErrors(str(self.path)):
-            replace_text(self.path, f"{text}\n")
+            replace_text(self.path, f"{content}\n")
 
     def used(self) -> None:
         """
@@ -131,7 +131,7 @@ class PeersFile:
         self._log.info("{path} was used, and is deleted", path=str(self.path))
 
 
-def wanted(raft: Path) -> PeersFile | None:
+def find_peers_file(raft: Path) -> PeersFile | None:
     """
     The file, if there is one. Beside it, C{peers.info} explains its use.
 

@@ -113,11 +113,11 @@ class OwnPort(Service):
         self.raft.consensus = server.consensus
         self._lan = pools.lan
         pools.listen(self._on_event)
-        serving = RPCEndpoint(door)
+        endpoint = RPCEndpoint(door)
         limits = self._configuration.limits
         calls = CallServer(
             self._network.clock,
-            serving.serve,
+            endpoint.serve,
             self.port.warnings,
             metrics=self._metrics,
             # Every request that an agent's HTTP API accepts must fit into an RPC. Records have all their fields, so
@@ -125,9 +125,9 @@ class OwnPort(Service):
             request_bytes_max=max(4 * BODY_BYTES_MAX, 2 * limits.kv_max_value_size, 2 * limits.txn_max_req_len),
         )
         calls.register(self.port)
-        newcomers = RPCEndpoint(door, WITHOUT_CERTIFICATE)
+        insecure_endpoint = RPCEndpoint(door, WITHOUT_CERTIFICATE)
         calls_without_certificate = CallServer(
-            self._network.clock, newcomers.serve, self.port.warnings, metrics=self._metrics
+            self._network.clock, insecure_endpoint.serve, self.port.warnings, metrics=self._metrics
         )
         self.port.protocols[FirstByte.TLS_INSECURE] = calls_without_certificate.single
         self._calls = [calls, calls_without_certificate]
@@ -166,7 +166,7 @@ class OwnPort(Service):
     def _dial(self, address: str, protocol: IProtocol) -> Deferred[None]:
         return self._dialer.dial(Peer(address, address, self._configuration.datacenter), FirstByte.RAFT, protocol)
 
-    # ---- coming and going ----
+    # ---- start and stop ----
 
     def startService(self) -> None:
         """Open the port."""

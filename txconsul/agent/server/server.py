@@ -211,7 +211,7 @@ class Server(MultiService, Observer):
             hold_timeout=settings.hold_timeout,
             node_name=group.name_of,
             introspection=introspection,
-            snapshots=SnapshotArchives(self.consensus, stores.snapshots, slices, self._restored),
+            snapshots=SnapshotArchives(self.consensus, stores.snapshots, slices, self._on_restore),
             metrics=metrics,
             own_name=settings.name,
             initial_position=ORIGIN if settings.coordinates else None,
@@ -295,11 +295,11 @@ class Server(MultiService, Observer):
         self._postponed.append(self._clock.callLater(seconds, self._slices.run, steps))
 
     def stopService(self) -> Deferred[None]:
-        """Leave the Raft group's work. The stores stay open: others own them."""
+        """Stop the duties and Raft. The stores stay open: others own them."""
         for call in self._postponed:
             cancel(call)
         stopped = maybeDeferred(super().stopService)
-        self._step_aside()
+        self._step_down()
         return stopped.addCallback(lambda _: self.consensus.stop())
 
     # ---- changes of its role ----
@@ -307,51 +307,51 @@ class Server(MultiService, Observer):
     def role_changed(self, role: Role, term: int) -> None:
         """This server became the leader, or is no longer."""
         if role is not Role.LEADER:
-            self._step_aside()
+            self._step_down()
             return
         self._log.info("Won the election: term={term}", term=term)
         self._establish(term)
 
-    def _leads(self, term: int) -> bool:
+    def _is_leader_in(self, term: int) -> bool:
         return bool(self.running) and self.consensus.is_leader and self.consensus.term == term
 
     def _establish(self, term: int) -> None:
-        """Wait until all committed entries are applied; only then may the leader answer."""
-        if self._leads(term):
+        """Wait until all committed entries are applied; only then may the leader respond."""
+        if self._is_leader_in(term):
             self.consensus.barrier().addCallbacks(
-                self._established,
-                self._not_established,
+                self._start_leading,
+                self._retry_establish,
                 callbackArgs=(term, self._clock.seconds()),
                 errbackArgs=(term,),
             )
 
-    def _not_established(self, reason: Failure, term: int) -> None:
-        if self._leads(term):
+    def _retry_establish(self, reason: Failure, term: int) -> None:
+        if self._is_leader_in(term):
             self._log.warn("Leadership cannot be established yet: {error}", error=reason.getErrorMessage())
             self._clock.callLater(ESTABLISH_RETRY_SECONDS, self._establish, term)
 
-    def _established(self, _: object, term: int, started: float) -> None:
-        if not self._leads(term):
+    def _start_leading(self, _: object, term: int, started: float) -> None:
+        if not self._is_leader_in(term):
             return
         self._barriers.add((self._clock.seconds() - started) * 1000)
         self.context.status = self.context.status._replace(is_leader=True, leader_known=True, caught_up=True)
         self.duties.startService()
-        self.autopilot.look()
+        self.autopilot.check_health()
         self.door.leader_changed()
         self._log.info("Leadership is established: term={term}", term=term)
-        self._is_ready()
+        self._report_ready()
 
-    def _restored(self) -> None:
-        """An operator has replaced the state."""
+    def _on_restore(self) -> None:
+        """Restart the duties after an operator has restored a snapshot."""
         if self.duties.running:
             self.duties.restart()
 
-    def _is_ready(self) -> None:
-        """There is a leader."""
+    def _report_ready(self) -> None:
+        """Fire C{ready}, the first time that there is a leader."""
         if not self.ready.called:
             self.ready.callback(None)
 
-    def _step_aside(self) -> None:
+    def _step_down(self) -> None:
         if self.duties.running:
             self.duties.stopService()
         if self.context.status.is_leader:
@@ -365,12 +365,12 @@ class Server(MultiService, Observer):
         if known:
             self.context.status = self.context.status._replace(leader_known=True)
             self.door.leader_changed()
-            self._is_ready()
+            self._report_ready()
         elif not leader:
             self.context.status = self.context.status._replace(leader_known=False)
 
     def caught_up(self) -> None:
-        """From now on, this server may answer from its own state."""
+        """From now on, this server may respond from its own state."""
         if not self.consensus.is_leader:
             self._log.info("The state has caught up with the leader's")
         self.context.status = self.context.status._replace(caught_up=True)

@@ -23,7 +23,7 @@ TRANSFER_SECONDS = 1.0
 #: Seconds that a server waits until the others have removed it from the group.
 REMOVAL_SECONDS = 5.0
 #: Seconds between two checks of that.
-_LOOK_SECONDS = 0.05
+_CHECK_SECONDS = 0.05
 
 
 class ServerLeave:
@@ -70,7 +70,7 @@ class ServerLeave:
         except TxconsulError as error:
             self._log.error("This server could not take itself out of the group: {error}", error=error)
 
-    async def be_removed(self) -> None:
+    async def wait_for_removal(self) -> None:
         """
         A follower waits until the leader has removed it from the group, or until L{REMOVAL_SECONDS} have passed: if it
         stopped earlier, the others could lose their majority.
@@ -82,5 +82,5 @@ class ServerLeave:
             if self._clock.seconds() >= end:
                 self._log.warn("The leader did not remove this server from the Raft group in time")
                 return
-            waiting: Deferred[None] = deferLater(self._clock, _LOOK_SECONDS)
+            waiting: Deferred[None] = deferLater(self._clock, _CHECK_SECONDS)
             await waiting

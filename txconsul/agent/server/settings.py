@@ -90,7 +90,7 @@ class ServerSettings(Record, frozen=True):
 
 
 def server_settings(configuration: Configuration, node_id: str, registration: RegisterRequest) -> ServerSettings:
-    """@param registration: the catalog entry of the server's node."""
+    """Return a server's settings. @param registration: the catalog entry of its node."""
     return ServerSettings(
         id=node_id,
         name=configuration.node_name,

@@ -43,16 +43,20 @@ class SnapshotArchives:
         """Take a snapshot now, and return it as an archive."""
         return self._consensus.snapshot().addCallback(self._open)
 
-    def _open(self, taken: SnapshotMeta) -> Saved:
-        meta, stream = self._snapshots.open(taken.id)
-        return Saved(meta.index, _closing(write_archive(meta, stream, int(time.time())), stream))
+    def _open(self, snapshot: SnapshotMeta) -> Saved:
+        meta, stream = self._snapshots.open(snapshot.id)
+        return Saved(meta.index, _close_after(write_archive(meta, stream, int(time.time())), stream))
 
     def restore(self, archive: BinaryIO) -> Deferred[None]:
         """Replace the whole state by that of an archive."""
         state = tempfile.TemporaryFile()  # noqa: SIM115
 
         def release(result: Failure | None) -> Deferred[None]:
-            return self._slices.run(_emptying(state)).addBoth(lambda _: state.close()).addCallback(lambda _: result)
+            return (
+                self._slices.run(_truncate_in_steps(state))
+                .addBoth(lambda _: state.close())
+                .addCallback(lambda _: result)
+            )
 
         # Not by a "finally" of the coroutine: that also runs when the coroutine is collected unfinished.
         return Deferred.fromCoroutine(self._restore(archive, state)).addBoth(release)
@@ -62,7 +66,7 @@ class SnapshotArchives:
         try:
             await self._slices.run(_feed(reader, archive))
             meta = reader.finish()
-            await self._slices.run(_emptying(archive))
+            await self._slices.run(_truncate_in_steps(archive))
             state.seek(0)
             await self._consensus.restore(meta, state)
             self._restored()
@@ -76,7 +80,7 @@ def _feed(reader: ArchiveReader, archive: BinaryIO) -> Iterator[None]:
         yield
 
 
-def _emptying(file: BinaryIO) -> Iterator[None]:
+def _truncate_in_steps(file: BinaryIO) -> Iterator[None]:
     """Truncate a temporary file piece by piece: closing a file of 100 MB at once takes 0.1 s."""
     size = file.seek(0, io.SEEK_END)
     while size:
@@ -85,7 +89,7 @@ def _emptying(file: BinaryIO) -> Iterator[None]:
         yield
 
 
-def _closing(pieces: Iterator[bytes], stream: BinaryIO) -> Iterator[bytes]:
+def _close_after(pieces: Iterator[bytes], stream: BinaryIO) -> Iterator[bytes]:
     try:
         yield from pieces
     finally:

@@ -7,14 +7,14 @@ from __future__ import annotations
 import shutil
 import uuid
 from collections.abc import Callable
+from contextlib import suppress
 from typing import NamedTuple
 
 from twisted.internet.defer import Deferred
 from twisted.internet.defer import TimeoutError as DeferredTimeout
-from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
-from txconsul.agent.server.peers_file import wanted
+from txconsul.agent.server.peers_file import find_peers_file
 from txconsul.agent.snapshots.archive_verification import Prove, prove_here, prove_in_child
 from txconsul.consensus.startup import Recovery, last_known
 from txconsul.errors import Corrupt
@@ -48,7 +48,7 @@ class Stores(NamedTuple):
     @ivar recovery: the operator's C{peers.json} for this start, if there is one.
     @ivar counts: what C{log} and C{stable} count; None in memory.
     @ivar archives: writes and verifies the archives of scheduled snapshots, which may take minutes.
-    @ivar prove: restores such an archive into an empty state.
+    @ivar verify_archive: restores such an archive into an empty state.
     @ivar files: writes the agent's registrations and tokens, and reads the data directory for requests.
     @ivar configuration: reads the configuration and the UI's files, which may be on another disk.
     @ivar audit: writes the audit log, likewise.
@@ -67,11 +67,30 @@ class Stores(NamedTuple):
     counts: LogCounts | None = None
     kv_events: ILogStore | None = None
     archives: Worker = Inline()
-    prove: Prove = prove_here
+    verify_archive: Prove = prove_here
     files: Worker = Inline()
     configuration: Worker = Inline()
     audit: Worker = Inline()
     votes: Worker = Inline()
+
+
+class _Threads:
+    """The threads that an agent has with or without a data directory; see L{Stores}."""
+
+    def __init__(self, reactor: IReactor) -> None:
+        self._clock = reactor
+        self.signing = DiskThread(reactor, "signing")
+        self.archives = DiskThread(reactor, "archives")
+        self.files = DiskThread(reactor, "agent files")
+        self.configuration = DiskThread(reactor, "configuration")
+        self.audit = DiskThread(reactor, "audit")
+
+    async def close_file_threads(self) -> None:
+        """Close all but C{signing}. Only C{files} must finish its work; the others' storage may not respond."""
+        for thread in (self.archives, self.configuration, self.audit):
+            with suppress(DeferredTimeout):
+                await thread.close().addTimeout(ARCHIVES_SECONDS, self._clock)
+        await self.files.close()
 
 
 def volatile(reactor: IReactor, node_id: str, *, kv_events: bool = False, disk: MemoryDisk | None = None) -> Stores:
@@ -82,18 +101,11 @@ def volatile(reactor: IReactor, node_id: str, *, kv_events: bool = False, disk: 
     @param disk: has the data of an earlier start.
     """
     disk = disk or MemoryDisk(reactor)
-    signing_thread = DiskThread(reactor, "signing")
-    archives_thread = DiskThread(reactor, "archives")
-    files_thread = DiskThread(reactor, "agent files")
-    configuration_thread = DiskThread(reactor, "configuration")
-    audit_thread = DiskThread(reactor, "audit")
+    threads = _Threads(reactor)
 
     async def close() -> None:
-        await _close_thread(archives_thread, reactor)
-        await _close_thread(configuration_thread, reactor)
-        await _close_thread(audit_thread, reactor)
-        await files_thread.close()
-        await signing_thread.close()
+        await threads.close_file_threads()
+        await threads.signing.close()
 
     return Stores(
         node_id,
@@ -102,14 +114,14 @@ def volatile(reactor: IReactor, node_id: str, *, kv_events: bool = False, disk: 
         MemorySnapshotStore(disk),
         "",
         Inline(),
-        signing_thread,
+        threads.signing,
         lambda: Deferred.fromCoroutine(close()),
         kv_events=MemoryLogStore(MemoryDisk(reactor)) if kv_events else None,
-        archives=archives_thread,
-        prove=prove_in_child,
-        files=files_thread,
-        configuration=configuration_thread,
-        audit=audit_thread,
+        archives=threads.archives,
+        verify_archive=prove_in_child,
+        files=threads.files,
+        configuration=threads.configuration,
+        audit=threads.audit,
     )
 
 
@@ -136,15 +148,11 @@ def on_disk(
     directory = DataDirectory(path)
     directory.open(LOCK_SECONDS)
     try:
-        known = _stored_node_id(directory, is_configured=bool(node_id))
+        stored_id = _stored_node_id(directory, is_configured=bool(node_id))
         log_thread = DiskThread(reactor, "raft log")
         snapshot_thread = DiskThread(reactor, "snapshots")
         gossip_thread = DiskThread(reactor, "gossip")
-        signing_thread = DiskThread(reactor, "signing")
-        archives_thread = DiskThread(reactor, "archives")
-        files_thread = DiskThread(reactor, "agent files")
-        configuration_thread = DiskThread(reactor, "configuration")
-        audit_thread = DiskThread(reactor, "audit")
+        threads = _Threads(reactor)
         vote_thread = DiskThread(reactor, "raft vote")
         counts = LogCounts()
         log = SegmentLog(
@@ -155,13 +163,13 @@ def on_disk(
         stable = StableStore(str(directory.vote), counts=counts)
         snapshots = SnapshotStore(str(directory.snapshots), snapshot_thread)
         snapshots.set_aside_damaged(log)
-        recovery = wanted(directory.raft)
-        identity = node_id.lower() or known
-        if not identity:
-            _check_unnamed(directory, log, snapshots)
-            identity = new_id()
-        if identity != known:
-            store_node_id(directory.node_id, identity)
+        recovery = find_peers_file(directory.raft)
+        effective_id = node_id.lower() or stored_id
+        if not effective_id:
+            _refuse_group_without_id(directory, log, snapshots)
+            effective_id = new_id()
+        if effective_id != stored_id:
+            store_node_id(directory.node_id, effective_id)
         history = _open_history(directory, reactor) if kv_events else None
         if not kv_events:
             _delete_history(directory)
@@ -171,43 +179,44 @@ def on_disk(
 
     async def close() -> None:
         try:
-            await _close_thread(archives_thread, reactor)
-            await _close_thread(configuration_thread, reactor)
-            await _close_thread(audit_thread, reactor)
-            await files_thread.close()
+            await threads.close_file_threads()
             await vote_thread.close()
             await log.close()
             if history is not None:
                 await history.close()
             await snapshot_thread.close()
             await gossip_thread.close()
-            await signing_thread.close()
+            await threads.signing.close()
         finally:
             directory.close()
 
     return Stores(
-        identity,
+        effective_id,
         log,
         stable,
         snapshots,
         str(directory.serf),
         gossip_thread,
-        signing_thread,
+        threads.signing,
         lambda: Deferred.fromCoroutine(close()),
         recovery,
         counts,
         history,
-        archives_thread,
+        threads.archives,
         prove_in_child,
-        files_thread,
-        configuration_thread,
-        audit_thread,
+        threads.files,
+        threads.configuration,
+        threads.audit,
         vote_thread,
     )
 
 
 def _stored_node_id(directory: DataDirectory, *, is_configured: bool) -> str | None:
-    """@raise DirectoryRefused: the file is damaged, and no C{node_id} is configured that would replace it."""
+    """
+    Read the file C{node-id}; None if it has no ID.
+
+    @raise DirectoryRefused: the file is damaged, and no C{node_id} is configured that would replace it.
+    """
     try:
         return load_node_id(directory.node_id)
     except Corrupt as error:
@@ -219,35 +228,26 @@ def _stored_node_id(directory: DataDirectory, *, is_configured: bool) -> str | N
         return None
 
 
-def _close_thread(thread: DiskThread, reactor: IReactorTime) -> Deferred[object]:
-    """
-    Close a thread whose work need not be finished. A remote storage may not respond, so the time is limited.
-
-    @return: a Deferred firing when it has ended, or the time is up.
-    """
-    return thread.close().addTimeout(ARCHIVES_SECONDS, reactor).addErrback(lambda reason: reason.trap(DeferredTimeout))
-
-
 def _delete_history(directory: DataDirectory) -> None:
-    """A history with a gap is of no use."""
+    """Delete the history of the keys' changes: one with a gap is of no use."""
     shutil.rmtree(directory.kv_events, ignore_errors=True)
 
 
 def _open_history(directory: DataDirectory, reactor: IReactor) -> SegmentLog:
-    """The history of the keys' changes. A damaged one is not worth a server that does not start: it starts anew."""
+    """Open the history of the keys' changes. A damaged one is deleted, so that the server can start."""
     path = directory.kv_events
     thread = DiskThread(reactor, "kv events")
     path.mkdir(mode=0o700, exist_ok=True)
     try:
         return SegmentLog(str(path), thread)
     except Corrupt as error:
-        _log.warn("The history of the keys' changes begins anew: {error}", error=error)
+        _log.warn("The history of the keys' changes is damaged, and is deleted: {error}", error=error)
         _delete_history(directory)
         path.mkdir(mode=0o700)
         return SegmentLog(str(path), thread)
 
 
-def _check_unnamed(directory: DataDirectory, log: SegmentLog, snapshots: SnapshotStore) -> None:
+def _refuse_group_without_id(directory: DataDirectory, log: SegmentLog, snapshots: SnapshotStore) -> None:
     """@raise DirectoryRefused: the server has a Raft group under an ID that is missing."""
     metas = snapshots.list()
     if not metas and not log.last:

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 #: Tokens deleted by one command.
 BATCH = 4096
 #: The longest time between two checks, in seconds, because the time of day may jump.
-LOOK_SECONDS = 60.0
+CHECK_SECONDS = 60.0
 #: How much later than its expiration a token may be deleted, in seconds.
 LATE_SECONDS = 0.1
 #: Seconds between two commands.
@@ -41,13 +41,7 @@ class ACLExpiry(StateWatcher):
     name = "acl-expiry"
 
     def __init__(
-        self,
-        store: Store,
-        propose: Propose,
-        *,
-        with_global: bool,
-        wall: Callable[[], bytes],
-        clock: IReactorTime,
+        self, store: Store, propose: Propose, *, with_global: bool, wall: Callable[[], bytes], clock: IReactorTime
     ) -> None:
         """
         @param with_global: whether to delete global tokens too, which is the primary datacenter's duty.
@@ -63,21 +57,21 @@ class ACLExpiry(StateWatcher):
         self._unwatch()
         acl, now = self._store.tables.acl, self._wall()
         for local in self._localities:
-            ended = [*islice(acl.expiring.before(now, local=local), BATCH)]
-            if ended:
-                self._delete(tuple([acl.tokens.rows[secret].accessor_id for secret in ended]))
+            expired = [*islice(acl.expiring.before(now, local=local), BATCH)]
+            if expired:
+                self._delete(tuple([acl.tokens.rows[secret].accessor_id for secret in expired]))
                 return
         ends = [acl.expiring.first(local=local) for local in self._localities]
         left = [unpack_time(now[:1] + end + now[13:]) - unpack_time(now) for end in ends if end is not None]
         if left:
-            self._check_in(min(LOOK_SECONDS, max(LATE_SECONDS, min(left) / _NANOSECONDS)))
+            self._check_in(min(CHECK_SECONDS, max(LATE_SECONDS, min(left) / _NANOSECONDS)))
         self._watch_keys(table("acl-tokens"))
 
     def _delete(self, accessors: tuple[str, ...]) -> None:
         self._log.info("Deleting expired tokens: {number}", number=len(accessors))
         request = ACLTokenBatchDeleteRequest(token_ids=accessors)
         done = self._propose(encode_command(Command.ACL_TOKEN_DELETE, request), request)
-        done.addErrback(self._not_deleted).addCallback(lambda _: self._check_in(PAUSE_SECONDS))
+        done.addErrback(self._log_failure).addCallback(lambda _: self._check_in(PAUSE_SECONDS))
 
-    def _not_deleted(self, reason: Failure) -> None:
+    def _log_failure(self, reason: Failure) -> None:
         self._log.error("Cannot delete expired tokens: {error}", error=reason.getErrorMessage())

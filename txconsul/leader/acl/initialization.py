@@ -42,7 +42,7 @@ RETRY_SECONDS = 5.0
 class ACLInitialization(Service):
     """While leading in the primary datacenter: create the initial ACL objects if they are missing."""
 
-    name = "acl-beginning"
+    name = "acl-initialization"
     _log = Logger("txconsul.leader")
 
     def __init__(
@@ -65,22 +65,22 @@ class ACLInitialization(Service):
         self._new_id = new_id
         self._wall = wall
         self._clock = clock
-        self._alarm = Alarm(clock, self._begin)
+        self._alarm = Alarm(clock, self._initialize)
 
     def startService(self) -> None:
         """Leadership was gained."""
         super().startService()
-        self._begin()
+        self._initialize()
 
     def stopService(self) -> None:
         """Leadership was lost."""
         super().stopService()
         self._alarm.cancel()
 
-    def _begin(self) -> None:
-        Deferred.fromCoroutine(self._write()).addErrback(self._not_written)
+    def _initialize(self) -> None:
+        Deferred.fromCoroutine(self._write()).addErrback(self._retry_later)
 
-    def _not_written(self, reason: Failure) -> None:
+    def _retry_later(self, reason: Failure) -> None:
         if self.running:
             self._log.error("Cannot initialize the ACL system yet: {error}", error=reason.getErrorMessage())
             self._alarm.set(self._clock.seconds() + RETRY_SECONDS)
@@ -100,17 +100,17 @@ class ACLInitialization(Service):
         if self._initial and self._store.acl_tokens.with_secret(self._initial)[1] is None:
             await self._write_initial()
         if self._store.acl_tokens.with_secret(ANONYMOUS_SECRET)[1] is None:
-            token = self._dated(
+            token = self._with_time_and_hash(
                 ACLToken(accessor_id=ANONYMOUS, secret_id=ANONYMOUS_SECRET, description="Anonymous Token")
             )
             await self._apply(Command.ACL_TOKEN_SET, ACLTokenBatchSetRequest(tokens=(token,)))
 
-    def _dated(self, token: ACLToken) -> ACLToken:
+    def _with_time_and_hash(self, token: ACLToken) -> ACLToken:
         return replace(token, create_time=self._wall(), hash=token_hash(token))
 
     async def _write_initial(self) -> None:
         """Bootstrap the ACL system with the initial token, or add the token if that was done already."""
-        token = self._dated(
+        token = self._with_time_and_hash(
             ACLToken(
                 accessor_id=self._new_id(),
                 secret_id=self._initial,

@@ -205,7 +205,7 @@ class _ReplicatedACLs(Generic[Item]):
         for listed in _batches(changed):
             items = await self._read(listed)
             if self._kind.name != _TOKENS.name:
-                items = [*self._renamed_namesakes(items, replaced), *items]
+                items = [*self._rename_conflicts(items, replaced), *items]
                 replaced.update(map(self.key, items))
             elif outdated := self._with_other_secrets(items):
                 changes.append(self._deletion(outdated))
@@ -238,10 +238,10 @@ class _ReplicatedACLs(Generic[Item]):
                 break
         return items
 
-    def _renamed_namesakes(self, items: Sequence[Any], replaced: set[str]) -> list[Any]:
+    def _rename_conflicts(self, items: Sequence[Any], replaced: set[str]) -> list[Any]:
         """
-        Names are unique, and the primary may have exchanged them. So the policies or roles that have the names of these
-        here get temporary names first. They differ from the primary's anyway, and are written again.
+        Return the local policies or roles that have the names of these items, with temporary names. Names are unique,
+        and the primary may have exchanged them. The renamed ones differ from the primary's, and are written again.
         """
         stored = self._server.store.acl_policies
         by_name = stored.policy_by_name if self._kind.name == _POLICIES.name else stored.role_by_name

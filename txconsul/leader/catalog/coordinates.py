@@ -41,14 +41,14 @@ class CoordinateUpdates(Service):
         self._clock = clock
         self._period = period
         self._pending: dict[tuple[str, str], Coordinate] = {}
-        self._over = 0
+        self._dropped = 0
         self._alarm = Alarm(clock, self._write)
 
     def stopService(self) -> None:
         """Leadership was lost: nodes send their coordinates to the next leader."""
         self._alarm.cancel()
         self._pending.clear()
-        self._over = 0
+        self._dropped = 0
         super().stopService()
 
     def take(self, coordinate: Coordinate) -> None:
@@ -57,7 +57,7 @@ class CoordinateUpdates(Service):
             return
         key = (coordinate.node, coordinate.segment)
         if key not in self._pending and len(self._pending) >= BATCH_SIZE * BATCHES_MAX:
-            self._over += 1
+            self._dropped += 1
             return
         if not self._pending:
             self._alarm.set(self._clock.seconds() + self._period)
@@ -66,9 +66,9 @@ class CoordinateUpdates(Service):
     def _write(self) -> None:
         updates = tuple(self._pending.values())
         self._pending.clear()
-        if self._over:
-            self._log.warn("Discarded coordinate updates: number_discarded={number}", number=self._over)
-            self._over = 0
+        if self._dropped:
+            self._log.warn("Discarded coordinate updates: number_discarded={number}", number=self._dropped)
+            self._dropped = 0
         for start in range(0, len(updates), BATCH_SIZE):
             batch = CoordinateBatch(updates=updates[start : start + BATCH_SIZE])
             data = encode_command(Command.COORDINATE_BATCH_UPDATE, batch, ignorable=True)

@@ -65,15 +65,11 @@ def server_service(
         if value > 0:
             meta[name] = str(value)
     return NodeService(
-        id=SERVICE,
-        service=SERVICE,
-        port=port,
-        weights=Weights(passing=1, warning=1),
-        meta=dict(sorted(meta.items())),
+        id=SERVICE, service=SERVICE, port=port, weights=Weights(passing=1, warning=1), meta=dict(sorted(meta.items()))
     )
 
 
-def _check(node: str, status: str) -> HealthCheck:
+def _serf_check(node: str, status: str) -> HealthCheck:
     output = ALIVE_OUTPUT if status == PASSING else FAILED_OUTPUT
     return HealthCheck(node=node, check_id=SERF_HEALTH, name=SERF_CHECK_NAME, status=status, output=output)
 
@@ -102,11 +98,11 @@ def own_registration(
         locality=locality,
         node_meta={"consul-network-segment": "", "consul-version": version, **node_meta},
         service=server_service(port=port, version=version, grpc_port=grpc_port, grpc_tls_port=grpc_tls_port),
-        check=_check(node, PASSING),
+        check=_serf_check(node, PASSING),
     )
 
 
-def first_words(registration: RegisterRequest) -> RegisterRequest:
+def gossiped_part(registration: RegisterRequest) -> RegisterRequest:
     """The part of a registration that gossip alone provides."""
     version = (registration.node_meta or {}).get("consul-version", "")
     return replace(registration, tagged_addresses=None, locality=None, node_meta={"consul-version": version})
@@ -164,7 +160,7 @@ def gossiped_registration(store: Store, datacenter: str, member: Member) -> Regi
         tagged_addresses=tagged,
         node_meta=meta,
         service=None if server is None else _service_of(member, server),
-        check=_check(member.name, PASSING),
+        check=_serf_check(member.name, PASSING),
     )
 
 
@@ -218,7 +214,7 @@ def alive(store: Store, members: MemberIndex, request: RegisterRequest) -> list[
     if has_other_id and _health(store, node.node) not in ("", CRITICAL):
         # The name is reserved until the check of the former node fails, which also ends its sessions. Gossip does not
         # report that if the node was rebuilt quickly, or while no server was in the pool.
-        return [_critical(request.datacenter, node), request]
+        return [_critical_registration(request.datacenter, node), request]
     if has_other_id:
         return [request]
     if node.node != request.node:
@@ -227,28 +223,28 @@ def alive(store: Store, members: MemberIndex, request: RegisterRequest) -> list[
     return [] if _is_registered(store, node, request) else [request]
 
 
-def _critical(datacenter: str, node: Node) -> RegisterRequest:
+def _critical_registration(datacenter: str, node: Node) -> RegisterRequest:
     """Fail a node's gossip check. Without an ID, a request that comes after a renaming cannot undo it."""
     return RegisterRequest(
         datacenter=datacenter,
         node=node.node,
         address=node.address,
         skip_node_update=True,
-        check=_check(node.node, CRITICAL),
+        check=_serf_check(node.node, CRITICAL),
     )
 
 
-def failed(store: Store, members: MemberIndex, datacenter: str, name: str) -> list[Write]:
+def writes_for_failed(store: Store, members: MemberIndex, datacenter: str, name: str) -> list[Write]:
     """Fail the check of a failed member's node, or deregister it if it is alive with another name."""
     node = store.tables.nodes.rows.get(name.lower())
     if node is None:
         return []
     if any(member.status is Status.ALIVE for member in members.with_id(node.id)):
-        return gone(store, datacenter, name)
-    return [] if _health(store, name) == CRITICAL else [_critical(datacenter, node)]
+        return writes_for_gone(store, datacenter, name)
+    return [] if _health(store, name) == CRITICAL else [_critical_registration(datacenter, node)]
 
 
-def gone(store: Store, datacenter: str, name: str) -> list[Write]:
+def writes_for_gone(store: Store, datacenter: str, name: str) -> list[Write]:
     """Deregister the node of a member that left or was forgotten, with all its services and checks."""
     node = store.tables.nodes.rows.get(name.lower())
     return [] if node is None else [DeregisterRequest(datacenter=datacenter, node=node.node)]

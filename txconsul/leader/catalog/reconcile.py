@@ -61,27 +61,27 @@ class Reconcile(Service):
         store: Store,
         door: ICaller,
         consensus: Consensus,
-        tending: RaftMembership,
+        membership: RaftMembership,
         group: Group,
         registration: RegisterRequest,
         clock: IReactorTime,
         *,
-        guarded: bool = False,
+        acls_enabled: bool = False,
         metrics: Metrics | None = None,
     ) -> None:
         """
         @param registration: the registration of this server's own node.
-        @param guarded: whether ACLs are enabled. Then this server registers only what it registers for any other node,
-            and its agent adds the rest with its own token.
+        @param acls_enabled: whether ACLs are enabled. Then this server registers only what it registers for any other
+            node, and its agent adds the rest with its own token.
         """
         self._store = store
         self._door = door
         self._consensus = consensus
-        self._tending = tending
+        self._membership = membership
         self._group = group
         self._own = registration
         self._clock = clock
-        self._guarded = guarded
+        self._acls_enabled = acls_enabled
         self._timer: IDelayedCall | None = None
         self._turn: IDelayedCall | None = None
         #: The pending checks, by node name. A newer one replaces an older one.
@@ -93,7 +93,7 @@ class Reconcile(Service):
         self._took = metrics.sample("leader.reconcile")
         self._took_for_member = metrics.sample("leader.reconcileMember")
         #: When the current check of all members started.
-        self._began: float | None = None
+        self._started_at: float | None = None
         #: Before this time, nodes that are not in the pool are not deregistered.
         self._forgets_from = 0.0
 
@@ -106,17 +106,17 @@ class Reconcile(Service):
         super().startService()
         self._retry = False
         self._forgets_from = self._clock.seconds() + INTERVAL_SECONDS
-        self._look_at_all()
+        self._reconcile_all()
         if self._turn is not None and self._turn.active():  # run the first batch at once: clients wait for this node
             self._turn.cancel()
-            self._look_at_some()
+            self._reconcile_batch()
 
     def stopService(self) -> None:
         """Leadership was lost: the next leader checks all members."""
         super().stopService()
         self._waiting.clear()
         self._members = MemberIndex()
-        self._began = None
+        self._started_at = None
         for call in (self._timer, self._turn):
             if call is not None and call.active():
                 call.cancel()
@@ -133,73 +133,73 @@ class Reconcile(Service):
             return
         if reaped:
             self._members.remove(member.name)
-            self._wait(member.name, partial(self._look_at_reaped, replace(member, status=Status.LEFT)))
+            self._enqueue(member.name, partial(self._reconcile_reaped, replace(member, status=Status.LEFT)))
         else:
             self._members.put(member)
-            self._wait(member.name, partial(self._look_at, member))
+            self._enqueue(member.name, partial(self._reconcile_member, member))
         for renamed in self._members.with_id(node_id_of(member)):
-            self._wait(renamed.name, partial(self._look_at, renamed))
+            self._enqueue(renamed.name, partial(self._reconcile_member, renamed))
 
-    def _look_at_all(self) -> None:
-        self._timer = self._clock.callLater(INTERVAL_SECONDS, self._look_at_all)
-        self._began = self._clock.seconds()
+    def _reconcile_all(self) -> None:
+        self._timer = self._clock.callLater(INTERVAL_SECONDS, self._reconcile_all)
+        self._started_at = self._clock.seconds()
         # The own node first: a leader with a new address must not be removed because another server has its old one.
         members = sorted(self._group.members(), key=lambda member: not self._is_own(member))
         self._members = MemberIndex(members)
-        self._waiting.update({member.name: partial(self._look_at, member) for member in members})
-        self._next()
+        self._waiting.update({member.name: partial(self._reconcile_member, member) for member in members})
+        self._schedule_batch()
         if self._members.get(self._own.node) is None:  # before the pool is open, no other member is known
-            self._wait(self._own.node, self._look_at_own)
+            self._enqueue(self._own.node, self._reconcile_own)
             return
         if self._clock.seconds() >= self._forgets_from:
             for node in self._store.tables.nodes.rows.values():
                 if member_registration.is_forgotten(self._store, self._members, node.node):
-                    self._wait(node.node, partial(self._forget, node.node))
+                    self._enqueue(node.node, partial(self._forget, node.node))
 
-    def _wait(self, name: str, look: Callable[[], Deferred[None] | None]) -> None:
-        self._waiting[name] = look
-        self._next()
+    def _enqueue(self, name: str, reconcile: Callable[[], Deferred[None] | None]) -> None:
+        self._waiting[name] = reconcile
+        self._schedule_batch()
 
-    def _next(self) -> None:
+    def _schedule_batch(self) -> None:
         """Schedule the next batch, unless one is being written."""
         if self.running and self._waiting and not self._busy and (self._turn is None or not self._turn.active()):
-            self._turn = self._clock.callLater(0, self._look_at_some)
+            self._turn = self._clock.callLater(0, self._reconcile_batch)
 
-    def _look_at_some(self) -> None:
+    def _reconcile_batch(self) -> None:
         self._busy = True
         batch = [(name, self._waiting.pop(name)) for name in [*islice(self._waiting, MEMBERS_PER_TURN)]]
         started = self._clock.seconds()
-        looks = [
-            maybeDeferred(look).addErrback(self._not_done, name).addCallback(self._member_done, started)
-            for name, look in batch
+        results = [
+            maybeDeferred(reconcile).addErrback(self._member_failed, name).addCallback(self._member_done, started)
+            for name, reconcile in batch
         ]
-        DeferredList(looks).addCallback(self._looked)
+        DeferredList(results).addCallback(self._batch_done)
 
     def _member_done(self, _: object, started: float) -> None:
         self._took_for_member.add((self._clock.seconds() - started) * 1000)
 
-    def _looked(self, _: object) -> None:
+    def _batch_done(self, _: object) -> None:
         self._busy = False
-        if self._began is not None and not self._waiting:
-            self._took.add((self._clock.seconds() - self._began) * 1000)
-            self._began = None
-        self._next()
+        if self._started_at is not None and not self._waiting:
+            self._took.add((self._clock.seconds() - self._started_at) * 1000)
+            self._started_at = None
+        self._schedule_batch()
         if self._retry and self.running and not self._waiting and self._timer is not None:
             self._retry = False
             self._timer.reset(RETRY_SECONDS)
 
-    def _not_done(self, reason: Failure, name: str) -> None:
+    def _member_failed(self, reason: Failure, name: str) -> None:
         self._retry = True
         if self.running:
             self._log.warn("Cannot reconcile member node={node}: {error}", node=name, error=reason.getErrorMessage())
 
     # ---- one member ----
 
-    def _look_at(self, member: Member) -> Deferred[None] | None:
+    def _reconcile_member(self, member: Member) -> Deferred[None] | None:
         return self._after(self._update_group(member), lambda: self._update_node(member.name, self._members))
 
-    def _look_at_reaped(self, member: Member) -> Deferred[None] | None:
-        """@param member: it has left, and is no longer in the index."""
+    def _reconcile_reaped(self, member: Member) -> Deferred[None] | None:
+        """Deregister a member that gossip has forgotten. It is no longer in the index."""
         return self._after(
             self._update_group(member),
             lambda: self._update_node(member.name, MemberIndex([member, *self._members.named(member.name)])),
@@ -212,27 +212,27 @@ class Reconcile(Service):
         if member is None or not self._is_ours(member, server_of(member)):
             return None
         if member.status is Status.FAILED:
-            return self._write(member_registration.failed(store, self._members, datacenter, name))
+            return self._write(member_registration.writes_for_failed(store, self._members, datacenter, name))
         if member.status is Status.LEFT and not self._is_own(member):  # the next leader deregisters this server
-            return self._write(member_registration.gone(store, datacenter, name))
+            return self._write(member_registration.writes_for_gone(store, datacenter, name))
         if member.status is not Status.ALIVE:
             return None
-        if self._is_own(member) and not self._guarded:
-            return self._look_at_own()
+        if self._is_own(member) and not self._acls_enabled:
+            return self._reconcile_own()
         registration = member_registration.gossiped_registration(store, datacenter, member)
         return self._write(member_registration.alive(store, self._members, registration))
 
     def _is_own(self, member: Member) -> bool:
         return member.name == self._own.node
 
-    def _look_at_own(self) -> Deferred[None] | None:
-        own = member_registration.first_words(self._own) if self._guarded else self._own
+    def _reconcile_own(self) -> Deferred[None] | None:
+        own = member_registration.gossiped_part(self._own) if self._acls_enabled else self._own
         return self._write(member_registration.alive(self._store, self._members, own))
 
     def _forget(self, name: str) -> Deferred[None] | None:
         if not member_registration.is_forgotten(self._store, self._members, name):  # it has joined meanwhile
             return None
-        return self._write(member_registration.gone(self._store, self._own.datacenter, name))
+        return self._write(member_registration.writes_for_gone(self._store, self._own.datacenter, name))
 
     def _is_ours(self, member: Member, server: ServerParts | None) -> bool:
         """Whether this is an agent of this datacenter. The pool may have others, which are not in the catalog."""
@@ -276,16 +276,18 @@ class Reconcile(Service):
                 return []
             return [change._replace(name=member.name) if change.id == server.id else change for change in changes]
 
-        carry_out = self._tending.carry_out
+        carry_out = self._membership.carry_out
         done = carry_out(lambda: moves(self._consensus.configuration, self._group.servers()))
-        return done.addCallback(lambda _: carry_out(join)).addCallback(lambda _: carry_out(self._tending.dead))
+        return done.addCallback(lambda _: carry_out(join)).addCallback(
+            lambda _: carry_out(self._membership.dead_server_removals)
+        )
 
     def _remove(self, server: ServerParts) -> Deferred[None] | None:
         """Remove a gone server from the Raft group."""
         if all(known.id != server.id for known in self._consensus.configuration.servers):
             return None
         change = Change(ChangeKind.REMOVE, server.id, server.address, server.short_name)
-        return self._tending.carry_out(lambda: [change])
+        return self._membership.carry_out(lambda: [change])
 
     # ---- writing ----
 

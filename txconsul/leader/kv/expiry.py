@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 #: Keys deleted in one turn: about 5 ms of work.
 BATCH = 100
 #: The longest time between two checks, in seconds, because the time of day may jump.
-LOOK_SECONDS = 0.5
+CHECK_SECONDS = 0.5
 #: Seconds until a key is checked again that is being written, or could not be deleted.
 RETRY_SECONDS = 0.1
 #: Since this release, a server knows when keys expire. The release of Consul's own servers counts as zero.
@@ -88,7 +88,7 @@ class KeyExpiry(StateWatcher):
         if 0 < first <= now:
             self._delete(now)
         elif first:
-            self._check_in(min(LOOK_SECONDS, (first - now) / 1000))
+            self._check_in(min(CHECK_SECONDS, (first - now) / 1000))
         self._watch_keys(NEXT_EXPIRY)
 
     def _delete(self, now: int) -> None:
@@ -112,14 +112,14 @@ class KeyExpiry(StateWatcher):
             self._check_in(RETRY_SECONDS)
             return
         self._deleting = True
-        DeferredList(deletions, consumeErrors=True).addCallback(self._deleted)
+        DeferredList(deletions, consumeErrors=True).addCallback(self._deletions_done)
 
-    def _deleted(self, results: Sequence[tuple[bool, object]]) -> None:
+    def _deletions_done(self, results: Sequence[tuple[bool, object]]) -> None:
         self._deleting = False
-        failed = next((result for _, result in results if isinstance(result, Failure)), None)
-        if failed is not None and self.running and not failed.check(Unavailable):
-            self._log.error("Cannot delete expired keys: {error}", error=failed.getErrorMessage())
-        self._check_in(0 if failed is None else RETRY_SECONDS)
+        failure = next((result for _, result in results if isinstance(result, Failure)), None)
+        if failure is not None and self.running and not failure.check(Unavailable):
+            self._log.error("Cannot delete expired keys: {error}", error=failure.getErrorMessage())
+        self._check_in(0 if failure is None else RETRY_SECONDS)
 
 
 def _writes(proposed: list[object]) -> dict[bytes, list[tuple[str, DirEntry]]]:

@@ -62,7 +62,7 @@ CHECK_SECONDS = 60.0
 #: The same where the source runs Consul, which logs an error for each.
 CHECK_CONSUL_SECONDS = 3600.0
 #: How many datacenters are asked in such a check.
-ASKED_MAX = 16
+DATACENTERS_MAX = 16
 
 
 class KeyReplicator(Replication):
@@ -70,10 +70,10 @@ class KeyReplicator(Replication):
 
     retry_max = RETRY_SECONDS_MAX
 
-    def __init__(self, server: ServerContext, copied: KeyReplication, wall: Callable[[], bytes]) -> None:
+    def __init__(self, server: ServerContext, settings: KeyReplication, wall: Callable[[], bytes]) -> None:
         """@param wall: the time of day, as Go's 15 bytes."""
-        super().__init__(server, f"keys below {quote(copied.destination)}", copied.source_datacenter)
-        self._copied = copied
+        super().__init__(server, f"keys below {quote(settings.destination)}", settings.source_datacenter)
+        self._settings = settings
         self._wall = wall
         self._keys = 0
         self._check_at = 0.0
@@ -96,13 +96,13 @@ class KeyReplicator(Replication):
 
     @property
     def status(self) -> KeyReplicationStatus:
-        """See there."""
-        copied = self._copied
+        """The progress of this replication, for the HTTP API."""
+        settings = self._settings
         return KeyReplicationStatus(
-            prefix=copied.prefix,
-            source_datacenter=copied.source_datacenter,
-            destination=copied.destination,
-            exclude=copied.exclude,
+            prefix=settings.prefix,
+            source_datacenter=settings.source_datacenter,
+            destination=settings.destination,
+            exclude=settings.exclude,
             index=self.index,
             lag=round(self._lag * SECOND),
             last_success=self._last_success,
@@ -111,8 +111,8 @@ class KeyReplicator(Replication):
 
     def _gauges(self) -> Iterator[Gauge]:
         if self.running:
-            labels = (("prefix", self._copied.destination),)
-            yield Gauge("kv.replication.status", int(self.index > 0 and not self.lack), labels)
+            labels = (("prefix", self._settings.destination),)
+            yield Gauge("kv.replication.status", int(self.index > 0 and not self.omission), labels)
             yield Gauge("kv.replication.lag", self._lag, labels)
 
     # ---- one round ----
@@ -121,45 +121,47 @@ class KeyReplicator(Replication):
         return max(PAUSE_SECONDS, self._keys * PAUSE_SECONDS_PER_KEY)
 
     def report(self, error: TxconsulError | None) -> None:
-        if error is None and not self.lack:
+        if error is None and not self.omission:
             self._behind_since, self._last_success = None, self._wall()
         else:
-            self._is_behind()
+            self._mark_behind()
 
-    def _is_behind(self) -> None:
+    def _mark_behind(self) -> None:
         if self._behind_since is None:
             self._behind_since = self._server.clock.seconds()
 
-    async def copy(self, seen: int) -> int:
-        """See L{Replication}. All keys are compared in every round, which also undoes what others changed here."""
-        server, copied = self._server, self._copied
+    async def copy(self, min_index: int) -> int:
+        """Wait for a change of the source, then copy it. All keys are compared, which also undoes local changes."""
+        server, settings = self._server, self._settings
         if server.clock.seconds() >= self._check_at:
             runs_consul = await self._refuse_circle()
             self._check_at = server.clock.seconds() + (CHECK_CONSUL_SECONDS if runs_consul else CHECK_SECONDS)
         request = KeyRequest(
-            datacenter=copied.source_datacenter,
-            key=copied.prefix.encode(),
-            options=QueryOptions(min_query_index=seen, max_query_time=round(WAIT_SECONDS * SECOND)),
+            datacenter=settings.source_datacenter,
+            key=settings.prefix.encode(),
+            options=QueryOptions(min_query_index=min_index, max_query_time=round(WAIT_SECONDS * SECOND)),
         )
-        response = await call_datacenter(server, list_entries, request, copied.token)
+        response = await call_datacenter(server, list_entries, request, settings.token)
         index, hidden, rows = int(response.index), response.hidden, [*response.value]
         del response  # others may have it, so only the copy of the list can be emptied
-        if index != seen:
-            self._is_behind()
+        if index != min_index:
+            self._mark_behind()
         self._keys = len(rows)
-        gone, changed = await run_steps(server, differences(server.store, copied, rows))
-        if is_anonymous(server, copied.token):
+        gone, changed = await run_steps(server, differences(server.store, settings, rows))
+        if is_anonymous(server, settings.token):
             hidden = hidden or not await self._may_read_all(gone)
-        self.lack = ""
+        self.omission = ""
         if hidden:
             gone = []  # keys that this token cannot read may still exist
-            self.lack = (
-                f"the token may not read all keys below {quote(copied.prefix)}, so no key is deleted here. It needs"
-                f' key_prefix {quote(copied.prefix)} {{ policy = "read" }}'
+            self.omission = (
+                f"the token may not read all keys below {quote(settings.prefix)}, so no key is deleted here. It needs"
+                f' key_prefix {quote(settings.prefix)} {{ policy = "read" }}'
             )
         written, rest = len(changed), transactions(server.status.datacenter, gone, changed)
-        while some := [*islice(rest, PROPOSED_AT_ONCE)]:
-            proposed = [server.consensus.propose(encode_command(Command.TXN, one), one) for one in some]
+        while batch := [*islice(rest, PROPOSED_AT_ONCE)]:
+            proposed = [
+                server.consensus.propose(encode_command(Command.TXN, transaction), transaction) for transaction in batch
+            ]
             for succeeded, result in await DeferredList(proposed, consumeErrors=True):
                 if not succeeded:
                     result.raiseException()
@@ -176,14 +178,14 @@ class KeyReplicator(Replication):
 
     async def _may_read_all(self, keys: list[bytes]) -> bool:
         """Whether the token may read the sources of these local keys."""
-        copied = self._copied
-        prefix, length = copied.prefix.encode(), len(copied.destination.encode())
+        settings = self._settings
+        prefix, length = settings.prefix.encode(), len(settings.destination.encode())
         for start in range(0, len(keys), REQUESTS_AT_ONCE):
             requests = [
                 KeyRequest(datacenter=self._source, key=prefix + key[length:])
                 for key in keys[start : start + REQUESTS_AT_ONCE]
             ]
-            if not all(await may_read(self._server, get_entry, requests, copied.token)):
+            if not all(await may_read(self._server, get_entry, requests, settings.token)):
                 return False
         return True
 
@@ -196,16 +198,16 @@ class KeyReplicator(Replication):
         @return: whether the source runs Consul, which copies nothing.
         @raise InvalidRequest: they come from here.
         """
-        here, written = self._server.status.datacenter, self._copied.written
-        ways: list[tuple[KeySet, tuple[str, ...]]] = [(self._copied.read, (here, self._source))]
-        for _ in range(ASKED_MAX):
-            if not ways:
+        here, written = self._server.status.datacenter, self._settings.written
+        paths: list[tuple[KeySet, tuple[str, ...]]] = [(self._settings.read, (here, self._source))]
+        for _ in range(DATACENTERS_MAX):
+            if not paths:
                 break
-            keys, way = ways.pop()
+            keys, path = paths.pop()
             try:
-                others = await self._replications_of(way[-1])
+                others = await self._replications_of(path[-1])
             except TxconsulError as error:
-                if way[-1] != self._source:
+                if path[-1] != self._source:
                     continue  # it runs Consul, or is down, which is no reason to stop
                 if "can't find method" in str(error):
                     return True
@@ -214,24 +216,24 @@ class KeyReplicator(Replication):
                 common = keys.common(other.written)
                 if common is None:
                     continue
-                origin, longer = common.renamed(other.destination, other.prefix), (*way, other.source_datacenter)
+                origin, longer = common.renamed(other.destination, other.prefix), (*path, other.source_datacenter)
                 if other.source_datacenter == here and origin.common(written) is not None:
                     raise InvalidRequest(
                         f"these keys are copied in a circle, {' from '.join(longer)}. Remove one kv_replication of"
                         f" {quote(origin.prefix)}, or exclude these keys there"
                     )
-                ways.append((origin, longer))
+                paths.append((origin, longer))
         return False
 
     async def _replications_of(self, datacenter: str) -> Sequence[KeyCopy]:
         """What a datacenter copies from others."""
         request = DCSpecificRequest(datacenter=datacenter)
-        response = await call_datacenter(self._server, replication_status.replications, request, self._copied.token)
+        response = await call_datacenter(self._server, replication_status.replications, request, self._settings.token)
         return response.replications
 
 
 def differences(
-    store: Store, copied: KeyCopy, rows: list[DirEntry]
+    store: Store, settings: KeyCopy, rows: list[DirEntry]
 ) -> long_reads.Steps[tuple[list[bytes], list[DirEntry]]]:
     """
     Compare the keys of the source with those here.
@@ -239,13 +241,13 @@ def differences(
     @param rows: all keys of the source with the prefix. The list is emptied, because freeing it at once takes long.
     @return: the keys to delete here, and the entries to write, the last ones first.
     """
-    old, new = len(copied.prefix.encode()), copied.destination.encode()
-    excluded = tuple(name.encode() for name in copied.exclude)
+    old, new = len(settings.prefix.encode()), settings.destination.encode()
+    excluded = tuple(name.encode() for name in settings.exclude)
     find, names, changed = store.tables.kv.get, set(), []
     while rows:
-        some = rows[-long_reads.STEP_ROWS :]
+        batch = rows[-long_reads.STEP_ROWS :]
         del rows[-long_reads.STEP_ROWS :]
-        for theirs in some:
+        for theirs in batch:
             key = new + theirs.key[old:]
             if theirs.key.startswith(excluded) or not key:  # a key that is just the prefix may have no name here
                 continue
@@ -255,10 +257,10 @@ def differences(
                 lock_index = 0 if ours is None else ours.lock_index
                 changed.append(DirEntry(key=key, flags=theirs.flags, value=theirs.value, lock_index=lock_index))
         yield
-    excluded = tuple(name.encode() for name in copied.written.exclude)
+    excluded = tuple(name.encode() for name in settings.written.exclude)
     gone: list[bytes] = []
-    for some in long_reads.in_steps(store.kv.list(new)[1]):
-        gone += [ours.key for ours in some if ours.key not in names and not ours.key.startswith(excluded)]
+    for batch in long_reads.in_steps(store.kv.list(new)[1]):
+        gone += [ours.key for ours in batch if ours.key not in names and not ours.key.startswith(excluded)]
         yield
     while names:
         for _ in range(min(len(names), long_reads.STEP_ROWS)):

@@ -58,7 +58,7 @@ class SessionTTL(Service):
         self._deadlines: dict[str, float] = {}
         self._heap: list[tuple[float, str]] = []
         self._attempts: dict[str, int] = {}
-        self._alarm = Alarm(clock, self._ring)
+        self._alarm = Alarm(clock, self._expire_due)
 
     @property
     def active(self) -> int:
@@ -101,7 +101,7 @@ class SessionTTL(Service):
             heapq.heappush(self._heap, (deadline, session_id))
         self._alarm.set(self._heap[0][0])
 
-    def _ring(self) -> None:
+    def _expire_due(self) -> None:
         now = self._clock.seconds()
         while self._heap and self._heap[0][0] <= now:
             deadline, session_id = heapq.heappop(self._heap)
@@ -116,16 +116,12 @@ class SessionTTL(Service):
         request = SessionRequest(datacenter=self._datacenter, op="destroy", session=Session(id=session_id))
         started = self._clock.seconds()
 
-        def destroyed(_: object) -> None:
+        def record_expiry(_: object) -> None:
             self._took.add((self._clock.seconds() - started) * 1000)
             self._log.debug("Session TTL expired: session={id}", id=session_id)
 
         done = call_method(self._call_door, sessions.apply, request, ITSELF)
-        done.addCallbacks(
-            destroyed,
-            self._retry,
-            errbackArgs=(session_id,),
-        )
+        done.addCallbacks(record_expiry, self._retry, errbackArgs=(session_id,))
 
     def _retry(self, reason: Failure, session_id: str) -> None:
         attempt = self._attempts.get(session_id, 0)
@@ -135,9 +131,9 @@ class SessionTTL(Service):
             self._set(session_id, self._clock.seconds() + RETRY_SECONDS * 2**attempt)
 
 
-def _ttl_seconds(text: str) -> float:
+def _ttl_seconds(ttl: str) -> float:
     """A session's TTL in seconds; 0 if it has none."""
     try:
-        return parse_duration(text) / SECOND if text else 0.0
+        return parse_duration(ttl) / SECOND if ttl else 0.0
     except BadDuration:
         return 0.0

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from txconsul.state.store import Store
 
 #: How long a tombstone is kept, in seconds: longer than the longest blocking query.
-KEPT_SECONDS = 15 * 60.0
+TTL_SECONDS = 15 * 60.0
 #: Seconds between two rounds. Tombstones of one round are reaped together.
 STEP_SECONDS = 30.0
 
@@ -40,8 +40,8 @@ class Tombstones(Service):
         self._door = door
         self._datacenter = datacenter
         self._clock = clock
-        self._seen: deque[tuple[float, int]] = deque()
-        self._noted = 0
+        self._indexes: deque[tuple[float, int]] = deque()
+        self._last_index = 0
         self._loop = LoopingCall(self._step)
         self._loop.clock = clock
 
@@ -53,19 +53,19 @@ class Tombstones(Service):
     def stopService(self) -> None:
         """Leadership was lost."""
         self._loop.stop()
-        self._seen.clear()
-        self._noted = 0
+        self._indexes.clear()
+        self._last_index = 0
         super().stopService()
 
     def _step(self) -> None:
         now = self._clock.seconds()
         index = self._store.tables.index("tombstones")
-        if index > self._noted:
-            self._noted = index
-            self._seen.append((now, index))
+        if index > self._last_index:
+            self._last_index = index
+            self._indexes.append((now, index))
         reap = 0
-        while self._seen and self._seen[0][0] + KEPT_SECONDS <= now:
-            reap = self._seen.popleft()[1]
+        while self._indexes and self._indexes[0][0] + TTL_SECONDS <= now:
+            reap = self._indexes.popleft()[1]
         if reap:
             self._reap(reap)
 

@@ -29,13 +29,7 @@ class APIGateways(StateWatcher):
 
     name = "api-gateways"
 
-    def __init__(
-        self,
-        store: Store,
-        propose: Propose,
-        wall: Callable[[], bytes],
-        clock: IReactorTime,
-    ) -> None:
+    def __init__(self, store: Store, propose: Propose, wall: Callable[[], bytes], clock: IReactorTime) -> None:
         """
         @param wall: the time of day, as Go's 15 bytes.
         """

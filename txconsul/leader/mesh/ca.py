@@ -53,7 +53,7 @@ RETRY_SECONDS = 5.0
 #: Seconds between two removals of old roots.
 PRUNE_SECONDS = 3600.0
 #: Seconds before a failed removal is repeated.
-LOOK_AGAIN_SECONDS = 300.0
+PRUNE_RETRY_SECONDS = 300.0
 #: The longest time in seconds that a request waits because of the signing rate limit.
 TURN_SECONDS_MAX = 0.5
 #: Leaf certificates that are signed at the same time.
@@ -61,7 +61,7 @@ SIGNING_MAX = 16
 
 
 class CertificateAuthority(Service):
-    """While leading: see L{Authority<txconsul.door.server_context.Authority>}."""
+    """Signs certificates and rotates roots while this server leads; see L{txconsul.door.server_context.Authority}."""
 
     name = "certificate authority"
     #: Whether this is the primary datacenter, which has its own root certificates.
@@ -87,7 +87,7 @@ class CertificateAuthority(Service):
         @param first: the initial configuration of a cluster without a CA.
         @param worker: runs key generation and signing.
         @param entropy: returns this many unpredictable bytes.
-        @param new_id: returns a random UUID as text.
+        @param new_id: returns a random UUID as a string.
         @param now: the time of day, in seconds since 1970.
         """
         self._store = store
@@ -112,7 +112,7 @@ class CertificateAuthority(Service):
     def startService(self) -> None:
         """Leadership was gained."""
         super().startService()
-        self._try()
+        self._try_initialize()
 
     def stopService(self) -> None:
         """Leadership was lost. Writes in progress fail by themselves."""
@@ -121,29 +121,29 @@ class CertificateAuthority(Service):
             self._timer = None
         super().stopService()
 
-    def _try(self) -> None:
+    def _try_initialize(self) -> None:
         self._timer = None
-        self._changing.run(self._begin).addCallbacks(self._initialized, self._not_initialized)
+        self._changing.run(self._initialize).addCallbacks(self._on_initialized, self._on_initialize_failure)
 
-    def _initialized(self, _: object) -> None:
+    def _on_initialized(self, _: object) -> None:
         self._later(PRUNE_SECONDS, self._prune)
 
-    def _not_initialized(self, reason: Failure) -> None:
+    def _on_initialize_failure(self, reason: Failure) -> None:
         if self.running:
             self._log.warn("Cannot initialize the certificate authority: {error}", error=reason.getErrorMessage())
-        self._later(RETRY_SECONDS, self._try)
+        self._later(RETRY_SECONDS, self._try_initialize)
 
     def _later(self, seconds: float, call: Callable[[], object]) -> None:
         if self.running and self._timer is None:
             self._timer = self._clock.callLater(seconds, call)
 
-    async def _begin(self) -> None:
+    async def _initialize(self) -> None:
         """Initialize the CA if necessary."""
         if self.running:
-            await self._have_configuration()
-            await self._have_root()
+            await self._ensure_configuration()
+            await self._ensure_root()
 
-    async def _have_configuration(self) -> None:
+    async def _ensure_configuration(self) -> None:
         configuration = self._configuration()
         if configuration is None:
             await self._change(CARequest(op="set-config", config=self._first_configuration()))
@@ -155,21 +155,21 @@ class CertificateAuthority(Service):
         first = replace(self._first, cluster_id=self._first.cluster_id or self._new_id())
         return replace(first, state=provider_state(first))
 
-    async def _have_root(self) -> None:
+    async def _ensure_root(self) -> None:
         """Create a root certificate if there is no active one."""
-        if self._active() is None:
-            configuration = self._configured()
+        if self._active_root() is None:
+            configuration = self._require_configuration()
             pem = await self._provider(configuration).root()
             root = root_record(pem, configuration.provider, configuration.cluster_id)
             await self._write_roots((*self._roots(), root), configuration)
-            self._log.info("Initialized the certificate authority trust_domain={domain}", domain=self._trust())
+            self._log.info("Initialized the certificate authority trust_domain={domain}", domain=self._trust_domain())
 
     # ---- present state ----
 
     def _configuration(self) -> CAConfiguration | None:
         return self._store.tables.ca_config.rows.get("")
 
-    def _configured(self) -> CAConfiguration:
+    def _require_configuration(self) -> CAConfiguration:
         """@raise InvalidRequest: the CA is not initialized."""
         configuration = self._configuration()
         if configuration is None:
@@ -179,11 +179,11 @@ class CertificateAuthority(Service):
     def _roots(self) -> tuple[CARoot, ...]:
         return tuple(self._store.tables.ca_roots.rows.values())
 
-    def _active(self) -> CARoot | None:
+    def _active_root(self) -> CARoot | None:
         return next((root for root in self._roots() if root.active), None)
 
-    def _trust(self) -> str:
-        return trust_domain(self._configured().cluster_id)
+    def _trust_domain(self) -> str:
+        return trust_domain(self._require_configuration().cluster_id)
 
     def _provider(self, configuration: CAConfiguration) -> ICAProvider:
         """
@@ -216,7 +216,7 @@ class CertificateAuthority(Service):
         return self._propose(encode_command(Command.CONNECT_CA, request), request)
 
     async def _write_roots(self, roots: tuple[CARoot, ...], configuration: CAConfiguration) -> None:
-        present = self._configured()
+        present = self._require_configuration()
         await self._change(
             CARequest(
                 op="set-roots-config",
@@ -226,25 +226,25 @@ class CertificateAuthority(Service):
             )
         )
 
-    def configure(self, wanted: CAConfiguration) -> Deferred[None]:
-        return self._changing.run(self._configure, wanted)
+    def configure(self, requested: CAConfiguration) -> Deferred[None]:
+        return self._changing.run(self._configure, requested)
 
-    async def _configure(self, wanted: CAConfiguration) -> None:
-        await self._begin()
-        present, active = self._configured(), self._active()
-        if wanted.state and wanted.state != present.state:
+    async def _configure(self, requested: CAConfiguration) -> None:
+        await self._initialize()
+        present, active = self._require_configuration(), self._active_root()
+        if requested.state and requested.state != present.state:
             raise StateReadOnly()
-        if (wanted.provider, wanted.config) == (present.provider, present.config):
+        if (requested.provider, requested.config) == (present.provider, present.config):
             return
-        state = present.state if wanted.provider == present.provider else None
-        wanted = replace(wanted, cluster_id=present.cluster_id, state=state, create_index=0, modify_index=0)
-        provider = self._provider(wanted)
-        wanted = replace(wanted, state=provider_state(wanted))
-        if await self._takes_over(provider, wanted, present, active):
+        state = present.state if requested.provider == present.provider else None
+        requested = replace(requested, cluster_id=present.cluster_id, state=state, create_index=0, modify_index=0)
+        provider = self._provider(requested)
+        requested = replace(requested, state=provider_state(requested))
+        if await self._switch_provider(provider, requested, present, active):
             self._log.info("The certificate authority has a new root")
 
-    async def _takes_over(
-        self, provider: ICAProvider, wanted: CAConfiguration, present: CAConfiguration, active: CARoot | None
+    async def _switch_provider(
+        self, provider: ICAProvider, requested: CAConfiguration, present: CAConfiguration, active: CARoot | None
     ) -> bool:
         """
         Switch to a new provider.
@@ -253,22 +253,22 @@ class CertificateAuthority(Service):
         """
         try:
             pem = await provider.root()
-            root = root_record(pem, wanted.provider, wanted.cluster_id)
+            root = root_record(pem, requested.provider, requested.cluster_id)
         except InvalidRequest as error:
             await provider.forget()
             raise InvalidRequest(f"error generating CA root certificate: {error}") from None
         if active is not None and active.id == root.id:
-            await self._change(CARequest(op="set-config", config=wanted))
+            await self._change(CARequest(op="set-config", config=requested))
             return False
         old = self._provider(present)
         try:
-            if not wanted.force_without_cross_signing:
+            if not requested.force_without_cross_signing:
                 root = replace(root, intermediate_certs=(await old.cross_sign(read_certificate(pem)),))
             now = pack_time(int(self._now() * SECOND))
             before = [
                 replace(root, active=False, rotated_out_at=now) if root.active else root for root in self._roots()
             ]
-            await self._write_roots((*before, root), wanted)
+            await self._write_roots((*before, root), requested)
         except InvalidRequest:
             await provider.forget()
             raise
@@ -277,25 +277,25 @@ class CertificateAuthority(Service):
 
     def _prune(self) -> None:
         self._timer = None
-        self._changing.run(self._remove_old_roots).addBoth(self._pruned)
+        self._changing.run(self._remove_old_roots).addBoth(self._prune_done)
 
-    def _pruned(self, result: object) -> None:
+    def _prune_done(self, result: object) -> None:
         if isinstance(result, Failure) and self.running:
             self._log.warn("Cannot remove old root certificates: {error}", error=result.getErrorMessage())
-        self._later(LOOK_AGAIN_SECONDS if isinstance(result, Failure) else PRUNE_SECONDS, self._prune)
+        self._later(PRUNE_RETRY_SECONDS if isinstance(result, Failure) else PRUNE_SECONDS, self._prune)
 
     async def _remove_old_roots(self) -> None:
         """Remove old roots when all of their leaf certificates have expired."""
-        lifetime = AuthoritySettings.read(self._configured().config).leaf_cert_ttl
+        lifetime = AuthoritySettings.read(self._require_configuration().config).leaf_cert_ttl
         oldest = int(self._now() * SECOND) - 2 * lifetime
         roots = self._roots()
-        kept = tuple(
+        remaining = tuple(
             root
             for root in roots
             if root.active or root.rotated_out_at == NO_TIME or unpack_time(root.rotated_out_at) > oldest
         )
-        if len(kept) < len(roots):
-            await self._change(CARequest(op="set-roots", index=self._store.tables.index(ROOTS), roots=kept))
+        if len(remaining) < len(roots):
+            await self._change(CARequest(op="set-roots", index=self._store.tables.index(ROOTS), roots=remaining))
 
     # ---- signing ----
 
@@ -305,58 +305,58 @@ class CertificateAuthority(Service):
 
         @raise NotInitialized: that is not possible yet.
         """
-        if self._active() is None:
+        if self._active_root() is None:
             await self._changing.run(lambda: None)
-            if self._active() is None:
+            if self._active_root() is None:
                 raise NotInitialized()
 
     async def wanted(self, csr: str) -> LeafSubject:
         await self._wait_until_initialized()
         async with self._parsing:
-            return await self._worker.run(read_leaf_subject, csr, self._datacenter, self._domain, self._trust())
+            return await self._worker.run(read_leaf_subject, csr, self._datacenter, self._domain, self._trust_domain())
 
-    async def sign(self, wanted: LeafSubject) -> IssuedCert:
-        await self._turn(AuthoritySettings.read(self._configured().config).csr_max_per_second)
+    async def sign(self, subject: LeafSubject) -> IssuedCert:
+        await self._wait_for_rate_limit(AuthoritySettings.read(self._require_configuration().config).csr_max_per_second)
         async with self._signing:
-            return await self._sign(wanted)
+            return await self._sign(subject)
 
-    async def _sign(self, wanted: LeafSubject) -> IssuedCert:
-        configuration, root = self._configured(), self._active()
+    async def _sign(self, subject: LeafSubject) -> IssuedCert:
+        configuration, root = self._require_configuration(), self._active_root()
         if root is None:
             raise NotInitialized()
-        self._check_time("root", root.not_after)
-        pem = await self._provider(configuration).sign(wanted.request, wanted.names)
+        self._check_not_expired("root", root.not_after)
+        pem = await self._provider(configuration).sign(subject.request, subject.names)
         pem = _with_intermediates(pem, root)
         request = CALeafRequest(op="increment-index", datacenter=self._datacenter)
         index = await self._propose(encode_command(Command.CONNECT_CA_LEAF, request, ignorable=True), request)
         assert isinstance(index, int)
-        return _issued(pem, wanted, index)
+        return _issued_certificate(pem, subject, index)
 
     async def vouch(self, id: SpiffeID, name: str) -> tuple[str, str]:
         """
-        See L{Authority<txconsul.door.server_context.Authority>}. The signing key is in the state, so every server
-        has it.
+        Make a certificate and a key for this server itself, as PEM. The signing key is in the state, so a follower can
+        do this, too.
         """
-        configuration, root = self._configured(), self._active()
+        configuration, root = self._require_configuration(), self._active_root()
         if root is None:
             raise NotInitialized()
-        key, written = await self._worker.run(signing.new_key, "ec", 256, self._entropy)
+        key, key_pem = await self._worker.run(signing.new_key, "ec", 256, self._entropy)
         names = [x509.DNSName(name), x509.UniformResourceIdentifier(str(id))]
         pem = await self._provider(configuration).vouch(key.public_key(), x509.SubjectAlternativeName(names))
-        return _with_intermediates(pem, root), written
+        return _with_intermediates(pem, root), key_pem
 
-    def _check_time(self, whose: str, until: bytes) -> None:
+    def _check_not_expired(self, kind: str, until: bytes) -> None:
         """@raise InvalidRequest: the signing certificate has expired."""
         if unpack_time(until) < self._now() * SECOND:
-            raise InvalidRequest(f"{whose} expired: certificate expired, expiration date: {format_time(until)}")
+            raise InvalidRequest(f"{kind} expired: certificate expired, expiration date: {format_time(until)}")
 
     async def sign_intermediate(self, csr: str) -> str:
         await self._wait_until_initialized()
-        request, names = read_intermediate_request(csr, self._trust())
-        pem: str = await self._provider(self._configured()).sign_intermediate(request, names)
+        request, names = read_intermediate_request(csr, self._trust_domain())
+        pem: str = await self._provider(self._require_configuration()).sign_intermediate(request, names)
         return pem
 
-    async def _turn(self, rate: float) -> None:
+    async def _wait_for_rate_limit(self, rate: float) -> None:
         """
         Wait for the signing rate limit.
 
@@ -382,18 +382,18 @@ def _with_intermediates(pem: str, root: CARoot) -> str:
     return pem
 
 
-def _issued(pem: str, wanted: LeafSubject, index: int) -> IssuedCert:
+def _issued_certificate(pem: str, subject: LeafSubject, index: int) -> IssuedCert:
     """Return the description of a new certificate."""
-    certificate, id = read_certificate(pem), wanted.id
+    certificate, id = read_certificate(pem), subject.id
     uri = str(id)
     if isinstance(id, ServiceID):
-        whose = {"service": id.service, "service_uri": uri}
+        subject_fields = {"service": id.service, "service_uri": uri}
     elif isinstance(id, AgentID):
-        whose = {"agent": id.node, "agent_uri": uri}
+        subject_fields = {"agent": id.node, "agent_uri": uri}
     elif isinstance(id, GatewayID):
-        whose = {"kind": "mesh-gateway", "kind_uri": uri}
+        subject_fields = {"kind": "mesh-gateway", "kind_uri": uri}
     else:
-        whose = {"server_uri": uri}
+        subject_fields = {"server_uri": uri}
     number = certificate.serial_number
     return IssuedCert(
         cert_pem=pem,
@@ -402,5 +402,5 @@ def _issued(pem: str, wanted: LeafSubject, index: int) -> IssuedCert:
         serial_number=hex_text(number.to_bytes((number.bit_length() + 7) // 8, "big")),
         valid_after=pack_time(nanoseconds(certificate.not_valid_before_utc)),
         valid_before=pack_time(nanoseconds(certificate.not_valid_after_utc)),
-        **whose,
+        **subject_fields,
     )

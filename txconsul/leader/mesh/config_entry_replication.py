@@ -76,11 +76,11 @@ class ConfigEntries:
         return call_datacenter(self._server, config_entries.list_all, request)
 
     def present(self) -> list[ConfigEntry]:
-        """The entries of these kinds."""
+        """This datacenter's entries of the replicated kinds."""
         return [entry for entry in self._server.store.tables.config_entries.rows.values() if entry.KIND in _KINDS]
 
     async def readable(self, records: Sequence[ConfigEntry]) -> list[bool]:
-        """Request each entry by its name."""
+        """For each entry, whether the replication token may read it in the primary datacenter."""
         primary, options = self._server.primary, QueryOptions(allow_stale=True)
         requests = [
             ConfigEntryQuery(datacenter=primary, kind=entry.KIND, name=entry.entry_name, options=options)
@@ -121,25 +121,25 @@ def rebuild_plan(
     @return: the writes in their order. If only some of the refused ones can succeed, the others come last, and fail
         again. If none can, there are no writes, so that no route is deleted in vain.
     """
-    wanted: dict[Key, ConfigEntry] = {}
+    target: dict[Key, ConfigEntry] = {}
     routes: list[tuple[ConfigEntry, set[str]]] = []
     for entries in in_steps(stored):
-        wanted |= {_key(entry): entry for entry in entries}
+        target |= {_key(entry): entry for entry in entries}
         routes += [(entry, _services(entry)) for entry in entries if entry.KIND in _ROUTING_KINDS]
         yield
     services: set[str] = set()
     for request in refused:
         services |= _services(request.entry)
         if request.op == "delete":
-            wanted.pop(_key(request.entry), None)
+            target.pop(_key(request.entry), None)
         else:
-            wanted[_key(request.entry)] = request.entry
+            target[_key(request.entry)] = request.entry
     differing = {_key(request.entry) for request in refused}
     obstacles: list[ConfigEntry] = []
     plan: list[ConfigEntryRequest] = []
     while True:
         for routes_first in (False, True):
-            trial = _Trial(wanted, differing)
+            trial = _Trial(target, differing)
             yield from trial.load(stored)
             remaining = yield from trial.rebuild(obstacles, routes_first)
             if not remaining:
@@ -163,14 +163,14 @@ def _services(entry: ConfigEntry) -> set[str]:
 
 class _Trial:
     """
-    One attempt to reach the wanted entries, on a copy of the stored ones.
+    One attempt to reach the target entries, on a copy of the stored ones.
 
     @ivar writes: the accepted writes so far.
     """
 
-    def __init__(self, wanted: Mapping[Key, ConfigEntry], differing: Iterable[Key]) -> None:
+    def __init__(self, target: Mapping[Key, ConfigEntry], differing: Iterable[Key]) -> None:
         self.writes: list[ConfigEntryRequest] = []
-        self._wanted = wanted
+        self._target = target
         self._differing = set(differing)
         self._store = StateMachine().store
 
@@ -182,13 +182,13 @@ class _Trial:
 
     def rebuild(self, obstacles: Sequence[ConfigEntry], routes_first: bool) -> Steps[list[ConfigEntryRequest]]:
         """
-        Delete the obstacles, then write what is wanted.
+        Delete the obstacles, then write the target entries.
 
         @param routes_first: write the routes while the services still have the protocols of their gateways' listeners.
         @return: the writes that are still refused.
         """
         yield from self._apply_all([*map(_deletion, obstacles)])
-        entries = [self._wanted[key] for key in sorted(self._differing) if key in self._wanted]
+        entries = [self._target[key] for key in sorted(self._differing) if key in self._target]
         for entry in entries:
             if isinstance(entry, ServiceIntentionsConfigEntry):
                 self._release_legacy_ids(entry)
@@ -199,16 +199,16 @@ class _Trial:
         for gateway in gateways:
             yield from self._write_gateway(gateway)
         if routes_first:
-            yield from self._settle(key for key in self._differing if key[0] in CHAIN_KINDS)
+            yield from self._converge(key for key in self._differing if key[0] in CHAIN_KINDS)
             # a gateway is only validated again when a service that it names changes, so those come next
             for name in self._reached_from(name for gateway in gateways for name in gateway.related_services):
-                yield from self._settle([(ServiceConfigEntry.KIND, name.lower())])
-        mesh = self._stored(MeshConfigEntry.KIND, "mesh") or MeshConfigEntry()
-        if any(getattr(self._wanted.get(key), "mutual_tls_mode", "") == "permissive" for key in self._differing):
+                yield from self._converge([(ServiceConfigEntry.KIND, name.lower())])
+        mesh = self._get_entry(MeshConfigEntry.KIND, "mesh") or MeshConfigEntry()
+        if any(getattr(self._target.get(key), "mutual_tls_mode", "") == "permissive" for key in self._differing):
             # the primary datacenter has withdrawn this permission after it was used
             self._apply(_write(replace(mesh, allow_enabling_permissive_mutual_tls=True)))
-        yield from self._settle(self._differing - {_key(mesh)})
-        yield from self._settle(self._differing)
+        yield from self._converge(self._differing - {_key(mesh)})
+        yield from self._converge(self._differing)
         return self._remaining(self._differing)
 
     def _write_gateway(self, gateway: IngressGatewayConfigEntry) -> Steps[None]:
@@ -216,64 +216,64 @@ class _Trial:
         A listener can only be written while its services have its protocol. But they may have changed it afterwards:
         behind a TCP listener, or as the target of another service's route.
         """
-        yield from self._settle(key for key in self._differing if key[0] not in _ROUTING_KINDS)
+        yield from self._converge(key for key in self._differing if key[0] not in _ROUTING_KINDS)
         if self._apply(_write(gateway)):
             return
         for listener in gateway.listeners or ():
             for name in self._reached_from(service.name for service in listener.services or ()):
-                intentions = self._stored(_INTENTIONS, name)
+                intentions = self._get_entry(_INTENTIONS, name)
                 sources = () if intentions is None else intentions.sources or ()
                 if listener.protocol == "tcp" and any(source.permissions for source in sources):
-                    self._apply(_write(_denying(intentions, sources)))
-                defaults = self._stored(ServiceConfigEntry.KIND, name) or ServiceConfigEntry(name=name)
+                    self._apply(_write(_deny_sources(intentions, sources)))
+                defaults = self._get_entry(ServiceConfigEntry.KIND, name) or ServiceConfigEntry(name=name)
                 self._apply(_write(replace(defaults, protocol=listener.protocol)))
                 yield
         self._apply(_write(gateway))
 
     def _reached_from(self, services: Iterable[str]) -> list[str]:
-        """These services, and those to which their wanted routes lead."""
+        """These services, and those to which their target routes lead."""
         reached = [name for name in services if name != "*"]
         for name in reached:
             for kind in CHAIN_KINDS:
-                route = self._wanted.get((kind, name.lower()))
+                route = self._target.get((kind, name.lower()))
                 reached += [other for other in (route.related_services if route else ()) if other not in reached]
         return reached
 
-    def _release_legacy_ids(self, wanted: ServiceIntentionsConfigEntry) -> None:
+    def _release_legacy_ids(self, target: ServiceIntentionsConfigEntry) -> None:
         """
         A source can get another legacy ID only if it was removed in between. The wildcard denies the removed sources
         meanwhile. While the wildcard itself is removed, the named sources are denied.
         """
-        present = self._stored(*_key(wanted))
-        if present is None or _keeps_legacy_ids(wanted, present):
+        present = self._get_entry(*_key(target))
+        if present is None or _keeps_legacy_ids(target, present):
             return
         sources = {
-            (source.peer, source.name): source for source in (*present.sources, *(wanted.sources or ())) if source
+            (source.peer, source.name): source for source in (*present.sources, *(target.sources or ())) if source
         }
         wildcard = sources.pop(("", "*"), SourceIntention(name="*"))
         peers = [source for source in present.sources if source.peer and not source.legacy_id]
-        if not self._apply(_write(_denying(present, [wildcard, *peers]))) and sources:
-            self._apply(_write(_denying(present, [replace(wildcard, legacy_id=""), *peers])))
-            self._apply(_write(_denying(present, sources.values())))
-        if not _keeps_legacy_ids(wanted, self._stored(*_key(wanted))):
+        if not self._apply(_write(_deny_sources(present, [wildcard, *peers]))) and sources:
+            self._apply(_write(_deny_sources(present, [replace(wildcard, legacy_id=""), *peers])))
+            self._apply(_write(_deny_sources(present, sources.values())))
+        if not _keeps_legacy_ids(target, self._get_entry(*_key(target))):
             self._apply(_deletion(present))
 
-    def _stored(self, kind: str, name: str) -> Any:
+    def _get_entry(self, kind: str, name: str) -> Any:
         return self._store.config_entries.get(kind, name)
 
     def _remaining(self, keys: Iterable[Key]) -> list[ConfigEntryRequest]:
         """The writes that these entries still need."""
         requests = []
         for key in sorted(keys):
-            present, wanted = self._stored(*key), self._wanted.get(key)
-            if wanted is None and present is not None:
+            present, target = self._get_entry(*key), self._target.get(key)
+            if target is None and present is not None:
                 requests.append(_deletion(present))
-            elif wanted is not None and (present is None or not _is_same(present, wanted)):
-                requests.append(_write(wanted))
+            elif target is not None and (present is None or not _is_same(present, target)):
+                requests.append(_write(target))
         return requests
 
-    def _settle(self, keys: Iterable[Key]) -> Steps[None]:
-        """Make these entries as they are wanted, as far as that is accepted."""
+    def _converge(self, keys: Iterable[Key]) -> Steps[None]:
+        """Write or delete these entries so that they equal the target, as far as that is accepted."""
         yield from self._apply_all(self._remaining(keys))
 
     def _apply_all(self, requests: list[ConfigEntryRequest]) -> Steps[None]:
@@ -306,6 +306,8 @@ def _keeps_legacy_ids(entry: ServiceIntentionsConfigEntry, previous: ServiceInte
     return True
 
 
-def _denying(entry: ServiceIntentionsConfigEntry, sources: Iterable[SourceIntention]) -> ServiceIntentionsConfigEntry:
+def _deny_sources(
+    entry: ServiceIntentionsConfigEntry, sources: Iterable[SourceIntention]
+) -> ServiceIntentionsConfigEntry:
     """An intermediate state of intentions that denies these sources."""
     return replace(entry, sources=tuple([replace(source, action="deny", permissions=None) for source in sources]))

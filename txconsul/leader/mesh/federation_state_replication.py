@@ -49,7 +49,7 @@ class FederationStates:
         return replace(_copy(theirs), create_index=ours.create_index, modify_index=ours.modify_index) == ours
 
     async def readable(self, records: Sequence[FederationState]) -> list[bool]:
-        """The list has all states, or it is refused."""
+        """True for each state: a token that may list them may read all."""
         return [True] * len(records)
 
     async def changes(self, gone: Sequence[FederationState], changed: Sequence[FederationState]) -> list[Change]:
@@ -62,10 +62,10 @@ class FederationStates:
         ]
 
     async def recovery(self, refused: Sequence[Change]) -> list[Change]:
-        """States do not depend on each other."""
+        """No commands: states do not depend on each other, so no other order helps."""
         return []
 
 
 def _copy(theirs: FederationState) -> FederationState:
-    """The copy contains the index in the primary datacenter."""
+    """Return the local copy of a state, which contains its index in the primary datacenter."""
     return replace(theirs, primary_modify_index=theirs.modify_index)

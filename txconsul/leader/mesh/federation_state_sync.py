@@ -50,8 +50,8 @@ class Federation(StateWatcher):
         context = Context(token=self._server.acl.replication_token()) if self._server.primary else ITSELF
         done = call_method(self._server.ask, federation.apply, request, context)
         problem = "Cannot send this datacenter's mesh gateways to the primary datacenter"
-        done.addCallbacks(self._written, self._try_again, callbackArgs=(state,), errbackArgs=(problem,))
+        done.addCallbacks(self._on_sent, self._try_again, callbackArgs=(state,), errbackArgs=(problem,))
 
-    def _written(self, result: object, state: FederationState) -> None:
+    def _on_sent(self, result: object, state: FederationState) -> None:
         self._sent = state
         self._check_in(0)

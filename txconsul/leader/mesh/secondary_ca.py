@@ -44,7 +44,7 @@ ROOTS_SECONDS = 600
 
 
 class SecondaryAuthority(CertificateAuthority):
-    """While leading: see L{Authority<txconsul.door.server_context.Authority>}."""
+    """The certificate authority that signs with an intermediate certificate from the primary datacenter."""
 
     _is_primary = False
 
@@ -66,15 +66,15 @@ class SecondaryAuthority(CertificateAuthority):
         self._primary = primary
         self._replication_token = replication_token
         #: The active root of the primary datacenter, once it is known.
-        self._theirs: CARoot | None = None
+        self._primary_root: CARoot | None = None
         self._following: Deferred[None] | None = None
 
     def startService(self) -> None:
         """Leadership was gained."""
-        self._theirs = None  # may be outdated
+        self._primary_root = None  # may be outdated
         super().startService()
         self._following = Deferred.fromCoroutine(self._follow())
-        self._following.addErrback(self._not_following)
+        self._following.addErrback(self._log_follow_failure)
 
     def stopService(self) -> None:
         """Leadership was lost."""
@@ -85,7 +85,7 @@ class SecondaryAuthority(CertificateAuthority):
 
     # ---- the primary datacenter ----
 
-    def _not_following(self, reason: Failure) -> None:
+    def _log_follow_failure(self, reason: Failure) -> None:
         if self.running:  # otherwise it was cancelled
             self._log.failure("Stopped following the primary datacenter's roots after an error", reason)
 
@@ -97,7 +97,7 @@ class SecondaryAuthority(CertificateAuthority):
             try:
                 request = DCSpecificRequest(datacenter=self._primary, options=options)
                 response = await call_method(self._ask, ca.roots, request, Context())
-                self._theirs = next((root for root in response.value.roots if root.active), None)
+                self._primary_root = next((root for root in response.value.roots if root.active), None)
                 await self._changing.run(self._update_intermediate)
             except TxconsulError as error:
                 self._log.warn(
@@ -114,49 +114,49 @@ class SecondaryAuthority(CertificateAuthority):
     def _first_configuration(self) -> CAConfiguration:
         return self._first  # the cluster id comes from the primary datacenter
 
-    async def _have_root(self) -> None:
-        if self._active() is None and self._theirs is not None:
-            await self._use(self._configured())
+    async def _ensure_root(self) -> None:
+        if self._active_root() is None and self._primary_root is not None:
+            await self._use(self._require_configuration())
 
     async def _update_intermediate(self) -> None:
         """Get an intermediate certificate for the primary's active root, if necessary."""
         if self.running:
-            await self._have_configuration()
-            await self._use(self._configured())
+            await self._ensure_configuration()
+            await self._use(self._require_configuration())
 
-    async def _use(self, wanted: CAConfiguration, renew: bool = False) -> None:
+    async def _use(self, requested: CAConfiguration, renew: bool = False) -> None:
         """
         Use a configuration, with an intermediate certificate for the primary's active root.
 
         @param renew: get a new certificate even if the present one is still good.
         @raise TxconsulError: this failed; nothing has changed.
         """
-        theirs = self._theirs
-        if theirs is None:
+        primary_root = self._primary_root
+        if primary_root is None:
             raise InvalidRequest("primary datacenter does not have an active root CA for Connect")
-        wanted = replace(wanted, cluster_id=theirs.external_trust_domain, state=provider_state(wanted))
-        provider = self._provider(wanted)
+        requested = replace(requested, cluster_id=primary_root.external_trust_domain, state=provider_state(requested))
+        provider = self._provider(requested)
         pem = provider.intermediate()
-        mine = next((root for root in self._roots() if root.active and root.id == theirs.id), None)
-        if mine and pem and signing_key_id(read_certificate(pem)) == mine.signing_key_id and not renew:
-            present = self._configured()
-            if (wanted.provider, wanted.config) != (present.provider, present.config):
-                await self._change(CARequest(op="set-config", config=wanted))
+        local_root = next((root for root in self._roots() if root.active and root.id == primary_root.id), None)
+        if local_root and pem and signing_key_id(read_certificate(pem)) == local_root.signing_key_id and not renew:
+            present = self._require_configuration()
+            if (requested.provider, requested.config) != (present.provider, present.config):
+                await self._change(CARequest(op="set-config", config=requested))
             return
-        pem = await provider.renew(theirs.root_cert, self._signed)
-        known = (mine or theirs).intermediate_certs or ()
+        pem = await provider.renew(primary_root.root_cert, self._request_signature)
+        known = (local_root or primary_root).intermediate_certs or ()
         root = replace(
-            theirs,
+            primary_root,
             intermediate_certs=(*(certificate for certificate in known if self._is_valid(certificate)), pem),
             signing_key_id=signing_key_id(read_certificate(pem)),
         )
         now = pack_time(int(self._now() * SECOND))
         others = [other for other in self._roots() if other.id != root.id]
         before = [replace(other, active=False, rotated_out_at=now) if other.active else other for other in others]
-        await self._write_roots((*before, root), wanted)
+        await self._write_roots((*before, root), requested)
         self._log.info("Received an intermediate certificate from the primary datacenter")
 
-    async def _signed(self, csr: str) -> str:
+    async def _request_signature(self, csr: str) -> str:
         request = CASignRequest(csr=csr, datacenter=self._primary)
         return await call_method(self._ask, ca.sign_intermediate, request, Context(token=self._replication_token()))
 
@@ -165,12 +165,12 @@ class SecondaryAuthority(CertificateAuthority):
 
     # ---- differences from the primary ----
 
-    async def _takes_over(
-        self, provider: ICAProvider, wanted: CAConfiguration, present: CAConfiguration, active: CARoot | None
+    async def _switch_provider(
+        self, provider: ICAProvider, requested: CAConfiguration, present: CAConfiguration, active: CARoot | None
     ) -> bool:
-        old = self._provider(present) if present.provider == wanted.provider else None
+        old = self._provider(present) if present.provider == requested.provider else None
         try:
-            await self._use(wanted)
+            await self._use(requested)
         except TxconsulError as error:
             raise InvalidRequest(f"Error updating secondary datacenter CA config: {error}") from None
         if old is not None and old.intermediate() != provider.intermediate():
@@ -179,12 +179,12 @@ class SecondaryAuthority(CertificateAuthority):
 
     async def _remove_old_roots(self) -> None:
         await super()._remove_old_roots()
-        pem = self._provider(self._configured()).intermediate()
+        pem = self._provider(self._require_configuration()).intermediate()
         if pem and half_over(read_certificate(pem), self._now()):
-            await self._use(self._configured(), renew=True)
+            await self._use(self._require_configuration(), renew=True)
 
-    async def sign(self, wanted: LeafSubject) -> IssuedCert:
-        pem = self._provider(self._configured()).intermediate()
+    async def sign(self, subject: LeafSubject) -> IssuedCert:
+        pem = self._provider(self._require_configuration()).intermediate()
         if pem:
-            self._check_time("intermediate", pack_time(nanoseconds(read_certificate(pem).not_valid_after_utc)))
-        return await super().sign(wanted)
+            self._check_not_expired("intermediate", pack_time(nanoseconds(read_certificate(pem).not_valid_after_utc)))
+        return await super().sign(subject)

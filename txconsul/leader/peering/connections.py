@@ -152,9 +152,9 @@ class Peers(StateWatcher):
         if link.calling is not None:
             link.calling.cancel()
         link.calling = Deferred.fromCoroutine(self._call(peering.id, link))
-        link.calling.addErrback(self._not_calling, peering)
+        link.calling.addErrback(self._log_call_failure, peering)
 
-    def _not_calling(self, reason: Failure, peering: Peering) -> None:
+    def _log_call_failure(self, reason: Failure, peering: Peering) -> None:
         if not reason.check(CancelledError):
             self._log.failure("Stopped calling peer {name} after an error", reason, name=peering.name)
 
@@ -165,12 +165,12 @@ class Peers(StateWatcher):
             address = addresses[turn % len(addresses)]
             turn += 1
             started = self._clock.seconds()
-            sent_on = True
+            is_follower = True
             try:
                 await self._stream(address, peering, link)
             except TxconsulError as error:
-                sent_on = isinstance(error, CallFailed) and error.status == Status.FAILED_PRECONDITION
-                if sent_on:
+                is_follower = isinstance(error, CallFailed) and error.status == Status.FAILED_PRECONDITION
+                if is_follower:
                     link.error = ""
                 else:
                     self._log.warn(
@@ -178,7 +178,7 @@ class Peers(StateWatcher):
                     )
             if self._clock.seconds() - started > RETRY_SECONDS_MAX:
                 failures = 0
-            await deferLater(self._clock, _pause(failures, sent_on))
+            await deferLater(self._clock, _pause(failures, is_follower))
             failures += 1
 
     def _secrets(self, id: str) -> StreamSecrets:
@@ -187,19 +187,19 @@ class Peers(StateWatcher):
     async def _stream(self, address: str, peering: Peering, link: PeerStatus) -> None:
         """Call one server, and exchange resources until the stream ends."""
         link.secret = self._secrets(peering.id).active_secret_id
-        opened = Open(peer_id=peering.peer_id, stream_secret_id=link.secret, remote=self._remote)
+        open_message = Open(peer_id=peering.peer_id, stream_secret_id=link.secret, remote=self._remote)
 
         def create_exchange(call: Call) -> PeerStream:
             exchange = self._exchange(peering, link, call)
-            exchange.send_first(encode(ReplicationMessage(open=opened)))
+            exchange.send_first(encode(ReplicationMessage(open=open_message)))
             return exchange
 
         call = Call(STREAM, peering.peer_server_name or address, create_exchange)
         await self.dial(address, peering, call)
         await call.ended
 
-    def _exchange(self, peering: Peering, link: PeerStatus, line: StreamTransport) -> PeerStream:
-        return PeerStream(peering, link, line, self._store, self.apply, self._wall, self._clock)
+    def _exchange(self, peering: Peering, link: PeerStatus, transport: StreamTransport) -> PeerStream:
+        return PeerStream(peering, link, transport, self._store, self.apply, self._wall, self._clock)
 
     # ---- incoming calls ----
 
@@ -213,25 +213,25 @@ class Peers(StateWatcher):
             raise Misplaced("cannot establish a peering stream on a follower node")
         return _Caller(self, stream)
 
-    async def admit(self, opened: Open | None, stream: Stream) -> PeerStream:
+    async def admit(self, open_message: Open | None, stream: Stream) -> PeerStream:
         """
         Check the caller's secret and start the exchange.
 
         @raise TxconsulError: the caller is refused.
         """
-        if opened is None:
+        if open_message is None:
             raise BadRequest("first message when initiating a peering must be: Open")
-        peering = self._peering(opened)
+        peering = self._peering(open_message)
         secrets = self._secrets(peering.id)
-        if same_secret(secrets.pending_secret_id, opened.stream_secret_id):
+        if same_secret(secrets.pending_secret_id, open_message.stream_secret_id):
             promoted = PromotePendingSecret(active_stream_secret=secrets.pending_secret_id)
             request = PeeringWriteRequest(
-                peering=replace(peering, remote=opened.remote),
+                peering=replace(peering, remote=open_message.remote),
                 secrets_request=SecretsWriteRequest(peer_id=peering.id, promote_pending=promoted),
             )
             await self.apply(Command.PEERING_WRITE, request)
-            peering = self._peering(opened)
-        elif not same_secret(secrets.active_secret_id, opened.stream_secret_id):
+            peering = self._peering(open_message)
+        elif not same_secret(secrets.active_secret_id, open_message.stream_secret_id):
             raise PermissionDenied("invalid peering stream secret")
         if not self.running:
             raise Misplaced("node is not a leader anymore; cannot continue streaming")
@@ -241,12 +241,12 @@ class Peers(StateWatcher):
         self._log.info("Peer {name} has called", name=peering.name)
         return self._exchange(peering, link, stream)
 
-    def _peering(self, opened: Open) -> Peering:
-        peering = self._store.peerings.get(opened.peer_id)
+    def _peering(self, open_message: Open) -> Peering:
+        peering = self._store.peerings.get(open_message.peer_id)
         if peering is None:
-            raise BadRequest(f"initial subscription for unknown PeerID: {opened.peer_id}")
+            raise BadRequest(f"initial subscription for unknown PeerID: {open_message.peer_id}")
         if not peering.is_active:
-            raise Aborted(f"peering is marked as deleted: {opened.peer_id}")
+            raise Aborted(f"peering is marked as deleted: {open_message.peer_id}")
         return peering
 
     # ---- deleted peerings ----
@@ -281,14 +281,14 @@ class Peers(StateWatcher):
         await self._propose(encode_command(command, record), record)
 
 
-def _pause(failures: int, sent_on: bool) -> float:
+def _pause(failures: int, is_follower: bool) -> float:
     """
     Seconds before the next call.
 
     @param failures: how many short calls came before this one.
-    @param sent_on: whether the called server was only not the leader.
+    @param is_follower: whether the called server refused only because it is a follower.
     """
-    first, most = (FOLLOWER_SECONDS, FOLLOWER_SECONDS_MAX) if sent_on else (RETRY_SECONDS, RETRY_SECONDS_MAX)
+    first, most = (FOLLOWER_SECONDS, FOLLOWER_SECONDS_MAX) if is_follower else (RETRY_SECONDS, RETRY_SECONDS_MAX)
     return min(first * 2.0 ** min(failures, 16), most)
 
 
@@ -320,10 +320,10 @@ class _Caller:
 
     async def _open(self, message: bytes) -> None:
         try:
-            opened = decode(ReplicationMessage, message).open
+            open_message = decode(ReplicationMessage, message).open
         except BadMessage as error:
             raise BadRequest(str(error)) from None
-        exchange = await self._peers.admit(opened, self._stream)
+        exchange = await self._peers.admit(open_message, self._stream)
         if self._is_over:
             exchange.stop()
             return

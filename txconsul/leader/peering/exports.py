@@ -55,7 +55,7 @@ THE_BUNDLE = ExportedResource(BUNDLE, "roots")
 THE_ADDRESSES = ExportedResource(ADDRESSES, "server-addrs")
 
 
-def ways_of(name: str) -> tuple[ExportedResource, ...]:
+def resources_of(name: str) -> tuple[ExportedResource, ...]:
     """The resources for a service: its instances, and the gateways that lead to it."""
     return ExportedResource(SERVICE, name), ExportedResource(SERVICE, f"{name}{_PROXY_SUFFIX}", way_to=name)
 
@@ -81,7 +81,9 @@ def present_state(store: Store, peer: str, resource: ExportedResource) -> Record
         return ExportedService(nodes=_gateways(store, peer, resource.way_to))
     if resource.kind == SERVICE:
         instances = store.catalog.check_service_nodes(resource.id)[1]
-        return ExportedService(nodes=tuple([_shown(instance) for instance in instances if _is_shown(instance)]))
+        return ExportedService(
+            nodes=tuple([_exported_instance(instance) for instance in instances if _is_exported(instance)])
+        )
     if resource.kind == SERVICES:
         return ExportedServiceList(services=tuple(exported_to(store, peer)))
     if resource.kind == BUNDLE:
@@ -112,13 +114,13 @@ def server_addresses(store: Store) -> tuple[str, ...]:
 # ---- services ----
 
 
-def _is_shown(instance: CheckServiceNode) -> bool:
+def _is_exported(instance: CheckServiceNode) -> bool:
     """Proxies and gateways are not exported."""
     service = instance.service
     return service is not None and not service.kind and not service.service.endswith(_PROXY_SUFFIX)
 
 
-def _shown(instance: CheckServiceNode) -> CheckServiceNode:
+def _exported_instance(instance: CheckServiceNode) -> CheckServiceNode:
     """An instance without data that is only valid in this cluster, and with one combined check."""
     node, service = instance.node, instance.service
     assert node is not None
@@ -134,7 +136,7 @@ def _shown(instance: CheckServiceNode) -> CheckServiceNode:
             create_index=0,
             modify_index=0,
         ),
-        checks=_overall(instance) if instance.checks else None,
+        checks=_combined_checks(instance) if instance.checks else None,
     )
 
 
@@ -143,13 +145,13 @@ def _gateways(store: Store, peer: str, name: str) -> tuple[CheckServiceNode, ...
     configuration = store.tables.ca_config.rows.get("")
     if configuration is None:
         return ()
-    trust, found = trust_domain(configuration.cluster_id), []
+    trust, proxies = trust_domain(configuration.cluster_id), []
     protocol = store.tables.gateways.protocol(name)
     for number, gateway in enumerate(store.catalog.instances_of_kind(_GATEWAY)):
-        shown = _shown(gateway)
-        assert shown.node is not None
-        assert shown.service is not None
-        datacenter = shown.node.datacenter
+        exported = _exported_instance(gateway)
+        assert exported.node is not None
+        assert exported.service is not None
+        datacenter = exported.node.datacenter
         meta = PeeringServiceMeta(
             sni=(exported_name(trust, peer, name),),
             spiffe_id=(str(ServiceID(trust, datacenter, name)), str(GatewayID(trust, datacenter))),
@@ -161,18 +163,18 @@ def _gateways(store: Store, peer: str, name: str) -> tuple[CheckServiceNode, ...
             service=f"{name}{_PROXY_SUFFIX}",
             id=f"{name}{_PROXY_SUFFIX}-instance-{number}",
             proxy=proxy,
-            address=shown.service.address,
-            tagged_addresses=shown.service.tagged_addresses,
-            port=shown.service.port,
-            weights=shown.service.weights,
+            address=exported.service.address,
+            tagged_addresses=exported.service.tagged_addresses,
+            port=exported.service.port,
+            weights=exported.service.weights,
             connect=ServiceConnect(peer_meta=meta),
         )
-        instance = CheckServiceNode(node=shown.node, service=service, checks=gateway.checks)
-        found.append(replace(instance, checks=_overall(instance) if gateway.checks else None))
-    return tuple(found)
+        instance = CheckServiceNode(node=exported.node, service=service, checks=gateway.checks)
+        proxies.append(replace(instance, checks=_combined_checks(instance) if gateway.checks else None))
+    return tuple(proxies)
 
 
-def _overall(instance: CheckServiceNode) -> tuple[HealthCheck, ...]:
+def _combined_checks(instance: CheckServiceNode) -> tuple[HealthCheck, ...]:
     assert instance.node is not None
     assert instance.service is not None
     checks, id = instance.checks or (), instance.service.id or instance.service.service

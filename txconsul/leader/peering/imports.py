@@ -48,13 +48,13 @@ def of_service(store: Store, peer: str, name: str, instances: Iterable[CheckServ
     """The changes after which a peer's service has only these instances."""
     catalog = store.of_peer(peer).catalog
     existing = {_key(instance): instance for instance in catalog.check_service_nodes(name)[1]}
-    wanted = {
+    received = {
         _key(instance): instance for instance in instances if instance.node is not None and instance.service is not None
     }
     changes: list[Change] = []
-    for key, instance in wanted.items():
+    for key, instance in received.items():
         present = existing.get(key)
-        if present is None or _plain(present, peer) != _plain(instance, peer):
+        if present is None or _comparable(present, peer) != _comparable(instance, peer):
             changes.append((Command.REGISTER, _registration(instance, peer)))
         if present is not None:
             checks = {check.check_id.lower() for check in instance.checks or ()}
@@ -63,21 +63,21 @@ def of_service(store: Store, peer: str, name: str, instances: Iterable[CheckServ
                 for check in present.checks or ()
                 if check.check_id.lower() not in checks
             ]
-    gone = [key for key in existing if key not in wanted]
-    return changes + _removals(catalog, peer, gone, {node for node, _ in wanted})
+    gone = [key for key in existing if key not in received]
+    return changes + _removals(catalog, peer, gone, {node for node, _ in received})
 
 
-def _removals(catalog: Catalog, peer: str, gone: list[Instance], kept: Container[str] = ()) -> list[Change]:
+def _removals(catalog: Catalog, peer: str, gone: list[Instance], keep: Container[str] = ()) -> list[Change]:
     """
     The changes that remove these instances, and nodes without other instances.
 
-    @param kept: nodes that stay.
+    @param keep: nodes that stay.
     """
     changes: list[Change] = [
         (Command.DEREGISTER, DeregisterRequest(node=node, service_id=id, peer_name=peer)) for node, id in gone
     ]
     removed = set(gone)
-    for node in sorted({node for node, _ in gone if node not in kept}):
+    for node in sorted({node for node, _ in gone if node not in keep}):
         node_services = catalog.node_services(node)[1]
         if node_services is not None and all((node, id.lower()) in removed for id in node_services[1]):
             changes.append((Command.DEREGISTER, DeregisterRequest(node=node, peer_name=peer)))
@@ -108,7 +108,7 @@ def _registration(instance: CheckServiceNode, peer: str) -> RegisterRequest:
     )
 
 
-def _plain(instance: CheckServiceNode, peer: str) -> tuple[object, ...]:
+def _comparable(instance: CheckServiceNode, peer: str) -> tuple[object, ...]:
     """The received data of an instance, without local indexes and derived fields."""
     node, service = instance.node, instance.service
     assert node is not None
@@ -116,9 +116,9 @@ def _plain(instance: CheckServiceNode, peer: str) -> tuple[object, ...]:
     return (
         replace(node, peer_name=peer, partition="", create_index=0, modify_index=0),
         replace(service, peer_name=peer, create_index=0, modify_index=0),
-        frozenset([_words(check) for check in instance.checks or ()]),
+        frozenset([_check_fields(check) for check in instance.checks or ()]),
     )
 
 
-def _words(check: HealthCheck) -> tuple[str, ...]:
+def _check_fields(check: HealthCheck) -> tuple[str, ...]:
     return check.check_id, check.name, check.status, check.notes, check.output

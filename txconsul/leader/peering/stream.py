@@ -26,7 +26,7 @@ from txconsul.codec.peer_stream import ADDRESSES, BUNDLE, KINDS, SERVICE, SERVIC
 from txconsul.errors import BadRequest, CallTimedOut, TxconsulError
 from txconsul.leader.peering import exports as peer_exports
 from txconsul.leader.peering import imports as peer_imports
-from txconsul.leader.peering.exports import ALL_SERVICES, THE_ADDRESSES, THE_BUNDLE, ExportedResource, ways_of
+from txconsul.leader.peering.exports import ALL_SERVICES, THE_ADDRESSES, THE_BUNDLE, ExportedResource, resources_of
 from txconsul.records.command import Command
 from txconsul.records.peer_stream import (
     UPSERT,
@@ -108,7 +108,7 @@ class PeerStream:
         self,
         peering: Peering,
         link: PeerStatus,
-        line: StreamTransport,
+        transport: StreamTransport,
         store: Store,
         apply: Callable[[Command, Record], Awaitable[object]],
         wall: Callable[[], bytes],
@@ -120,7 +120,7 @@ class PeerStream:
         """
         self._peering = peering
         self._link = link
-        self._line = line
+        self._transport = transport
         self._store = store
         self._apply = apply
         self._wall = wall
@@ -153,30 +153,30 @@ class PeerStream:
     def give_up(self, error: TxconsulError) -> None:
         """End this stream, because another server or stream takes over."""
         self._is_over = True
-        self._line.fail(error)
+        self._transport.fail(error)
 
     def terminate(self) -> None:
         """The peering was deleted here: inform the peer."""
         if not self._is_over:
             self._queue.append(_TERMINATED)
             self._terminate_stream()
-            self._line.wake()
+            self._transport.wake()
 
     def _terminate_stream(self) -> None:
         """Stop sending and accepting resources. The dialing side closes the stream after the peer has been informed."""
         self._is_over = True
         self._due.clear()
         if self._peering.dials:
-            self._line.end()
+            self._transport.end()
         else:
-            self._close_timer = self._clock.callLater(PARTING_SECONDS, self._line.end)
+            self._close_timer = self._clock.callLater(PARTING_SECONDS, self._transport.end)
 
     def finished(self) -> None:
         """The peer has sent everything."""
         if self._is_over:
-            self._line.end()
+            self._transport.end()
         else:
-            self._line.fail(BadRequest("stream ended unexpectedly"))
+            self._transport.fail(BadRequest("stream ended unexpectedly"))
 
     def stop(self) -> None:
         """The stream is closed."""
@@ -196,10 +196,10 @@ class PeerStream:
     def _heartbeat(self) -> None:
         if self._clock.seconds() - self._received_at > SILENCE_SECONDS:
             self._link.error = "heartbeat timeout"
-            self._line.fail(CallTimedOut("heartbeat timeout"))
+            self._transport.fail(CallTimedOut("heartbeat timeout"))
         elif not self._is_over:
             self._queue.append(_HEARTBEAT)
-            self._line.wake()
+            self._transport.wake()
 
     # ---- outgoing messages ----
 
@@ -219,7 +219,9 @@ class PeerStream:
         """The message about a resource; None if the peer already has its present state."""
         store, name = self._store, self._peering.name
         if resource not in self._waits:
-            self._waits[resource] = store.watches.wait(peer_exports.keys(resource), partial(self._changed, resource))
+            self._waits[resource] = store.watches.wait(
+                peer_exports.keys(resource), partial(self._resource_changed, resource)
+            )
         state = peer_exports.present_state(store, name, resource)
         if self._sent.get(resource, ExportedService() if resource.way_to else None) == state:
             return None
@@ -229,7 +231,7 @@ class PeerStream:
             self._log.error("Resource is too large to send peer={name} resource={id}", id=resource.id, name=name)
             return None
         if isinstance(state, ExportedServiceList):
-            self._share(state.services)
+            self._set_exported_services(state.services)
         self._nonce += 1
         self._link.status = replace(self._link.status, last_send=self._wall())
         response = Response(
@@ -241,19 +243,19 @@ class PeerStream:
         )
         return encode(ReplicationMessage(response=response))
 
-    def _changed(self, resource: ExportedResource) -> None:
+    def _resource_changed(self, resource: ExportedResource) -> None:
         del self._waits[resource]
         self._schedule(resource)
 
     def _schedule(self, *resource: ExportedResource) -> None:
         if not self._is_over:
             self._due.update(dict.fromkeys(resource))
-            self._clock.callLater(0, self._line.wake)  # not within the write
+            self._clock.callLater(0, self._transport.wake)  # not within the write
 
-    def _share(self, names: tuple[str, ...]) -> None:
+    def _set_exported_services(self, names: tuple[str, ...]) -> None:
         """Update the exported services: these, and no others."""
         self._link.status = replace(self._link.status, exported_services=names)
-        shared = dict.fromkeys([resource for name in names for resource in ways_of(name)])
+        shared = dict.fromkeys([resource for name in names for resource in resources_of(name)])
         for resource in [sent for sent in self._sent if sent.kind == SERVICE and sent not in shared]:
             del self._sent[resource]
             self._due.pop(resource, None)
@@ -275,23 +277,21 @@ class PeerStream:
         if message.heartbeat is not None:
             self._link.status = replace(self._link.status, last_heartbeat=self._wall(), last_receive=self._wall())
         elif message.request is not None:
-            self._requested(message.request)
+            self._request_received(message.request)
         elif message.response is not None:
             return Deferred.fromCoroutine(self._store_resource(message.response))
         elif message.terminated is not None:
-            return Deferred.fromCoroutine(self._terminated())
+            return Deferred.fromCoroutine(self._termination_received())
         return None
 
-    def _requested(self, request: Request) -> None:
+    def _request_received(self, request: Request) -> None:
         kind = request.resource_url
         if kind not in KINDS:
             raise BadRequest(f"subscription request to unknown resource URL: {kind}")
         if kind in self._subscribed:
             if request.error is not None:
                 self._log.warn(
-                    "Peer {name} refused a resource: {error}",
-                    name=self._peering.name,
-                    error=request.error.message,
+                    "Peer {name} refused a resource: {error}", name=self._peering.name, error=request.error.message
                 )
             return
         if request.response_nonce or request.error is not None:
@@ -300,7 +300,7 @@ class PeerStream:
         if kind != SERVICES:  # the list is sent together with the services
             self._schedule({SERVICE: ALL_SERVICES, BUNDLE: THE_BUNDLE, ADDRESSES: THE_ADDRESSES}[kind])
 
-    async def _terminated(self) -> None:
+    async def _termination_received(self) -> None:
         """The peer has deleted the peering."""
         self._log.info("Peer {name} has ended the peering", name=self._peering.name)
         self._terminate_stream()
@@ -315,7 +315,7 @@ class PeerStream:
         """Store a received resource, and report success or failure to the peer."""
         problem = None
         try:
-            await self._carry_out(response)
+            await self._apply_response(response)
         except (BadRequest, BadMessage) as error:
             problem = Problem(code=_INVALID_ARGUMENT, message=str(error))
         except TxconsulError as error:
@@ -330,9 +330,9 @@ class PeerStream:
         self._link.status = replace(self._link.status, last_receive=self._wall())
         request = Request(resource_url=response.resource_url, response_nonce=response.nonce, error=problem)
         self._queue.append(encode(ReplicationMessage(request=request)))
-        self._line.wake()
+        self._transport.wake()
 
-    async def _carry_out(self, response: Response) -> None:
+    async def _apply_response(self, response: Response) -> None:
         kind, resource = response.resource_url, response.resource
         if kind not in KINDS:
             raise BadRequest(f'received response for unknown resource type "{kind}"')
@@ -342,8 +342,8 @@ class PeerStream:
             raise BadRequest(f"unsupported operation: {response.operation}")
         if resource is None or resource.type_url != kind:
             raise BadRequest("received upsert response without the content that it names")
-        found = decode(KINDS[kind], resource.value)
-        for command, record in self._changes(response.resource_id, found):
+        decoded = decode(KINDS[kind], resource.value)
+        for command, record in self._changes(response.resource_id, decoded):
             if not self._is_over:
                 await self._apply(command, record)
 

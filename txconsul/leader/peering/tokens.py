@@ -80,10 +80,10 @@ class PeeringTokens:
         self._has_mesh = has_mesh
         self._has_port = has_port
         #: Concurrent requests could create two peerings with one name.
-        self._one_by_one = DeferredLock()
+        self._lock = DeferredLock()
         self.shown = peers.shown
 
-    async def _known_as(self) -> tuple[str, tuple[str, ...]]:
+    async def _own_identity(self) -> tuple[str, tuple[str, ...]]:
         """The server name of this cluster's certificates, and the CA certificates."""
         request = DCSpecificRequest(datacenter=self._remote.datacenter)
         roots = (await call_method(self._call_door, ca.roots, request, ITSELF)).value
@@ -101,7 +101,7 @@ class PeeringTokens:
     # ---- creating a token ----
 
     def generate_token(self, request: PeeringGenerateTokenRequest) -> Deferred[str]:
-        return self._one_by_one.run(lambda: Deferred.fromCoroutine(self._generate(request)))
+        return self._lock.run(lambda: Deferred.fromCoroutine(self._generate(request)))
 
     async def _generate(self, request: PeeringGenerateTokenRequest) -> str:
         if not self._has_mesh:
@@ -110,7 +110,7 @@ class PeeringTokens:
             )
         if not self._has_port:
             raise InvalidRequest("TLS for gRPC must be enabled when generating peering tokens")
-        name, authorities = await self._known_as()
+        name, authorities = await self._own_identity()
         peering = self._store.peerings.named(request.peer_name)
         if peering is None:
             peering = Peering(id=self._new_id(), name=request.peer_name, meta=request.meta or {})
@@ -119,8 +119,10 @@ class PeeringTokens:
                 f"cannot create peering with name: {quote(peering.name)}; there is already an established peering"
             )
         secret = self._new_id()
-        made = SecretsWriteRequest(peer_id=peering.id, generate_token=GenerateTokenSecret(establishment_secret=secret))
-        await self._write(PeeringWriteRequest(peering=peering, secrets_request=made))
+        secrets_request = SecretsWriteRequest(
+            peer_id=peering.id, generate_token=GenerateTokenSecret(establishment_secret=secret)
+        )
+        await self._write(PeeringWriteRequest(peering=peering, secrets_request=secrets_request))
         addresses = server_addresses(self._store)
         if not addresses:
             raise InvalidRequest("a grpc bind port must be specified in the configuration for all servers")
@@ -139,18 +141,18 @@ class PeeringTokens:
     async def exchange_secret(self, request: ExchangeSecretRequest) -> str:
         secret = self._new_id()
         exchanged = ExchangeSecret(establishment_secret=request.establishment_secret, pending_stream_secret=secret)
-        known = self._store.peerings.secrets(request.peer_id).establishment
-        if known is None or not same_secret(known.secret_id, request.establishment_secret):
+        stored = self._store.peerings.secrets(request.peer_id).establishment
+        if stored is None or not same_secret(stored.secret_id, request.establishment_secret):
             raise PermissionDenied("invalid peering establishment secret")
-        written = SecretsWriteRequest(peer_id=request.peer_id, exchange_secret=exchanged)
-        await self._peers.apply(Command.PEERING_SECRETS_WRITE, written)
+        secrets_request = SecretsWriteRequest(peer_id=request.peer_id, exchange_secret=exchanged)
+        await self._peers.apply(Command.PEERING_SECRETS_WRITE, secrets_request)
         return secret
 
     # ---- using a token ----
 
     async def establish(self, request: PeeringEstablishRequest) -> None:
         token = read_token(request.peering_token)
-        if self._has_mesh and (await self._known_as())[0] == token.server_name:
+        if self._has_mesh and (await self._own_identity())[0] == token.server_name:
             raise InvalidRequest(
                 f"cannot create a peering within the same cluster {quote(token.server_name)}. Refer to the"
                 " `exported-services` documentation if you want to export between partitions without peering"
@@ -177,11 +179,15 @@ class PeeringTokens:
             remote=RemoteInfo(partition=remote.partition, datacenter=remote.datacenter, locality=remote.locality),
         )
         await self._write(PeeringWriteRequest(peering=peering))
-        secret = await self._exchanged(peering, token.establishment_secret)
-        known = SecretsWriteRequest(peer_id=peering.id, establish=EstablishSecret(active_stream_secret=secret))
-        await self._write(PeeringWriteRequest(peering=replace(peering, state=ESTABLISHING), secrets_request=known))
+        secret = await self._exchange_with_peer(peering, token.establishment_secret)
+        secrets_request = SecretsWriteRequest(
+            peer_id=peering.id, establish=EstablishSecret(active_stream_secret=secret)
+        )
+        await self._write(
+            PeeringWriteRequest(peering=replace(peering, state=ESTABLISHING), secrets_request=secrets_request)
+        )
 
-    async def _exchanged(self, peering: Peering, secret: str) -> str:
+    async def _exchange_with_peer(self, peering: Peering, secret: str) -> str:
         """Exchange the token's secret with the first of the peer's servers that responds."""
         clock, problems, turn = self._clock, list[str](), 0
         addresses = peering.manual_server_addresses or peering.peer_server_addresses
@@ -190,7 +196,7 @@ class PeeringTokens:
             address = addresses[turn % len(addresses)]
             turn += 1
             try:
-                return await self._ask(address, peering, secret)
+                return await self._exchange_with_server(address, peering, secret)
             except CallFailed as error:
                 if error.status == Status.PERMISSION_DENIED:
                     raise InvalidRequest(f"a new peering token must be generated: {error}") from None
@@ -201,7 +207,7 @@ class PeeringTokens:
         reasons = "; ".join(dict.fromkeys(problems))
         raise InvalidRequest(f"failed to exchange peering secret with any of the peer's servers: {reasons}")
 
-    async def _ask(self, address: str, peering: Peering, secret: str) -> str:
+    async def _exchange_with_server(self, address: str, peering: Peering, secret: str) -> str:
         question = Question(encode(ExchangeSecretRequest(peer_id=peering.peer_id, establishment_secret=secret)))
         call = Call(EXCHANGE, peering.peer_server_name or address, question.begin)
         await self._peers.dial(address, peering, call)
