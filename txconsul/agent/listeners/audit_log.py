@@ -102,8 +102,8 @@ class Auditing:
         if log is None:
             http.application, http.refused, http.unreadable = application, refused, refuse_unreadable
         else:
-            http.application, http.refused = log.before(application), log.refused(refused)
-            http.unreadable = log.unreadable(refuse_unreadable)
+            http.application, http.refused = log.wrap_application(application), log.wrap_refusal_handler(refused)
+            http.unreadable = log.wrap_unreadable_handler(refuse_unreadable)
 
     def reopen(self) -> None:
         """Continue with new files where the old ones were moved, as logrotate does."""

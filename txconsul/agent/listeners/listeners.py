@@ -181,8 +181,8 @@ class Listeners:
             is_logged = LEVELS[self._log_level.lower()] is LogLevel.debug or self._log.shows_debug
             application: Application = RequestLog(self._api) if is_logged else self._api
             for counting in self._countings:
-                application = counting.before(application)
-            self._auditing.serve(self._http, application, self._bodies.refused)
+                application = counting.wrap_application(application)
+            self._auditing.serve(self._http, application, self._bodies.refusal_response)
 
     def count_requests(self, seconds: int) -> Deferred[RequestCounts]:
         """
