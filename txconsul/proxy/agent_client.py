@@ -69,8 +69,8 @@ class AgentClient:
         progress = Progress(plan)
         while True:
             try:
-                response = await self._send("GET", plan.path, progress.question(), b"", WATCH_SECONDS)
-                change = progress.answered(response.status, index_of(response), response.body)
+                response = await self._send("GET", plan.path, progress.next_params(), b"", WATCH_SECONDS)
+                change = progress.response_received(response.status, index_of(response), response.body)
             except (Unavailable, BadAnswer) as error:
                 seconds = progress.failed()
                 self._log.error(
