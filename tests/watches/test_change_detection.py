@@ -103,7 +103,7 @@ class ProgressTests(SynchronousTestCase):
         self.assertEqual(
             list(change.data), ["Key", "CreateIndex", "ModifyIndex", "LockIndex", "Flags", "Value", "Session"]
         )
-        self.assertRaises(BadAnswer, progress.answered, 200, 7, b"[]")
+        self.assertRaises(BadAnswer, progress.response_received, 200, 7, b"[]")
 
     def test_datacenter(self) -> None:
         """The request has the plan's datacenter."""
@@ -116,13 +116,13 @@ class ProgressTests(SynchronousTestCase):
         assert change is not None
         self.assertEqual((change.index, progress.next_params()), (0, {"hash": "abc"}))
         self.assertIsNone(progress.response_received(200, 0, b'{"ID": "w", "ContentHash": "abc"}'))
-        self.assertRaises(BadAnswer, progress.answered, 200, 0, b'{"ID": "w"}')
+        self.assertRaises(BadAnswer, progress.response_received, 200, 0, b'{"ID": "w"}')
 
     def test_statuses(self) -> None:
         """Another status is an error with the agent's text."""
-        error = self.assertRaises(BadAnswer, Progress(SERVICES).answered, 501, 0, b"not served\n")
+        error = self.assertRaises(BadAnswer, Progress(SERVICES).response_received, 501, 0, b"not served\n")
         self.assertEqual(str(error), "Unexpected response code: 501 (not served)")
-        self.assertRaises(BadAnswer, Progress(SERVICES).answered, 404, 0, b"")
+        self.assertRaises(BadAnswer, Progress(SERVICES).response_received, 404, 0, b"")
 
     @given(
         st.binary(max_size=30)

@@ -90,9 +90,9 @@ class Watch(Generic[T]):
         return self._next()
 
     async def _poll(self) -> Change | None:
-        params = dict(self._progress.question())
+        params = dict(self._progress.next_params())
         index = int(str(params.pop("index", 0)))
         response = await self._connection.blocking(self._plan.path, params, index, allowed=(404,))
         if self._verify is not None:
             await self._verify(response)
-        return self._progress.answered(response.status, index_of(response), response.body)
+        return self._progress.response_received(response.status, index_of(response), response.body)

@@ -87,17 +87,17 @@ class _Class(NamedTuple):
     has: Callable[[str], bool]
 
 
-def _among(characters: str) -> Callable[[str], bool]:
+def _is_one_of(characters: str) -> Callable[[str], bool]:
     return frozenset(characters).__contains__
 
 
 _DIGITS = "0123456789"
 _LETTERS = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
-_SPACE = _Class(r"[ \t\r\n]", _among(" \t\r\n"))
-_LETTER = _Class("[a-zA-Z]", _among(_LETTERS))
-_WORD = _Class("[a-zA-Z0-9_]", _among(_LETTERS + _DIGITS + "_"))
-_DIGIT = _Class("[0-9]", _among(_DIGITS))
-_FIRST_DIGIT = _Class("[1-9]", _among("123456789"))
+_SPACE = _Class(r"[ \t\r\n]", _is_one_of(" \t\r\n"))
+_LETTER = _Class("[a-zA-Z]", _is_one_of(_LETTERS))
+_WORD = _Class("[a-zA-Z0-9_]", _is_one_of(_LETTERS + _DIGITS + "_"))
+_DIGIT = _Class("[0-9]", _is_one_of(_DIGITS))
+_FIRST_DIGIT = _Class("[1-9]", _is_one_of("123456789"))
 _ANY = _Class(".", lambda _: True)
 
 #: The operators between a selector and a value, with the words of each, in the order in which they are tried.
@@ -134,7 +134,7 @@ class _Parser:
             self.text.encode()
         except UnicodeEncodeError as error:
             raise BadExpression(f"{self._position(error.start)}: invalid encoding") from None
-        expression = self._input()
+        expression = self._parse_input()
         if self.errors:
             raise BadExpression("\n".join(self.errors))
         if expression is None:
@@ -170,7 +170,7 @@ class _Parser:
 
     # ---- characters and words ----
 
-    def _literal(self, word: str) -> bool:
+    def _match_literal(self, word: str) -> bool:
         at = self.at
         matched = self.text.startswith(word, at)
         if matched:
@@ -194,10 +194,10 @@ class _Parser:
             pass
         return True
 
-    def _space(self) -> bool:
+    def _skip_space(self) -> bool:
         return self._match_many(_SPACE)
 
-    def _end(self) -> bool:
+    def _at_end(self) -> bool:
         return self._not_followed_by(lambda: self._match_one(_ANY))
 
     def _not_followed_by(self, rule: Callable[[], object]) -> bool:
@@ -213,7 +213,7 @@ class _Parser:
         """Match words with space before each."""
         at = self.at
         for word in words:
-            if not (self._space() and self._literal(word)):
+            if not (self._skip_space() and self._match_literal(word)):
                 self.at = at
                 return False
         return True
@@ -221,40 +221,40 @@ class _Parser:
     def _match_words(self, words: tuple[str, ...]) -> bool:
         """Match words with space before each and after the last."""
         at = self.at
-        if self._words(words) and self._space():
+        if self._words(words) and self._skip_space():
             return True
         self.at = at
         return False
 
     # ---- expressions ----
 
-    def _input(self) -> Expression | None:
-        self._space()
-        if self._literal("("):
-            self._space()
-            expression = self._or()
+    def _parse_input(self) -> Expression | None:
+        self._skip_space()
+        if self._match_literal("("):
+            self._skip_space()
+            expression = self._parse_or()
             if expression is not None and self._match_closing() and self._match_end():
                 return expression
         self.at = 0
-        self._space()
-        expression = self._or()
+        self._skip_space()
+        expression = self._parse_or()
         return expression if expression is not None and self._match_end() else None
 
     def _match_closing(self) -> bool:
-        self._space()
-        return self._literal(")")
+        self._skip_space()
+        return self._match_literal(")")
 
     def _match_end(self) -> bool:
-        self._space()
-        return self._end()
+        self._skip_space()
+        return self._at_end()
 
-    def _or(self) -> Expression | None:
+    def _parse_or(self) -> Expression | None:
         at = self.at
         if at not in self.cache:
             self.depth += 1
             if self.depth > DEPTH_MAX:
                 raise BadExpression(f"{self._position(at)}: expression nests deeper than {DEPTH_MAX} parentheses")
-            parts = self._chain(lambda: self._chain(self._not, "and", And), "or", Or)
+            parts = self._chain(lambda: self._chain(self._parse_not, "and", And), "or", Or)
             self.depth -= 1
             self.cache[at] = parts, self.at
         expression, self.at = self.cache[at]
@@ -276,43 +276,43 @@ class _Parser:
                 return kind(tuple(parts)) if parts[1:] else expression
             parts.append(following)
 
-    def _not(self) -> Expression | None:
+    def _parse_not(self) -> Expression | None:
         """Without an operand, C{not} may be the name of a field."""
         places = [self.at]
         while True:
-            if not (self._literal("not") and self._space()):
+            if not (self._match_literal("not") and self._skip_space()):
                 break
             places.append(self.at)
         while places:
             self.at = places.pop()
-            expression = self._group()
+            expression = self._parse_group()
             if expression is not None:
                 return Not(expression) if len(places) % 2 else expression
         return None
 
-    def _group(self) -> Expression | None:
+    def _parse_group(self) -> Expression | None:
         at = self.at
-        if self._literal("("):
-            self._space()
-            expression = self._or()
+        if self._match_literal("("):
+            self._skip_space()
+            expression = self._parse_or()
             if expression is not None and self._match_closing():
                 return expression
         self.at = at
-        match = self._match()
+        match = self._parse_match()
         if match is not None:
             return match
-        if self._literal("("):
-            self._space()
-            if self._or() is not None:
-                self._space()
-                if self._not_followed_by(lambda: self._literal(")")):
+        if self._match_literal("("):
+            self._skip_space()
+            if self._parse_or() is not None:
+                self._skip_space()
+                if self._not_followed_by(lambda: self._match_literal(")")):
                     self._add_error("grouping", "Unmatched parentheses", self.at)
         self.at = at
         return None
 
     # ---- matches ----
 
-    def _match(self) -> Match | None:
+    def _parse_match(self) -> Match | None:
         at = self.at
         for rule in (self._selector_value, self._selector_alone, self._value_selector):
             result = rule()
@@ -322,38 +322,38 @@ class _Parser:
         return None
 
     def _selector_value(self) -> Match | None:
-        selector = self._selector()
-        operator = None if selector is None else self._comparison() or self._operator(_WORDED, self._match_words)
-        value = None if operator is None else self._value()
+        selector = self._parse_selector()
+        operator = None if selector is None else self._parse_equality() or self._operator(_WORDED, self._match_words)
+        value = None if operator is None else self._parse_value()
         return None if selector is None or operator is None or value is None else Match(selector, operator, value)
 
     def _selector_alone(self) -> Match | None:
-        selector = self._selector()
+        selector = self._parse_selector()
         operator = None if selector is None else self._operator(_EMPTINESS, self._words)
         return None if selector is None or operator is None else Match(selector, operator, None)
 
     def _value_selector(self) -> Match | None:
         at = self.at
-        value = self._value()
+        value = self._parse_value()
         operator = None if value is None else self._operator(_MEMBERSHIP, self._match_words)
-        selector = None if operator is None else self._selector()
+        selector = None if operator is None else self._parse_selector()
         if operator is not None and selector is not None:
             return Match(selector, operator, value)
         self.at = at
         if (
-            self._value() is not None
+            self._parse_value() is not None
             and self._operator(_MEMBERSHIP, self._match_words)
-            and self._not_followed_by(self._selector)
+            and self._not_followed_by(self._parse_selector)
         ):
             self._add_error("match", "Invalid selector", self.at)
         return None
 
-    def _comparison(self) -> Operator | None:
+    def _parse_equality(self) -> Operator | None:
         at = self.at
         for operator, sign in ((Operator.EQUAL, "=="), (Operator.NOT_EQUAL, "!=")):
-            self._space()
-            if self._literal(sign):
-                self._space()
+            self._skip_space()
+            if self._match_literal(sign):
+                self._skip_space()
                 return operator
             self.at = at
         return None
@@ -365,90 +365,90 @@ class _Parser:
 
     # ---- selectors and values ----
 
-    def _selector(self) -> tuple[str, ...] | None:
-        name = self._identifier()
+    def _parse_selector(self) -> tuple[str, ...] | None:
+        name = self._parse_identifier()
         if name is None:
             return None
         path = [name]
-        while (part := self._dot_name() or self._index()) is not None:
+        while (part := self._parse_dot_name() or self._parse_index()) is not None:
             path.append(part)
         return tuple(path)
 
-    def _identifier(self) -> str | None:
+    def _parse_identifier(self) -> str | None:
         at = self.at
         if not self._match_one(_LETTER):
             return None
         self._match_many(_WORD)
         return self.text[at : self.at]
 
-    def _dot_name(self) -> str | None:
+    def _parse_dot_name(self) -> str | None:
         at = self.at
-        if self._literal("."):
-            name = self._identifier()
+        if self._match_literal("."):
+            name = self._parse_identifier()
             if name is not None:
                 return name
         self.at = at
         return None
 
-    def _index(self) -> str | None:
+    def _parse_index(self) -> str | None:
         at = self.at
-        if self._literal("["):
-            self._space()
-            text = self._string()
+        if self._match_literal("["):
+            self._skip_space()
+            text = self._parse_string()
             if text is not None:
-                self._space()
-                if self._literal("]"):
+                self._skip_space()
+                if self._match_literal("]"):
                     return text
         self.at = at
-        if self._literal("["):
-            self._space()
+        if self._match_literal("["):
+            self._skip_space()
             if self._not_followed_by(self._match_quoted):
                 self._add_error("index", "Invalid index", self.at)
             elif self._match_quoted():
-                self._space()
-                if self._not_followed_by(lambda: self._literal("]")):
+                self._skip_space()
+                if self._not_followed_by(lambda: self._match_literal("]")):
                     self._add_error("index", "Unclosed index expression", self.at)
         self.at = at
         return None
 
-    def _value(self) -> str | None:
-        selector = self._selector()
+    def _parse_value(self) -> str | None:
+        selector = self._parse_selector()
         if selector is not None:
             return ".".join(selector)
-        number = self._number()
-        return self._string() if number is None else number
+        number = self._parse_number()
+        return self._parse_string() if number is None else number
 
-    def _number(self) -> str | None:
+    def _parse_number(self) -> str | None:
         at = self.at
-        if self._digits():
+        if self._match_digits():
             literal = self.text[at : self.at]
             if self._after_number():
                 return literal
         self.at = at
-        if self._digits() and self._not_followed_by(self._after_number):
+        if self._match_digits() and self._not_followed_by(self._after_number):
             self._add_error("number", "Invalid number literal", self.at)
         self.at = at
         return None
 
-    def _digits(self) -> bool:
-        self._literal("-")
-        if not self._literal("0"):
+    def _match_digits(self) -> bool:
+        self._match_literal("-")
+        if not self._match_literal("0"):
             if not self._match_one(_FIRST_DIGIT):
                 return False
             self._match_many(_DIGIT)
         at = self.at
-        if not (self._literal(".") and self._match_many(_DIGIT)):
+        if not (self._match_literal(".") and self._match_many(_DIGIT)):
             self.at = at
         return True
 
     def _after_number(self) -> bool:
         """Look ahead for space, the end or a parenthesis."""
         at = self.at
-        matched = self._space() or self._end() or self._literal(")")
+        matched = self._skip_space() or self._at_end() or self._match_literal(")")
         self.at = at
         return matched
 
-    def _string(self) -> str | None:
+    def _parse_string(self) -> str | None:
         at = self.at
         if not self._match_quoted():
             return None
@@ -462,18 +462,18 @@ class _Parser:
         """Match a string in back quotes or double quotes."""
         at = self.at
         for closing in "`", '"':
-            if self._open(closing) and self._literal(closing):
+            if self._open(closing) and self._match_literal(closing):
                 return True
             self.at = at
-        if (self._open("`") or self._open('"')) and self._end():
+        if (self._open("`") or self._open('"')) and self._at_end():
             self._add_error("string", "Unterminated string literal", self.at)
         self.at = at
         return False
 
     def _open(self, sign: str) -> bool:
         """Match a quote and everything up to the next one or the end."""
-        if not self._literal(sign):
+        if not self._match_literal(sign):
             return False
-        while self._not_followed_by(lambda: self._literal(sign)) and self._match_one(_ANY):
+        while self._not_followed_by(lambda: self._match_literal(sign)) and self._match_one(_ANY):
             pass
         return True

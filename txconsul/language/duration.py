@@ -97,14 +97,14 @@ def format_duration(nanoseconds: int) -> str:
     sign, rest = ("-", -nanoseconds) if nanoseconds < 0 else ("", nanoseconds)
     for unit, name in ((1, "ns"), (MICROSECOND, "µs"), (MILLISECOND, "ms")):
         if rest < unit * 1000 and rest < SECOND:
-            return f"{sign}{_decimal(rest, unit)}{name}"
+            return f"{sign}{_format_decimal(rest, unit)}{name}"
     hours, rest = divmod(rest, HOUR)
     minutes, rest = divmod(rest, MINUTE)
     formatted = f"{hours}h{minutes}m" if hours else f"{minutes}m" if minutes else ""
-    return f"{sign}{formatted}{_decimal(rest, SECOND)}s"
+    return f"{sign}{formatted}{_format_decimal(rest, SECOND)}s"
 
 
-def _decimal(value: int, unit: int) -> str:
+def _format_decimal(value: int, unit: int) -> str:
     whole, part = divmod(value, unit)
     digits = f"{part:0{len(str(unit)) - 1}d}".rstrip("0") if part else ""
     return f"{whole}.{digits}" if digits else str(whole)

@@ -89,7 +89,7 @@ class Template:
         if self._fixed is not None:
             return self._fixed
         if self._evaluate is None:
-            _check_names(self._tree)
+            _validate_names(self._tree)
             self._evaluate = _compile(self._tree).evaluate
         return str(self._evaluate(scope))
 
@@ -130,9 +130,9 @@ def _bind_variables(node: Node, variables: Mapping[str, str]) -> Node:
 # ---- names ----
 
 
-def _check_names(node: Node) -> None:
+def _validate_names(node: Node) -> None:
     for inner in _children(node):
-        _check_names(inner)
+        _validate_names(inner)
     if isinstance(node, Variable) and node.name not in _VARIABLES:
         raise BadEvaluation(f"{node.position}: unknown variable accessed: {node.name}")
     if isinstance(node, Call):
@@ -274,17 +274,17 @@ def _compile_operation(node: Operation) -> _Typed:
             if operand is None:
                 raise _error_at(node.position, f"logical operators require boolean operands, not {_NAMES[side.type]}")
             operands.append(operand)
-        return _binary_operation(bool, _LOGICAL[node.operator], operands)
+        return _compile_binary(bool, _LOGICAL[node.operator], operands)
     has_float = float in (sides[0].type, sides[1].type)
     if node.operator in ("==", "!="):
-        return _binary_operation(bool, _COMPARISONS[node.operator], _convert_operands(node, sides, sides[0].type))
+        return _compile_binary(bool, _COMPARISONS[node.operator], _convert_operands(node, sides, sides[0].type))
     target: type = float if has_float else int
     operands = _convert_operands(node, sides, target)
     if node.operator in _COMPARISONS:
-        return _binary_operation(bool, _COMPARISONS[node.operator], operands)
+        return _compile_binary(bool, _COMPARISONS[node.operator], operands)
     if has_float and node.operator == "%":
         raise _error_at(node.position, "modulo cannot be used with floats")
-    return _binary_operation(target, (_FLOAT_OPERATORS if has_float else _INTEGER_OPERATORS)[node.operator], operands)
+    return _compile_binary(target, (_FLOAT_OPERATORS if has_float else _INTEGER_OPERATORS)[node.operator], operands)
 
 
 def _convert_operands(node: Operation, sides: tuple[_Typed, _Typed], target: type) -> list[_Typed]:
@@ -297,7 +297,7 @@ def _convert_operands(node: Operation, sides: tuple[_Typed, _Typed], target: typ
     return operands
 
 
-def _binary_operation(result: type, apply: Callable[[T, T], object], operands: list[_Typed]) -> _Typed:
+def _compile_binary(result: type, apply: Callable[[T, T], object], operands: list[_Typed]) -> _Typed:
     left, right = operands[0].evaluate, operands[1].evaluate
     return _Typed(result, lambda scope: apply(left(scope), right(scope)))
 

@@ -163,10 +163,10 @@ class _Scanner:
     def next(self) -> _Token:
         """Return the next token; after the last one, always the end."""
         if self._ended or (self._at == len(self._text) and not (self._in_text and self._nesting)):
-            return self._token("end", 0)
+            return self._take_token("end", 0)
         return self._scan_text() if self._in_text else self._scan_expression()
 
-    def _token(self, kind: str, length: int) -> _Token:
+    def _take_token(self, kind: str, length: int) -> _Token:
         position = Position(self._line, self._at - self._line_start + 1)
         content = self._text[self._at : self._at + length]
         self._at += length
@@ -184,39 +184,39 @@ class _Scanner:
         match = (_STRING if quoted else _TEXT).match(text, at)
         end = at if match is None else match.end()
         if quoted and end == len(text):
-            return self._token("invalid", end - at)
+            return self._take_token("invalid", end - at)
         if end > at:
-            return self._token("string" if quoted else "text", end - at)
+            return self._take_token("string" if quoted else "text", end - at)
         self._in_text = False
         if text[at] == '"':
-            return self._token("close quote", 1)
+            return self._take_token("close quote", 1)
         self._nesting += 1
-        return self._token("${", 2)
+        return self._take_token("${", 2)
 
     def _scan_expression(self) -> _Token:
         """Read a token in C{${...}}."""
         match = _BLANK.match(self._text, self._at)
         if match is not None:
-            self._token("", match.end() - self._at)
+            self._take_token("", match.end() - self._at)
         if self._at == len(self._text):
-            return self._token("end", 0)
+            return self._take_token("end", 0)
         letter = self._text[self._at]
         if letter == '"':
             self._in_text = True
-            return self._token("open quote", 1)
+            return self._take_token("open quote", 1)
         if letter == "}":
             self._in_text = True
             self._nesting = max(self._nesting - 1, 0)
-            return self._token("}", 1)
+            return self._take_token("}", 1)
         if match := _SIGN.match(self._text, self._at):
-            return self._token(match[0], len(match[0]))
+            return self._take_token(match[0], len(match[0]))
         if match := _NUMBER.match(self._text, self._at):
-            return self._token("float" if "." in match[0] else "integer", len(match[0]))
+            return self._take_token("float" if "." in match[0] else "integer", len(match[0]))
         if _is_name_letter(letter, True):
-            return self._name()
-        return self._token("invalid", 1)
+            return self._scan_name()
+        return self._take_token("invalid", 1)
 
-    def _name(self) -> _Token:
+    def _scan_name(self) -> _Token:
         text, end = self._text, self._at
         while end < len(text):
             # a star may replace a part of a name: C{a.*.b}
@@ -224,7 +224,7 @@ class _Scanner:
             if not star and not _is_name_letter(text[end], False):
                 break
             end += 1
-        return self._token("bool" if text[self._at : end] in ("true", "false") else "name", end - self._at)
+        return self._take_token("bool" if text[self._at : end] in ("true", "false") else "name", end - self._at)
 
 
 # ---- structure ----
@@ -251,14 +251,14 @@ class _Parser:
     def parse_template(self) -> Node:
         return self._sequence("text", "end", self._ahead.position)
 
-    def _take(self) -> _Token:
+    def _next_token(self) -> _Token:
         taken, self._ahead = self._ahead, self._scanner.next()
         return taken
 
     def _error_at(self, position: Position, what: str) -> BadTemplate:
         return BadTemplate(f"parse error at {position}: {what}")
 
-    def _enter(self, position: Position) -> None:
+    def _increase_depth(self, position: Position) -> None:
         self._depth += 1
         if self._depth > DEPTH_MAX:
             raise self._error_at(position, "expression nests too deeply")
@@ -267,7 +267,7 @@ class _Parser:
         return self._error_at(token.position, f"expected {what} but found {token}")
 
     def _require(self, kind: str) -> None:
-        token = self._take()
+        token = self._next_token()
         if token.kind != kind:
             raise self._unexpected_token(quote(kind), token)
 
@@ -275,13 +275,13 @@ class _Parser:
         """Parse text with expressions in it."""
         parts: list[Node] = []
         while True:
-            token = self._take()
+            token = self._next_token()
             if token.kind == end:
                 break
             if token.kind == literal:
                 parts.append(Literal(self._unescape(token), token.position))
             elif token.kind == "${":
-                parts.append(self._expression())
+                parts.append(self._parse_expression())
                 self._require("}")
             else:
                 raise self._unexpected_token('"${"', token)
@@ -309,49 +309,49 @@ class _Parser:
 
         return _DOLLARS_OR_BACKSLASH.sub(unescape, token.content)
 
-    def _expression(self) -> Node:
+    def _parse_expression(self) -> Node:
         position = self._ahead.position
-        self._enter(position)
-        node = self._binary(0)
+        self._increase_depth(position)
+        node = self._parse_binary(0)
         if self._ahead.kind == "?":
-            self._take()
-            yes = self._expression()
-            colon = self._take()
+            self._next_token()
+            yes = self._parse_expression()
+            colon = self._next_token()
             if colon.kind != ":":
                 raise self._unexpected_token(":", colon)
-            node = Choice(node, yes, self._expression(), position)
+            node = Choice(node, yes, self._parse_expression(), position)
         self._depth -= 1
         return node
 
-    def _binary(self, level: int) -> Node:
+    def _parse_binary(self, level: int) -> Node:
         if level == len(_LEVELS):
-            return self._term()
+            return self._parse_term()
         position = self._ahead.position
-        node = self._binary(level + 1)
+        node = self._parse_binary(level + 1)
         count = self._depth
         while self._ahead.kind in _LEVELS[level]:
-            self._enter(self._ahead.position)  # a chain of operators nests to the left
-            operator = self._take().kind
-            node = Operation(operator, node, self._binary(level + 1), position)
+            self._increase_depth(self._ahead.position)  # a chain of operators nests to the left
+            operator = self._next_token().kind
+            node = Operation(operator, node, self._parse_binary(level + 1), position)
         self._depth = count
         return node
 
-    def _term(self) -> Node:
+    def _parse_term(self) -> Node:
         token = self._ahead
         if token.kind == "(":
-            self._take()
-            node = self._expression()
+            self._next_token()
+            node = self._parse_expression()
             self._require(")")
             return node
         if token.kind == "open quote":
-            self._take()
+            self._next_token()
             return self._sequence("string", "close quote", token.position)
         if token.kind in ("integer", "float", "bool"):
-            return Literal(self._value(self._take()), token.position)
+            return Literal(self._literal_value(self._next_token()), token.position)
         if token.kind in ("-", "!"):
-            self._take()
-            self._enter(token.position)
-            operand = self._term()
+            self._next_token()
+            self._increase_depth(token.position)
+            operand = self._parse_term()
             self._depth -= 1
             start = Literal(0, token.position) if token.kind == "-" else Literal(False, token.position)
             return Operation("-" if token.kind == "-" else "==", start, operand, token.position)
@@ -359,7 +359,7 @@ class _Parser:
             return self._parse_name()
         raise self._unexpected_token("expression", token)
 
-    def _value(self, token: _Token) -> int | float | bool:
+    def _literal_value(self, token: _Token) -> int | float | bool:
         if token.kind == "bool":
             return token.content == "true"
         if token.kind == "float":
@@ -371,21 +371,21 @@ class _Parser:
 
     def _parse_name(self) -> Node:
         """Parse a variable, a subscript, or a call."""
-        token = self._take()
+        token = self._next_token()
         if self._ahead.kind == "(":
-            self._take()
+            self._next_token()
             arguments: list[Node] = []
             while self._ahead.kind != ")":
-                arguments.append(self._expression())
+                arguments.append(self._parse_expression())
                 if self._ahead.kind != ",":
                     break
-                self._take()
+                self._next_token()
             self._require(")")
             return Call(token.content, tuple(arguments), token.position)
         variable = Variable(token.content, token.position)
         if self._ahead.kind != "[":
             return variable
-        position = self._take().position
-        key = self._expression()
+        position = self._next_token().position
+        key = self._parse_expression()
         self._require("]")
         return Subscript(variable, key, position)

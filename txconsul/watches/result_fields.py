@@ -54,7 +54,7 @@ def record(*fields: Field) -> Shape:
 
 
 def list_of(of: Shape) -> Shape:
-    """The shape of a list of objects; null stays null."""
+    """Return a function that converts each element of a JSON list. Null stays null."""
 
     def shape(value: object) -> object:
         return [of(item) for item in value] if isinstance(value, list) else value
@@ -62,11 +62,11 @@ def list_of(of: Shape) -> Shape:
     return shape
 
 
-def _strings(names: str) -> tuple[Field, ...]:
+def _string_fields(names: str) -> tuple[Field, ...]:
     return tuple(Field(name) for name in names.split())
 
 
-def _numbers(names: str) -> tuple[Field, ...]:
+def _number_fields(names: str) -> tuple[Field, ...]:
     return tuple(Field(name, 0) for name in names.split())
 
 
@@ -88,22 +88,22 @@ def _format_duration(value: Any) -> object:
         return value
 
 
-_INDEXES = _numbers("CreateIndex ModifyIndex")
+_INDEXES = _number_fields("CreateIndex ModifyIndex")
 _TENANCY = _optional("Namespace Partition")
 
 AS_IS: Shape = sort_keys
 
 KEY = record(
-    *_strings("Key"),
-    *_numbers("CreateIndex ModifyIndex LockIndex Flags"),
+    *_string_fields("Key"),
+    *_number_fields("CreateIndex ModifyIndex LockIndex Flags"),
     Field("Value", None),
-    *_strings("Session"),
+    *_string_fields("Session"),
     *_TENANCY,
 )
 KEYS = list_of(KEY)
 
 _NODE = record(
-    *_strings("ID Node Address Datacenter"),
+    *_string_fields("ID Node Address Datacenter"),
     Field("TaggedAddresses", None),
     Field("Meta", None),
     *_INDEXES,
@@ -116,13 +116,13 @@ _DEFINITION = record(
     Field("Interval", "0s", shape=_format_duration),
     Field("Timeout", "0s", shape=_format_duration),
     Field("DeregisterCriticalServiceAfter", "0s", shape=_format_duration),
-    *_strings("HTTP"),
+    *_string_fields("HTTP"),
     Field("Header", None),
-    *_strings("Method Body TLSServerName"),
+    *_string_fields("Method Body TLSServerName"),
     Field("TLSSkipVerify", False),
-    *_strings("TCP"),
+    *_string_fields("TCP"),
     Field("TCPUseTLS", False),
-    *_strings("UDP GRPC OSService"),
+    *_string_fields("UDP GRPC OSService"),
     Field("GRPCUseTLS", False),
     *_optional("SessionName"),
 )
@@ -137,11 +137,11 @@ def _convert_definition(value: object) -> object:
 
 
 _CHECK = record(
-    *_strings("Node CheckID Name Status Notes Output ServiceID ServiceName"),
+    *_string_fields("Node CheckID Name Status Notes Output ServiceID ServiceName"),
     Field("ServiceTags", None),
-    *_strings("Type"),
+    *_string_fields("Type"),
     *_TENANCY,
-    *_numbers("ExposedPort"),
+    *_number_fields("ExposedPort"),
     *_optional("PeerName"),
     Field("Definition", _convert_definition({}), shape=_convert_definition),
     *_INDEXES,
@@ -150,7 +150,7 @@ CHECKS = list_of(_CHECK)
 
 _UPSTREAM = record(
     *_optional("DestinationType DestinationPartition DestinationNamespace DestinationPeer"),
-    *_strings("DestinationName"),
+    *_string_fields("DestinationName"),
     *_optional("Datacenter LocalBindAddress LocalBindPort LocalBindSocketPath LocalBindSocketMode Config"),
     Field("MeshGateway", {}),
     *_optional("CentrallyConfigured"),
@@ -167,14 +167,14 @@ _PROXY = record(
 )
 AGENT_SERVICE = record(
     *_optional("Kind"),
-    *_strings("ID Service"),
+    *_string_fields("ID Service"),
     Field("Tags", None),
     Field("Meta", None),
-    *_numbers("Port"),
+    *_number_fields("Port"),
     *_optional("Ports"),
-    *_strings("Address"),
+    *_string_fields("Address"),
     *_optional("SocketPath TaggedAddresses"),
-    Field("Weights", {"Passing": 0, "Warning": 0}, shape=record(*_numbers("Passing Warning"))),
+    Field("Weights", {"Passing": 0, "Warning": 0}, shape=record(*_number_fields("Passing Warning"))),
     Field("EnableTagOverride", False),
     *_optional("CreateIndex ModifyIndex ContentHash"),
     Field("Proxy", None, omitted=True, shape=_PROXY),
@@ -194,18 +194,18 @@ SERVICE = list_of(
 
 EVENTS = list_of(
     record(
-        *_strings("ID Name"),
+        *_string_fields("ID Name"),
         Field("Payload", None),
-        *_strings("NodeFilter ServiceFilter TagFilter"),
-        *_numbers("Version LTime"),
+        *_string_fields("NodeFilter ServiceFilter TagFilter"),
+        *_number_fields("Version LTime"),
     )
 )
 
-_ROOT = record(*_strings("ID Name RootCert"), Field("Active", False), *_INDEXES)
-ROOTS = record(*_strings("ActiveRootID TrustDomain"), Field("Roots", None, shape=list_of(_ROOT)))
+_ROOT = record(*_string_fields("ID Name RootCert"), Field("Active", False), *_INDEXES)
+ROOTS = record(*_string_fields("ActiveRootID TrustDomain"), Field("Roots", None, shape=list_of(_ROOT)))
 LEAF = record(
-    *_strings("SerialNumber"),
+    *_string_fields("SerialNumber"),
     *_optional("CertPEM PrivateKeyPEM"),
-    *_strings("Service ServiceURI ValidAfter ValidBefore"),
+    *_string_fields("Service ServiceURI ValidAfter ValidBefore"),
     *_INDEXES,
 )

@@ -8,7 +8,14 @@ from typing import Annotated
 
 from tests.agent.configuring import ConfigurationTestCase
 from txconsul.agent.configuration.schema import SETTINGS, keys
-from txconsul.agent.configuration.setting_declaration import Section, Type, computed, iter_settings, section, setting
+from txconsul.agent.configuration.setting_declaration import (
+    Section,
+    Type,
+    computed_field,
+    iter_settings,
+    section,
+    setting,
+)
 from txconsul.agent.configuration.settings_reference import reference
 from txconsul.agent.configuration.value_types import BOOL, DURATION, INT, STRING
 from txconsul.agent.unsupported_settings import set_without_effect
@@ -29,7 +36,7 @@ class House(Section, frozen=True, kw_only=True):
 
     front: Door = section("front.", "Front", reload=True)
     back: Door = section("back.", "Back.", defaults={"width": "9s"}, unused=("open",))
-    doors: int = computed("Doors")
+    doors: int = computed_field("Doors")
 
 
 class DeclarationTests(ConfigurationTestCase):

@@ -84,7 +84,7 @@ class LocalAlias:
 
     def start(self) -> None:
         """Start watching the local services, and report the current status."""
-        self._update()
+        self._report_status()
 
     def stop(self) -> None:
         """Stop watching the local services."""
@@ -95,9 +95,9 @@ class LocalAlias:
             self._watches.pop(id)()
         for id in service_ids:
             if id not in self._watches:
-                self._watches[id] = self._local.watch(id, self._update)
+                self._watches[id] = self._local.watch(id, self._report_status)
 
-    def _update(self) -> None:
+    def _report_status(self) -> None:
         if self._is_updating:
             return  # the change follows from this check's own
         self._is_updating = True
@@ -156,14 +156,14 @@ class NodeAlias:
     def start(self) -> None:
         """Start the blocking queries for the node's checks."""
         self._running = True
-        self._queries = Deferred.fromCoroutine(self._follow())
+        self._queries = Deferred.fromCoroutine(self._report_changes())
 
     def stop(self) -> None:
         """Cancel the blocking queries."""
         self._running = False
         cancel(self._queries)
 
-    async def _follow(self) -> None:
+    async def _report_changes(self) -> None:
         checks: ReadResponse | None = None
         with suppress(CancelledError):
             while self._running:

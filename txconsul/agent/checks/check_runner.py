@@ -84,7 +84,7 @@ class CheckRunner:
     def start(self) -> None:
         """Start. The first run is at a random time within the interval."""
         self._running = True
-        self._call = self._clock.callLater(self._rng.random() * self._interval, self._run)
+        self._call = self._clock.callLater(self._rng.random() * self._interval, self._run_check)
 
     def stop(self) -> None:
         """Stop, and cancel the current run."""
@@ -104,7 +104,7 @@ class CheckRunner:
         except Exception:
             self._log.failure("Cannot cancel a check")
 
-    def _run(self) -> None:
+    def _run_check(self) -> None:
         self._current = current = maybeDeferred(self._check.run)
         self._call = self._clock.callLater(self._timeout, self._time_out)
         current.addCallbacks(_validate_result, _error_result).addCallback(self._result_received, current)
@@ -126,7 +126,7 @@ class CheckRunner:
             self._notify(status, result.output)
         # The callback may have stopped this check.
         if self._running:
-            self._call = self._clock.callLater(self._interval, self._run)
+            self._call = self._clock.callLater(self._interval, self._run_check)
 
 
 def _validate_result(result: object) -> CheckResult:

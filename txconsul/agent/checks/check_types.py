@@ -73,8 +73,7 @@ def runs_as(definition: CheckType) -> str:
 
 def installed(name: str) -> ICheckKind | None:
     """The Twisted plugin for a check type; None if there is none. This reads directories."""
-    plugin: ICheckKind | None = next((kind for kind in getPlugins(ICheckKind) if kind.name == name), None)
-    return plugin
+    return next((kind for kind in getPlugins(ICheckKind) if kind.name == name), None)
 
 
 def cached_plugins() -> Callable[[str], ICheckKind | None]:

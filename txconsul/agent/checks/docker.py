@@ -117,7 +117,7 @@ class DockerCheck:
         self._output_size_max = output_size_max
 
     def run(self) -> Deferred[CheckResult]:
-        result: Deferred[CheckResult] = Deferred.fromCoroutine(self._run())
+        result = Deferred.fromCoroutine(self._run())
         return result.addTimeout(self._timeout, self._network.clock).addErrback(self._error_result)
 
     def _error_result(self, reason: Failure) -> CheckResult:
@@ -129,12 +129,12 @@ class DockerCheck:
         return CheckResult(status=CRITICAL, output=reason.getErrorMessage())
 
     async def _run(self) -> CheckResult:
-        exec_id = await self._create()
-        started = await self._start(exec_id)
+        exec_id = await self._create_exec()
+        started = await self._start_exec(exec_id)
         output = with_size(started.text, len(started.body), started.body_size)
-        return CheckResult(status=status_of_exit(await self._inspect(exec_id)), output=output)
+        return CheckResult(status=status_of_exit(await self._wait_for_exit(exec_id)), output=output)
 
-    async def _create(self) -> str:
+    async def _create_exec(self) -> str:
         body = {
             "AttachStdin": False,
             "AttachStdout": True,
@@ -151,9 +151,9 @@ class DockerCheck:
         if response.status != 201:
             status, text = response.status, response.text
             raise _APIError(f"create exec failed for container {container} with status {status}: {text}")
-        return self._decode("create", response, _Created).id
+        return self._decode_json("create", response, _Created).id
 
-    async def _start(self, exec_id: str) -> Response:
+    async def _start_exec(self, exec_id: str) -> Response:
         # With a terminal, the output is plain; without one, Docker frames it.
         body = {"Detach": False, "Tty": True}
         response = await self._request(
@@ -164,11 +164,11 @@ class DockerCheck:
         self._require_ok("start", exec_id, response)
         return response
 
-    async def _inspect(self, exec_id: str) -> int | None:
+    async def _wait_for_exit(self, exec_id: str) -> int | None:
         while True:
             response = await self._request("inspect", "GET", f"/exec/{quote(exec_id, safe='')}/json", None)
             self._require_ok("inspect", exec_id, response)
-            inspected = self._decode("inspect", response, _Inspected)
+            inspected = self._decode_json("inspect", response, _Inspected)
             if not inspected.running:
                 return inspected.exit_code
             # The output may end before the program does.
@@ -181,7 +181,7 @@ class DockerCheck:
             status, text = response.status, response.text
             raise _APIError(f"{operation} exec failed for container {self._container} with status {status}: {text}")
 
-    def _decode(self, operation: str, response: Response, struct: type[T]) -> T:
+    def _decode_json(self, operation: str, response: Response, struct: type[T]) -> T:
         try:
             return msgspec.json.decode(response.body, type=struct)
         except msgspec.MsgspecError as error:

@@ -120,7 +120,7 @@ class GRPCCheck:
     async def _run(self) -> CheckResult:
         client = await self._connect()
         try:
-            response = await client.request(self._headers(), health_request(self._service))
+            response = await client.request(self._request_headers(), health_request(self._service))
         except PeerMisbehaved as error:
             raise RPCFailed("Unavailable", f"connection error: {error}") from error
         finally:
@@ -144,7 +144,7 @@ class GRPCCheck:
             raise RPCFailed("Unavailable", message) from error
         return client
 
-    def _headers(self) -> list[tuple[bytes, bytes]]:
+    def _request_headers(self) -> list[tuple[bytes, bytes]]:
         authority = (self._tls.name("") if self._tls is not None else "") or self._address
         return [
             (b":method", b"POST"),

@@ -104,14 +104,14 @@ class Program:
         signal_group(self._process, signal.SIGKILL)
         if not self._out.closed:
             self.doRead()  # the rest of the output, which is in the pipe
-        self._close()
+        self._close_output()
 
     def hold(self, held: bool) -> None:
         """Pause or resume reading the output; the program blocks when the pipe is full."""
         if not self._out.closed:
             (self._reactor.removeReader if held else self._reactor.addReader)(self)
 
-    def _close(self) -> None:
+    def _close_output(self) -> None:
         if not self._out.closed:
             self._reactor.removeReader(self)
             self._out.close()
@@ -142,7 +142,7 @@ class Program:
         if data:
             self.output.add(data)
         else:
-            self._close()
+            self._close_output()
 
     def connectionLost(self, reason: Failure) -> None:
         """The output is closed, or the reactor stops."""
@@ -150,7 +150,7 @@ class Program:
         while size != self.output.size and not self._out.closed:
             size = self.output.size
             self.doRead()
-        self._close()
+        self._close_output()
 
     def reapProcess(self) -> None:
         """A child process has ended, maybe this one."""

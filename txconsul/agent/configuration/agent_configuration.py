@@ -43,7 +43,7 @@ from txconsul.agent.configuration.setting_declaration import (
     Rate,
     SixHoursOrMore,
     Type,
-    computed,
+    computed_field,
     section,
     setting,
 )
@@ -88,7 +88,7 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     alt_domain: str = setting("A second domain that DNS answers for.", "DNSAltDomain", flag="alt-domain")
     data_dir: str = setting("Directory for persistent state.", "DataDir", flag="data-dir")
     server: bool = setting("Run as a server.", "ServerMode", False, dev=True, flag="server")
-    dev_mode: bool = computed("DevMode")
+    dev_mode: bool = computed_field("DevMode")
     bootstrap: bool = setting(
         "Let this server elect itself. Set it on only one server of a datacenter.", "Bootstrap", False, flag="bootstrap"
     )
@@ -142,8 +142,8 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
     grpc_tls_addresses: tuple[Address, ...] = setting(
         "Addresses for gRPC with TLS.", "GRPCTLSAddrs", key="addresses.grpc_tls", otherwise="`client_addr`"
     )
-    rpc_bind: Address = computed("RPCBindAddr")
-    rpc_advertise: Address = computed("RPCAdvertiseAddr")
+    rpc_bind: Address = computed_field("RPCBindAddr")
+    rpc_advertise: Address = computed_field("RPCAdvertiseAddr")
     serf_lan_bind: Address = setting(
         "Address for the gossip of this datacenter.",
         "SerfBindAddrLAN",
@@ -151,7 +151,7 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
         flag="serf-lan-bind",
         otherwise="`bind_addr`",
     )
-    serf_lan_advertise: Address = computed("SerfAdvertiseAddrLAN")
+    serf_lan_advertise: Address = computed_field("SerfAdvertiseAddrLAN")
     serf_wan_bind: Address | None = setting(
         "Address for the gossip between datacenters.",
         "SerfBindAddrWAN",
@@ -159,7 +159,7 @@ class Configuration(msgspec.Struct, frozen=True, kw_only=True):
         flag="serf-wan-bind",
         otherwise="`bind_addr`",
     )
-    serf_wan_advertise: Address | None = computed("SerfAdvertiseAddrWAN")
+    serf_wan_advertise: Address | None = computed_field("SerfAdvertiseAddrWAN")
     unix_sockets: UnixSockets = section("unix_sockets.", "UnixSocket")
 
     retry_join: tuple[str, ...] = setting(

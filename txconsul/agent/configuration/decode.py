@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from txconsul.agent.configuration.errors import ConfigurationError
 from txconsul.agent.configuration.schema import CONFIGURATION
 from txconsul.agent.configuration.value_types import (
+    STRING,
     Block,
     BlockList,
     BlockMap,
@@ -150,13 +151,10 @@ class _Decoder:
         for index, element in enumerate(raw):
             inner = f"{name}[{index}]"
             if isinstance(kind, Strings):
-                decoded = (
-                    "" if element is None else self._decode_scalar(Scalar("string"), _unwrap_single(element), inner)
-                )
-            elif isinstance(kind, BlockList):
-                decoded = {} if element is None else self.decode_block(kind.of, element, inner)
+                decoded = "" if element is None else self.decode_value(STRING, element, inner)
             else:
-                decoded = {} if element is None else self.decode_value(Opaque(), element, inner)
+                element_kind = kind.of if isinstance(kind, BlockList) else Opaque()
+                decoded = {} if element is None else self.decode_value(element_kind, element, inner)
             if decoded is not _OMIT:
                 elements.append(decoded)
         return elements
@@ -180,9 +178,8 @@ class _Decoder:
             if low <= integer <= high:
                 return integer
             return self._add_error(name, f"cannot parse '{name}', {brief(displayed)} overflows {expected}")
-        hint = (
-            f': a duration needs a unit, such as "{brief(displayed)}s"' if kind.duration and number is not None else ""
-        )
+        lacks_unit = kind.duration and number is not None
+        hint = f': a duration needs a unit, such as "{brief(displayed)}s"' if lacks_unit else ""
         return self._add_error(
             name,
             f"'{name}' expected type '{expected}', got unconvertible type '{self._go_type(raw)}',"

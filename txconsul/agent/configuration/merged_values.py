@@ -42,7 +42,7 @@ class Values:
         self.warnings: list[str] = []
 
     def get(self, key: str) -> Any:
-        """The value, or None where it is not set."""
+        """Return the value of a dotted key, or None if it is not set."""
         value: Any = self._values
         for step in key.split("."):
             value = value.get(step)
@@ -69,9 +69,7 @@ class Values:
 
     def rate(self, key: str) -> float:
         """A rate; infinite for a negative one, which means no limit."""
-        value = self.get(key)
-        if value is None:
-            return 0.0
+        value = self.get(key) or 0.0
         return float("inf") if value < 0 else float(value)
 
     def port(self, key: str) -> int:
@@ -146,9 +144,7 @@ class Values:
             self.warnings.append(message)
 
     def raise_errors(self) -> None:
-        """
-        @raise ConfigurationError: there are collected errors.
-        """
+        """@raise ConfigurationError: there are collected errors."""
         if self.errors:
             keys = [key for key, _ in self.errors]
             raise ConfigurationError(

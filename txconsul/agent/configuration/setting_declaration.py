@@ -79,10 +79,7 @@ _TYPES: Mapping[object, Type] = {
 
 
 def _type_of(annotation: object) -> Type:
-    if get_origin(annotation) is Annotated:
-        declared_type: Type = get_args(annotation)[1]
-        return declared_type
-    return _TYPES.get(annotation, Type(STRING))
+    return get_args(annotation)[1] if get_origin(annotation) is Annotated else _TYPES.get(annotation, Type(STRING))
 
 
 class Setting(msgspec.Struct, frozen=True):
@@ -167,7 +164,7 @@ def setting(help: str, debug: str = "", default: object = None, **options: Unpac
     return msgspec.field(default_factory=Setting(help, debug, default, **options))
 
 
-def computed(debug: str) -> Any:
+def computed_field(debug: str) -> Any:
     """Declare a field that files do not have: its value follows from others."""
     return msgspec.field(default_factory=Setting(debug=debug, computed=True))
 

@@ -1,6 +1,4 @@
-"""
-The tables of docs/configuration.md: C{python -m txconsul.agent.configuration.settings_reference} prints them.
-"""
+"""The tables of docs/configuration.md: C{python -m txconsul.agent.configuration.settings_reference} prints them."""
 
 from __future__ import annotations
 

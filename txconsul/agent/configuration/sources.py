@@ -212,9 +212,7 @@ def _warn_enterprise(values: dict[str, object], warnings: list[str]) -> None:
 
 
 def _format_of(path: str, forced_format: str) -> str:
-    if forced_format:
-        return forced_format
-    return next((name for name in ("json", "hcl") if path.lower().endswith("." + name)), "")
+    return forced_format or next((name for name in ("json", "hcl") if path.lower().endswith("." + name)), "")
 
 
 def _add_file(sources: MergedSources, path: str, forced_format: str) -> dict[str, object]:

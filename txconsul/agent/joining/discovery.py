@@ -14,9 +14,9 @@ from twisted.internet.defer import TimeoutError as DeferredTimeout
 
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.checks.programs import Program, Start
-from txconsul.agent.joining import provider_plugins
 from txconsul.agent.joining.auto_join_settings import BadSettings, format_settings
 from txconsul.agent.joining.auto_join_settings import parse as parse_settings
+from txconsul.agent.joining.provider_plugins import installed
 from txconsul.agent.monitoring.debug_config import without_secrets
 from txconsul.children import CannotStart
 from txconsul.errors import Unavailable
@@ -90,7 +90,7 @@ class Discovery:
         name = settings.pop("provider", "")
         if not name:
             raise CannotDiscover("discover: no provider")
-        provider: IAddressProvider | None = provider_plugins.installed(name)
+        provider: IAddressProvider | None = installed(name)
         if provider is None:
             raise CannotDiscover(f"discover: unknown provider {name}")
         try:

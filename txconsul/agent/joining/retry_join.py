@@ -97,14 +97,14 @@ class RetryJoin(Service):
         super().startService()
         if self._settings.addresses and not self.joined:
             self._joining = Deferred.fromCoroutine(self._stay_joined())
-            self._joining.addErrback(self._ended)
+            self._joining.addErrback(self._joining_failed)
 
     def stopService(self) -> None:
         """Stop joining."""
         super().stopService()
         cancel(self._joining)
 
-    def _ended(self, reason: Failure) -> None:
+    def _joining_failed(self, reason: Failure) -> None:
         if self.running:
             self._exhausted(reason)
         else:

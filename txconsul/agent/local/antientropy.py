@@ -203,9 +203,9 @@ class AntiEntropy(Service):
         self._local.wake(now)
         is_full = now >= self._full_sync_at or self._name_is_taken
         self._round = sync_round = Deferred.fromCoroutine(self._sync(is_full))
-        sync_round.addCallback(self._on_success, is_full)
+        sync_round.addCallback(self._schedule_full_sync, is_full)
         # The next round must follow also after an error.
-        sync_round.addErrback(self._on_failure)
+        sync_round.addErrback(self._schedule_retry)
         sync_round.addBoth(self._finish_round)
 
     def _finish_round(self, _: object) -> None:
@@ -216,7 +216,7 @@ class AntiEntropy(Service):
                 waiter.callback(None)
         self._schedule()
 
-    def _on_success(self, _: object, is_full: bool) -> None:
+    def _schedule_full_sync(self, _: object, is_full: bool) -> None:
         self._failures = 0
         self._unreachable = False
         self._local.set_sending(at_once=True)
@@ -232,7 +232,7 @@ class AntiEntropy(Service):
             self._addresses_due = False
             self._full_sync_at = min(self._full_sync_at, self._clock.seconds() + ADDRESSES_SECONDS)
 
-    def _on_failure(self, reason: Failure) -> None:
+    def _schedule_retry(self, reason: Failure) -> None:
         if reason.check(CancelledError) and not self.running:
             return
         wait = min(RETRY_SECONDS_MIN * 2**self._failures, RETRY_SECONDS_MAX) * (1 + self._rng.random())
@@ -246,7 +246,7 @@ class AntiEntropy(Service):
 
     async def _sync(self, is_full: bool) -> None:
         if is_full:
-            await self._compare()
+            await self._compare_with_catalog()
             self.refused.clear()
         refused: RequestRefused | None = None
         node = self._node
@@ -327,7 +327,7 @@ class AntiEntropy(Service):
     def _is_other_node(self, node: Node | None) -> bool:
         return node is not None and node.id.lower() not in ("", self._node.id.lower())
 
-    async def _compare(self) -> None:
+    async def _compare_with_catalog(self) -> None:
         node, services, checks = await self._read_catalog()
         self._node_is_missing = node is None
         self._name_is_taken = self._is_other_node(node)

@@ -44,10 +44,7 @@ SERVERS_SERVICE = "consul"
 
 
 def same_service(own: NodeService, in_catalog: NodeService) -> bool:
-    """
-    Return whether the catalog's service is the same as the agent's, ignoring indexes and different forms of empty
-    values.
-    """
+    """Return whether the agent's service equals the catalog's, ignoring indexes and different forms of empty values."""
     return _are_equal(_normalize_service(own), _normalize_service(in_catalog))
 
 

@@ -79,27 +79,27 @@ class DefinitionFiles:
 
     def store_service(self, persisted: PersistedService) -> None:
         """Store a service."""
-        self._change("services", persisted.service.id, persisted)
+        self._queue_change("services", persisted.service.id, persisted)
 
     def store_check(self, persisted: PersistedCheck) -> None:
         """Store a check."""
-        self._change("checks", persisted.check.check_id, persisted)
+        self._queue_change("checks", persisted.check.check_id, persisted)
 
     def store_state(self, persisted: CheckState) -> None:
         """Store the state of a TTL check."""
-        self._change("checks/state", persisted.check_id, persisted)
+        self._queue_change("checks/state", persisted.check_id, persisted)
 
     def forget_service(self, id: str) -> None:
         """Delete a service's file, if it exists."""
-        self._change("services", id, None)
+        self._queue_change("services", id, None)
 
     def forget_check(self, id: str) -> None:
         """Delete a check's file, if it exists. Its state stays."""
-        self._change("checks", id, None)
+        self._queue_change("checks", id, None)
 
     def forget_state(self, id: str) -> None:
         """Delete the file with a check's state, if it exists."""
-        self._change("checks/state", id, None)
+        self._queue_change("checks/state", id, None)
 
     def commit(self) -> Deferred[None] | None:
         """
@@ -141,7 +141,7 @@ class DefinitionFiles:
         assert self._root is not None
         return self._root / kind / hashlib.sha256(id.encode("utf-8", "surrogateescape")).hexdigest()
 
-    def _change(self, kind: str, id: str, record: Record | None) -> None:
+    def _queue_change(self, kind: str, id: str, record: Record | None) -> None:
         if self._root is not None:
             content = None if record is None else Content(_with_checksum(json.encode(record)))
             self._changes[self._path(kind, id)] = content

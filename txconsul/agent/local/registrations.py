@@ -147,7 +147,7 @@ class Registrations(PeriodicService):
         """
         stored = self._files.services()
         definitions = finish(
-            self._read(services, checks, stored, lambda problem: self._log.warn("{problem}", problem=problem))
+            self._read_files(services, checks, stored, lambda problem: self._log.warn("{problem}", problem=problem))
         )
         self._loading = self._loaded = True
         try:
@@ -183,14 +183,14 @@ class Registrations(PeriodicService):
     def _reload(
         self, services: Iterable[Mapping[str, object]], checks: Iterable[Mapping[str, object]]
     ) -> Generator[None, None, None]:
-        definitions = yield from self._read(services, checks, () if self._loaded else self._files.services())
+        definitions = yield from self._read_files(services, checks, () if self._loaded else self._files.services())
         try:
             with self._local.at_once():
-                yield from self._replace(definitions)
+                yield from self._replace_definitions(definitions)
         finally:
             self._files.commit_unobserved()
 
-    def _replace(self, definitions: FileDefinitions) -> Generator[None, None, None]:
+    def _replace_definitions(self, definitions: FileDefinitions) -> Generator[None, None, None]:
         old_checks = {id: registered for id, registered in self._checks.items() if registered.configured}
         gone = {id: old for id, old in self._services.items() if old.configured and id not in definitions.service_ids}
         # Their ports are free for new sidecars. Their checks may move to another service.
@@ -214,7 +214,7 @@ class Registrations(PeriodicService):
                 self._run_check(check)  # the name or the tags of its service may have changed
                 yield
 
-    def _read(
+    def _read_files(
         self,
         services: Iterable[Mapping[str, object]],
         checks: Iterable[Mapping[str, object]],
@@ -280,11 +280,11 @@ class Registrations(PeriodicService):
         """Make a change that is not undone if it cannot be stored."""
         with self._local.at_once():
             change()
-        return self._commit()
+        return self._flush_files()
 
-    def _commit(self) -> Stored:
+    def _flush_files(self) -> Stored:
         stored = self._files.commit()
-        return None if stored is None else stored.addErrback(_not_stored)
+        return None if stored is None else stored.addErrback(_raise_write_failed)
 
     def _change_or_undo(self, change: Callable[[], object]) -> Stored:
         """
@@ -299,14 +299,14 @@ class Registrations(PeriodicService):
             try:
                 change()
             except TxconsulError:
-                self._undo(before, self._current(before))
+                self._undo(before, self._registered_now(before))
                 raise
             finally:
                 self._replaced = None
-        stored = self._commit()
+        stored = self._flush_files()
         if stored is None:
             return None
-        after = self._current(before)
+        after = self._registered_now(before)
         # A client that disconnects cancels this Deferred, but not the one that undoes.
         result: Deferred[None] = Deferred()
 
@@ -322,7 +322,7 @@ class Registrations(PeriodicService):
         stored.addBoth(finished)
         return result
 
-    def _current(self, like: _Registered) -> _Registered:
+    def _registered_now(self, like: _Registered) -> _Registered:
         """Return what is registered now under the same IDs."""
         return _Registered(
             {id: self._services.get(id) for id in like.services}, {id: self._checks.get(id) for id in like.checks}
@@ -358,13 +358,13 @@ class Registrations(PeriodicService):
         """Return a proxy without the values of config entries; None if no entries apply to it."""
         return self._entries.unmerged(service_id)
 
-    def watch(self, service_id: str, woken: Callable[[], object]) -> Callable[[], None]:
+    def watch(self, service_id: str, callback: Callable[[], object]) -> Callable[[], None]:
         """
-        Call C{woken} for every change of a service.
+        Call C{callback} for every change of a service.
 
         @return: a function that ends this.
         """
-        return self._local.watch(service_id, woken)
+        return self._local.watch(service_id, callback)
 
     def register_service(self, definition: ServiceDefinition, token: str, replace_checks: bool) -> Stored:
         """
@@ -647,7 +647,7 @@ class Registrations(PeriodicService):
         check = self._local.check(id)
         if check is not None:
             self._store_state(check, ttl)
-        stored = self._commit()
+        stored = self._flush_files()
         return None if stored is None else stored.addTimeout(STATE_SECONDS, self._clock, _ignore_timeout)
 
     def _store_state(self, check: HealthCheck, ttl: float) -> None:
@@ -705,7 +705,7 @@ class Registrations(PeriodicService):
         self._files.commit_unobserved()
 
 
-def _not_stored(reason: Failure) -> None:
+def _raise_write_failed(reason: Failure) -> None:
     reason.trap(WriteFailed)
     raise WriteFailed(f"failed persisting the change in the data directory: {reason.value}")
 

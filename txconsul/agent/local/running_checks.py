@@ -135,7 +135,7 @@ class RunningChecks:
         running = (
             self._make_alias(definition, token, notify)
             if kind == "alias"
-            else self._periodic_runner(definition, notify, id)
+            else self._make_runner(definition, notify, id)
         )
         self._running[id] = running
         running.start()
@@ -160,7 +160,7 @@ class RunningChecks:
         alias = self._running.get(id)
         return alias.service_id if isinstance(alias, LocalAlias) else None
 
-    def _periodic_runner(self, definition: CheckType, notify: Callable[[str, str], None], id: str) -> _Running:
+    def _make_runner(self, definition: CheckType, notify: Callable[[str, str], None], id: str) -> _Running:
         critical = definition.failures_before_critical
         thresholds = Thresholds(
             definition.success_before_passing, definition.failures_before_warning or critical, critical

@@ -68,7 +68,7 @@ class LogStreams:
             raise BadRequest(f"Unknown log level: {level}")
         if len(self._open) >= STREAMS_MAX:
             raise Unavailable(f"{STREAMS_MAX} clients watch the log already")
-        stream = LogStream(minimum, json_line if json else text_line, self._ended)
+        stream = LogStream(minimum, json_line if json else text_line, self._remove_stream)
         self._open.append(stream)
         self._publisher.addObserver(stream)
         self.changed()
@@ -79,7 +79,7 @@ class LogStreams:
         """Whether a client follows the debug level."""
         return any(stream.level is LogLevel.debug for stream in self._open)
 
-    def _ended(self, stream: LogStream) -> None:
+    def _remove_stream(self, stream: LogStream) -> None:
         self._publisher.removeObserver(stream)
         self._open.remove(stream)
         self.changed()

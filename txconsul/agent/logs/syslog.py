@@ -89,9 +89,7 @@ class Syslog:
         return sum([not self.send(line, severity, at) for line in self._message(event).splitlines()])
 
     def send(self, line: str, severity: int, at: float) -> bool:
-        """
-        Send a line, now or later. @param at: its time, in seconds since 1970. @return: False if it is dropped.
-        """
+        """Send a line, now or later. @param at: its time, in seconds since 1970. @return: False if it is dropped."""
         timestamp = time.strftime("%b %e %H:%M:%S", time.localtime(at))
         text = f"<{self._facility * 8 + severity}>{timestamp} {self._tag}[{os.getpid()}]: {line}"
         return self._sender.send(text.encode("utf-8", "backslashreplace")[:LINE_BYTES_MAX])

@@ -16,9 +16,7 @@ CLOSE_SECONDS = 5.0
 
 
 class Out(Protocol):
-    """
-    The destination of log lines: standard output, a file, or a L{LogFile<txconsul.agent.logs.file.LogFile>}.
-    """
+    """The destination of log lines: standard output, a file, or a L{LogFile<txconsul.agent.logs.file.LogFile>}."""
 
     def write(self, text: str, /) -> object:
         """Write a line."""

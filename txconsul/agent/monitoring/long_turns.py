@@ -66,7 +66,7 @@ class TurnTimer:
         """End a turn, wait as C{select.epoll} does, and start the next turn."""
         started, self._started = self._started, None
         if started is not None and self._seconds() - started > LONG_SECONDS:
-            self._report(started)
+            self._log_long_turn(started)
             # The log may have scheduled a call, which the reactor's timeout does not include.
             arguments = (0, *arguments[1:])
         events = self.poller.poll(*arguments)
@@ -85,7 +85,7 @@ class TurnTimer:
         stack = _format_stack(sys._current_frames().get(self._thread))
         self._samples = started, Counter([stack]) + (stacks if sampled == started else Counter())
 
-    def _report(self, started: float) -> None:
+    def _log_long_turn(self, started: float) -> None:
         sampled, stacks = self._samples
         self._long_turns.add()
         _log.warn(

@@ -150,7 +150,7 @@ class MetricSink(ABC):
         if self._running is not None:
             return
         sending = self._running = Deferred.fromCoroutine(self._send(reported))
-        sending.addCallbacks(self._on_success, self._on_failure)
+        sending.addCallbacks(self._log_recovery, self._log_failure)
 
     async def _send(self, reported: list[Reported]) -> None:
         await self._open()
@@ -167,13 +167,13 @@ class MetricSink(ABC):
     def _write(self, packet: bytes) -> None:
         """Send some lines over the open connection. @raise Unavailable: they are dropped."""
 
-    def _on_success(self, _: object) -> None:
+    def _log_recovery(self, _: object) -> None:
         self._running = None
         if self._error:
             self._error = ""
             _log.info("metrics are sent again: sink={kind} address={address}", kind=self.kind, address=self._address)
 
-    def _on_failure(self, failure: Failure) -> None:
+    def _log_failure(self, failure: Failure) -> None:
         """Log an error, but not again the same one every ten seconds."""
         self._running = None
         if failure.check(CancelledError):
@@ -235,9 +235,7 @@ class _Sender(DatagramProtocol):
 
 
 class UnixSink(MetricSink):
-    """
-    Sends datagrams to a Unix socket: DogStatsD. As in Consul, the socket need not exist when the agent starts.
-    """
+    """Sends datagrams to a Unix socket: DogStatsD. As in Consul, the socket need not exist when the agent starts."""
 
     kind = "dogstatsd"
     _sender: UnixSender | None = None

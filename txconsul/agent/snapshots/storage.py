@@ -1,6 +1,4 @@
-"""
-Where archives of scheduled snapshots are stored: a directory, or a bucket (L{txconsul.agent.snapshots.bucket}).
-"""
+"""Where scheduled snapshots are stored: a directory, or a bucket (L{txconsul.agent.snapshots.bucket})."""
 
 from __future__ import annotations
 

@@ -105,12 +105,12 @@ class Watchers(Service):
         self._watches = list(watches)
         self._cursors.forget_others(watch.key for watch in self._watches)
         if self.running:
-            self._apply()
+            self._start_and_stop()
 
     def startService(self) -> None:
         """Start all watches."""
         super().startService()
-        self._apply()
+        self._start_and_stop()
 
     def stopService(self) -> None:
         """Stop all watches."""
@@ -119,7 +119,7 @@ class Watchers(Service):
             watcher.stop()
         self._watchers.clear()
 
-    def _apply(self) -> None:
+    def _start_and_stop(self) -> None:
         keys = {watch.key for watch in self._watches}
         for key in [key for key in self._watchers if key not in keys]:
             self._watchers.pop(key).stop()

@@ -111,8 +111,8 @@ def follow(
     allowed = (200, 404) if plan.absent else (200,)
     while True:
         try:
-            response = client.call("GET", plan.path, progress.question(), allowed=allowed)
-            change = progress.answered(response.status, response.index, response.read())
+            response = client.call("GET", plan.path, progress.next_params(), allowed=allowed)
+            change = progress.response_received(response.status, response.index, response.read())
         except (ApiError, BadAnswer) as error:
             seconds = progress.failed()
             failed(error, seconds)

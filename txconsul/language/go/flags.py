@@ -210,12 +210,12 @@ def parse(flags: Iterable[Flag], arguments: Sequence[str]) -> Parsed:
                 at += 1
             else:
                 raise FlagError(f"flag needs an argument: -{name}")
-        _set(parsed, definition, text)
+        _set_value(parsed, definition, text)
     parsed.rest = list(arguments[at:])
     return parsed
 
 
-def _set(parsed: Parsed, flag: Flag, text: str) -> None:
+def _set_value(parsed: Parsed, flag: Flag, text: str) -> None:
     try:
         value = flag.kind.read(text)
     except ValueError as error:

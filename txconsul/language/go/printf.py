@@ -33,7 +33,7 @@ def plain(value: object) -> str:
 
 
 def sprint(values: Sequence[object]) -> str:
-    """Join values, with a space between two that are both not strings."""
+    """Format values as C{fmt.Sprint} does: with a space between two that are both not strings."""
     output = ""
     for at, value in enumerate(values):
         if at and not isinstance(value, str) and not isinstance(values[at - 1], str):

@@ -28,11 +28,11 @@ def address_problem(text: str) -> str:
     >>> address_problem("https://a.example/b"), address_problem("a b")
     ('', 'parse "a b": invalid URI for request')
     """
-    problem = _problem(text)
+    problem = _url_problem(text)
     return f"parse {quote(text)}: {problem}" if problem else ""
 
 
-def _problem(text: str) -> str:
+def _url_problem(text: str) -> str:
     if _CONTROL.search(text):
         return "net/url: invalid control character in URL"
     if not text:
@@ -52,16 +52,16 @@ def _problem(text: str) -> str:
         if problem:
             return problem
         rest = slash + path
-    return _escape_problem(rest)
+    return _percent_escape_problem(rest)
 
 
-def _escape_problem(text: str) -> str:
+def _percent_escape_problem(text: str) -> str:
     match = _BAD_ESCAPE.search(text.encode("utf-8", "surrogateescape"))
     return f"invalid URL escape {quote(match[0])}" if match else ""
 
 
 def _user_problem(user: str) -> str:
-    return "net/url: invalid userinfo" if _BAD_IN_USER.search(user) else _escape_problem(user)
+    return "net/url: invalid userinfo" if _BAD_IN_USER.search(user) else _percent_escape_problem(user)
 
 
 def _host_problem(host: str) -> str:

@@ -117,14 +117,14 @@ class Scanner:
         if self._again:
             self._again = False
         else:
-            self.token = self._next()
+            self.token = self._next_token()
         return self.token
 
     def unscan(self) -> None:
         """Make the next L{scan} return the same token again."""
         self._again = True
 
-    def _next(self) -> Token:
+    def _next_token(self) -> Token:
         text = self._text
         skipped = _BETWEEN.match(text, self._at)
         if skipped is not None:

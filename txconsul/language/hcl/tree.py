@@ -119,17 +119,17 @@ class _Reader:
                 if kind == "RBRACE":
                     return items
             try:
-                items.append(self._item(arguments))
+                items.append(self._parse_item(arguments))
             except _EndOfInput:
                 return items
             if self._scanner.scan().kind != "COMMA":
                 self._scanner.unscan()
 
-    def _item(self, arguments: set[str]) -> Item:
-        keys = self._keys()
+    def _parse_item(self, arguments: set[str]) -> Item:
+        keys = self._parse_keys()
         token = self._scanner.token
         if token.kind == "ASSIGN":
-            value = self._value(self._scanner.scan())
+            value = self._parse_value(self._scanner.scan())
             name = keys[0]
             if self._once and name.text in arguments:
                 raise HCLError(
@@ -138,13 +138,13 @@ class _Reader:
                 )
             arguments.add(name.text)
         elif token.kind == "LBRACE":
-            value = self._body(token)
+            value = self._parse_body(token)
         else:
             names = " ".join(key.text for key in keys)
             raise error_at(token, f"key '{names}' expected start of object ('{{') or assignment ('=')")
         return Item(tuple(map(_key_text, keys)), value, tuple([(key.line, key.column) for key in keys]))
 
-    def _keys(self) -> list[Token]:
+    def _parse_keys(self) -> list[Token]:
         keys: list[Token] = []
         while True:
             token = self._scanner.scan()
@@ -167,19 +167,19 @@ class _Reader:
             else:
                 raise error_at(token, f"expected: IDENT | STRING | ASSIGN | LBRACE got: {token.kind}")
 
-    def _value(self, token: Token) -> Node:
+    def _parse_value(self, token: Token) -> Node:
         if token.kind in ("NUMBER", "FLOAT", "BOOL", "STRING", "HEREDOC"):
             return token
         if token.kind == "LBRACE":
-            return self._body(token)
+            return self._parse_body(token)
         if token.kind == "LBRACK":
-            return self._list(token)
+            return self._parse_list(token)
         if token.kind == "EOF":
             raise _EndOfInput
         raise error_at(token, f"Unknown token: {token.line}:{token.column} {token.kind} {token.text}")
 
-    def _body(self, opening: Token) -> Body:
-        self._enter(opening)
+    def _parse_body(self, opening: Token) -> Body:
+        self._increase_depth(opening)
         items = self.items(inside=True)
         token = self._scanner.scan()
         if token.kind != "RBRACE":
@@ -187,8 +187,8 @@ class _Reader:
         self._depth -= 1
         return Body(items, opening.line, opening.column)
 
-    def _list(self, opening: Token) -> Elements:
-        self._enter(opening)
+    def _parse_list(self, opening: Token) -> Elements:
+        self._increase_depth(opening)
         elements: list[Node] = []
         comma_needed = False
         while True:
@@ -202,9 +202,9 @@ class _Reader:
                 comma_needed = False
                 continue
             if token.kind == "LBRACE":
-                elements.append(self._parse_in_list(token, self._body, "object within list"))
+                elements.append(self._parse_in_list(token, self._parse_body, "object within list"))
             elif token.kind == "LBRACK":
-                elements.append(self._parse_in_list(token, self._list, "list within list"))
+                elements.append(self._parse_in_list(token, self._parse_list, "list within list"))
             elif token.kind in ("NUMBER", "FLOAT", "BOOL", "STRING", "HEREDOC"):
                 elements.append(token)
             else:
@@ -220,7 +220,7 @@ class _Reader:
         except HCLError as error:
             raise error_at(token, f"error while trying to parse {what}: {error}") from None
 
-    def _enter(self, opening: Token) -> None:
+    def _increase_depth(self, opening: Token) -> None:
         self._depth += 1
         if self._depth > DEPTH_MAX:
             raise error_at(opening, TOO_DEEP)
@@ -238,7 +238,7 @@ _SIMPLE = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v"
 
 
 def _unquote(token: Token) -> str:
-    """Return the content of a string. C{${...}} is kept as written."""
+    """Return the content of a string. C{${...}} stays as written."""
     body = token.text[1:-1]
     if "\\" not in body:
         return body
@@ -291,7 +291,7 @@ def _from_json(text: str) -> list[Item]:
     def body(pairs: list[tuple[str, object]]) -> Body:
         return Body([Item((key,), _json_node(value)) for key, value in pairs])
 
-    integer, real = partial(_token, "NUMBER"), partial(_token, "FLOAT")
+    integer, real = partial(_json_token, "NUMBER"), partial(_json_token, "FLOAT")
     decoder = json.JSONDecoder(object_pairs_hook=body, parse_int=integer, parse_float=real, parse_constant=real)
     try:
         # Text after the object is ignored.
@@ -303,7 +303,7 @@ def _from_json(text: str) -> list[Item]:
         raise HCLError(f"invalid JSON: {error}") from None
 
 
-def _token(kind: str, text: str) -> Token:
+def _json_token(kind: str, text: str) -> Token:
     return Token(kind, text, 0, 0)
 
 
@@ -311,28 +311,28 @@ def _json_node(value: object) -> Node:
     if isinstance(value, list):
         return Elements([_json_node(element) for element in value])
     if isinstance(value, bool):
-        return _token("BOOL", str(value).lower())
-    return value if isinstance(value, Body | Token) else _token("PLAIN", str(value or ""))
+        return _json_token("BOOL", str(value).lower())
+    return value if isinstance(value, Body | Token) else _json_token("PLAIN", str(value or ""))
 
 
 def _to_blocks(items: list[Item], depth: int) -> list[Item]:
     return [
         Item(inner.keys, _to_nested_blocks(inner.value, depth + len(inner.keys)))
         for item in items
-        for inner in _unfold(item)
+        for inner in _flatten_labels(item)
     ]
 
 
-def _unfold(item: Item) -> Iterator[Item]:
+def _flatten_labels(item: Item) -> Iterator[Item]:
     value = item.value
     if isinstance(value, Body) and value.items and all(isinstance(inner.value, Body) for inner in value.items):
         for inner in value.items:
-            yield from _unfold(Item(item.keys + inner.keys, inner.value))
+            yield from _flatten_labels(Item(item.keys + inner.keys, inner.value))
     elif (
         isinstance(value, Elements) and value.elements and all(isinstance(element, Body) for element in value.elements)
     ):
         for element in value.elements:
-            yield from _unfold(Item(item.keys, element))
+            yield from _flatten_labels(Item(item.keys, element))
     else:
         yield item
 

@@ -98,14 +98,14 @@ def _as_dict(into: dict[str, object], items: list[Item], where: str) -> dict[str
 def _merge(old: object, node: Node, name: str) -> object:
     """Return the value of a repeated key. C{old} is the earlier value, or None."""
     if isinstance(node, Token):
-        value = _literal(node, name)
+        value = _token_value(node, name)
         if old is None or type(old) is type(value):
             return value
         return _convert_like(old, node, value, name)
     if isinstance(node, Body):
         added: list[object] = _Blocks([_as_dict({}, node.items, f"{name}[0]")])
     else:
-        added = _elements(node, name)
+        added = _list_values(node, name)
     if old is None:
         return added
     if not isinstance(old, list):
@@ -136,20 +136,20 @@ def _convert_like(old: object, node: Token, value: object, name: str) -> object:
     raise error_at(node, f"{what}*ast.LiteralType")
 
 
-def _elements(node: Elements, name: str) -> list[object]:
+def _list_values(node: Elements, name: str) -> list[object]:
     elements: list[object] = []
     for index, element in enumerate(node.elements):
         inner = f"{name}[{index}]"
         if isinstance(element, Body):
             elements.append(_as_dict({}, element.items, inner))
         elif isinstance(element, Elements):
-            elements.append(_elements(element, inner))
+            elements.append(_list_values(element, inner))
         else:
-            elements.append(_literal(element, inner))
+            elements.append(_token_value(element, inner))
     return elements
 
 
-def _literal(token: Token, name: str) -> object:
+def _token_value(token: Token, name: str) -> object:
     if token.kind in ("STRING", "HEREDOC"):
         return text_of(token)
     if token.kind == "BOOL":

@@ -55,30 +55,30 @@ class GroupPattern(Program[_Save]):
 
     # ---- compiling, from the end to the start ----
 
-    def _group(self, node: Group, after: int) -> int:
+    def _compile_group(self, node: Group, after: int) -> int:
         self.groups = max(self.groups, node.number)
         end = self._emit(_Save(2 * node.number + 1), after)
         return self._emit(_Save(2 * node.number), self._compile(node.part, end))
 
-    def _repeat(self, node: Repeat, after: int) -> int:
+    def _compile_repeat(self, node: Repeat, after: int) -> int:
         least = node.least
         if node.most < 0:
             # a part that can match the empty string is repeated as (x+)?, so that it is tried once even if it consumes
             # nothing
             if least == 0 and not _may_be_empty(node.part):
                 loop = self._emit(None)
-                self._next[loop] = _either(node.lazy, self._compile(node.part, loop), after)
+                self._next[loop] = _by_preference(node.lazy, self._compile(node.part, loop), after)
                 return loop
             loop = self._emit(None)
             first = self._compile(node.part, loop)
-            self._next[loop] = _either(node.lazy, first, after)
+            self._next[loop] = _by_preference(node.lazy, first, after)
             if least == 0:
-                return self._emit(None, *_either(node.lazy, first, after))
+                return self._emit(None, *_by_preference(node.lazy, first, after))
             least -= 1
         else:
             first = after
             for _ in range(node.most - least):
-                first = self._emit(None, *_either(node.lazy, self._compile(node.part, first), after))
+                first = self._emit(None, *_by_preference(node.lazy, self._compile(node.part, first), after))
         for _ in range(least):
             first = self._compile(node.part, first)
         return first
@@ -129,7 +129,7 @@ class GroupPattern(Program[_Save]):
         return -1
 
 
-def _either(lazy: bool, more: int, enough: int) -> tuple[int, int]:
+def _by_preference(lazy: bool, more: int, enough: int) -> tuple[int, int]:
     return (enough, more) if lazy else (more, enough)
 
 

@@ -51,14 +51,14 @@ class Program(Generic[T]):
         if isinstance(node, Alternate):
             return self._emit(None, *[self._compile(part, after) for part in node.parts])
         if isinstance(node, Group):
-            return self._group(node, after)
-        return self._repeat(node, after)
+            return self._compile_group(node, after)
+        return self._compile_repeat(node, after)
 
-    def _group(self, node: Group, after: int) -> int:
+    def _compile_group(self, node: Group, after: int) -> int:
         """Compile a group as its content, without a capture."""
         return self._compile(node.part, after)
 
-    def _repeat(self, node: Repeat, after: int) -> int:
+    def _compile_repeat(self, node: Repeat, after: int) -> int:
         """Compile a repetition. Greediness does not matter to a matcher that follows all alternatives at once."""
         if node.most < 0:
             loop = self._emit(None, after)

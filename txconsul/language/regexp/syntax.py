@@ -198,7 +198,7 @@ class _Parser:
         stray = _NO_UTF8.search(self.text)
         if stray is not None:
             raise self._syntax_error("invalid UTF-8", stray.start())
-        node = self._alternatives()
+        node = self._parse_alternatives()
         if self.at < len(self.text):
             raise self._syntax_error("unexpected )", 0)
         return node
@@ -208,14 +208,14 @@ class _Parser:
 
     # ---- structure ----
 
-    def _alternatives(self) -> Node:
-        parts = [self._sequence()]
+    def _parse_alternatives(self) -> Node:
+        parts = [self._parse_sequence()]
         while self.text.startswith("|", self.at):
             self.at += 1
-            parts.append(self._sequence())
+            parts.append(self._parse_sequence())
         return Alternate(tuple(parts)) if parts[1:] else parts[0]
 
-    def _sequence(self) -> Node:
+    def _parse_sequence(self) -> Node:
         parts: list[Node] = []
         repeated = -1  # start of the previous repetition, if it is directly before this position
         while self.at < len(self.text) and self.text[self.at] not in "|)":
@@ -267,43 +267,43 @@ class _Parser:
         """Parse the next element and add it to C{parts}."""
         sign = self.text[self.at]
         if sign == "(":
-            self._group(parts)
+            self._parse_group(parts)
         elif sign == "[":
-            parts.append(self._class())
+            parts.append(self._parse_class())
         elif sign == "\\":
-            self._escape(parts)
+            self._parse_escape(parts)
         else:
             self.at += 1
-            parts.append(self._plain(sign))
+            parts.append(self._unescaped_node(sign))
 
-    def _plain(self, sign: str) -> Node:
+    def _unescaped_node(self, sign: str) -> Node:
         if sign == ".":
             return Chars(() if self.flags.dot_all else (Members((("\n", "\n"),)),), negated=True)
         if sign == "^":
             return Anchor("<" if self.flags.lines else "^")
         if sign == "$":
             return Anchor(">" if self.flags.lines else "$")
-        return self._letter(sign)
+        return self._literal(sign)
 
-    def _letter(self, letter: str) -> Chars:
+    def _literal(self, letter: str) -> Chars:
         return Chars((Members(((letter, letter),)),), fold=self.flags.fold)
 
-    def _group(self, parts: list[Node]) -> None:
+    def _parse_group(self, parts: list[Node]) -> None:
         start, outer, number = self.at, self.flags, 0
         if self.text.startswith("(?", start):
             named = next((sign for sign in ("(?P<", "(?<") if self.text.startswith(sign, start)), "")
             if named and len(self.text) > start + len(named):
-                self._name(start)
-                number = self._next_number()
+                self._skip_group_name(start)
+                number = self._next_group_number()
             elif not self._read_flags(start):
                 return  # flags for the rest of the current group
         else:
             self.at += 1
-            number = self._next_number()
+            number = self._next_group_number()
         self.depth += 1
         if self.depth > DEPTH_MAX:
             raise self._syntax_error("expression nests too deeply", 0)
-        inner = self._alternatives()
+        inner = self._parse_alternatives()
         parts.append(Group(inner, number) if number else inner)
         self.depth -= 1
         if self.at >= len(self.text):
@@ -311,11 +311,11 @@ class _Parser:
         self.at += 1
         self.flags = outer
 
-    def _next_number(self) -> int:
+    def _next_group_number(self) -> int:
         self.groups += 1
         return self.groups
 
-    def _name(self, start: int) -> None:
+    def _skip_group_name(self, start: int) -> None:
         end = self.text.find(">", start) + 1
         if not end:
             raise self._syntax_error("invalid named capture", start)
@@ -349,7 +349,7 @@ class _Parser:
 
     # ---- escapes ----
 
-    def _escape(self, parts: list[Node]) -> None:
+    def _parse_escape(self, parts: list[Node]) -> None:
         letter = self.text[self.at + 1 : self.at + 2]
         if letter in ("A", "b", "B", "z"):
             self.at += 2
@@ -358,10 +358,10 @@ class _Parser:
             end = self.text.find("\\E", self.at)
             quoted = self.text[self.at + 2 : end if end >= 0 else None]
             self.at = end + 2 if end >= 0 else len(self.text)
-            parts += [self._letter(letter) for letter in quoted]
+            parts += [self._literal(letter) for letter in quoted]
         else:
             named = self._named_class()
-            parts.append(self._letter(self._one_letter()) if named is None else Chars((named,), fold=self.flags.fold))
+            parts.append(self._literal(self._one_letter()) if named is None else Chars((named,), fold=self.flags.fold))
 
     def _named_class(self) -> Members | None:
         r"""Parse a class such as C{\d} or C{\pL}."""
@@ -408,7 +408,7 @@ class _Parser:
 
     # ---- classes ----
 
-    def _class(self) -> Chars:
+    def _parse_class(self) -> Chars:
         start = self.at
         self.at += 1
         negated = self.text.startswith("^", self.at)
@@ -418,13 +418,13 @@ class _Parser:
         while first or not self.text.startswith("]", self.at):
             if self.at >= len(self.text):
                 raise self._syntax_error("missing closing ]", start)
-            named = self._posix() or (self._named_class() if self.text[self.at] == "\\" else None)
+            named = self._parse_posix() or (self._named_class() if self.text[self.at] == "\\" else None)
             members.append(Members((self._range(start),)) if named is None else named)
             first = False
         self.at += 1
         return Chars(tuple(members), negated, self.flags.fold)
 
-    def _posix(self) -> Members | None:
+    def _parse_posix(self) -> Members | None:
         if not self.text.startswith("[:", self.at):
             return None
         end = self.text.find(":]", self.at + 2)
@@ -439,15 +439,15 @@ class _Parser:
     def _range(self, start: int) -> tuple[str, str]:
         """Parse one character, or two with a dash between them."""
         at = self.at
-        low = high = self._member(start)
+        low = high = self._parse_class_char(start)
         if self.text.startswith("-", self.at) and self.text[self.at + 1 : self.at + 2] not in ("", "]"):
             self.at += 1
-            high = self._member(start)
+            high = self._parse_class_char(start)
             if high < low:
                 raise self._syntax_error("invalid character class range", at, self.at)
         return low, high
 
-    def _member(self, start: int) -> str:
+    def _parse_class_char(self, start: int) -> str:
         if self.at >= len(self.text):
             raise self._syntax_error("missing closing ]", start)
         letter = self.text[self.at]

@@ -122,7 +122,7 @@ class _Parser:
                 self._words.pop(0)
                 end = word
                 break
-            steps.append(self._action(word))
+            steps.append(self._compile_action(word))
         del self._names[names:]
         self._depth -= 1
 
@@ -139,20 +139,20 @@ class _Parser:
 
     # ---- actions ----
 
-    def _action(self, word: str) -> _Run:
+    def _compile_action(self, word: str) -> _Run:
         if word in ("if", "with", "range"):
             self._words.pop(0)
-            return self._range() if word == "range" else self._choice(word)
+            return self._compile_range() if word == "range" else self._choice(word)
         if word in ("break", "continue"):
             self._words.pop(0)
-            self._close(word)
+            self._expect_closing(word)
             if not self._loops:
                 raise BadTemplate(f"{{{{{word}}}}} outside {{{{range}}}}")
-            return _leave(_Break if word == "break" else _Continue)
+            return _compile_jump(_Break if word == "break" else _Continue)
         if word in KEYWORDS:
             raise BadTemplate(f"{{{{{word}}}}} cannot be used here")
         names, declared, value = self._declaration()
-        self._close("action")
+        self._expect_closing("action")
         if not names:
             return lambda scope: scope.out.append(scope.caller.show(value(scope)))
         return lambda scope: scope.bind(names, declared, [value(scope)])
@@ -161,7 +161,7 @@ class _Parser:
         """Compile C{if} or C{with}."""
         outer = len(self._names)
         names, declared, value = self._declaration()
-        self._close(word)
+        self._expect_closing(word)
         body, end = self._block()
         other = self._else(end, word)
         del self._names[outer:]
@@ -181,10 +181,10 @@ class _Parser:
 
         return run
 
-    def _range(self) -> _Run:
+    def _compile_range(self) -> _Run:
         outer = len(self._names)
         names, declared, value = self._declaration(several=True)
-        self._close("range")
+        self._expect_closing("range")
         self._loops += 1
         body, end = self._block()
         self._loops -= 1
@@ -218,20 +218,20 @@ class _Parser:
         if end == "":
             raise BadTemplate(f"{{{{{word}}}}} without {{{{end}}}}")
         if end == "end":
-            self._close("end")
+            self._expect_closing("end")
             return lambda scope: None
         again = self._words[0].text
         if again == word != "range":
             self._words.pop(0)
             return self._choice(again)
-        self._close("else")
+        self._expect_closing("else")
         other, end = self._block()
         if end != "end":
             raise BadTemplate(f"expected {{{{end}}}} after {{{{else}}}} of {{{{{word}}}}}")
-        self._close("end")
+        self._expect_closing("end")
         return other
 
-    def _close(self, what: str) -> None:
+    def _expect_closing(self, what: str) -> None:
         if self._words[0].kind != "closing":
             raise BadTemplate(f"unexpected {self._words[0].text!r} in {what}")
 
@@ -248,7 +248,7 @@ class _Parser:
             names = [words[0].text]
         declared = bool(names) and words[2 * len(names) - 1].text == ":="
         del words[: 2 * len(names)]
-        value = self._pipeline()
+        value = self._compile_pipeline()
         for name in names:
             if not declared and name not in self._names:
                 raise BadTemplate(f'undefined variable "{name}"')
@@ -256,7 +256,7 @@ class _Parser:
             self._names += names
         return names, declared, value
 
-    def _pipeline(self) -> _Value:
+    def _compile_pipeline(self) -> _Value:
         value = self._command(None)
         while self._words[0].text == "|" and self._words[0].kind == "sign":
             self._words.pop(0)
@@ -273,12 +273,12 @@ class _Parser:
         first = self._words[0]
         if (first.kind, first.text) == ("name", "nil"):
             raise BadTemplate("nil is not a command")
-        callee = self._operand()
+        callee = self._compile_operand()
         arguments: list[_Value] = []
         while self._words[0].kind != "closing" and self._words[0].text not in ("|", ")"):
             if self._words[0].beside:
                 raise BadTemplate(f"unexpected {self._words[0].text!r} in operand")
-            operand = self._operand()
+            operand = self._compile_operand()
             arguments.append(operand(()) if isinstance(operand, _Callable) else operand)
         all_arguments = tuple(arguments) if last is None else (*arguments, last)
         if isinstance(callee, _Callable):
@@ -287,21 +287,21 @@ class _Parser:
             raise BadTemplate(f"can't give argument to non-function {first.text}")
         return callee
 
-    def _operand(self) -> _Value | _Callable:
+    def _compile_operand(self) -> _Value | _Callable:
         word = self._words.pop(0)
         operand: _Value | _Callable
         if word.kind == "text":
-            operand = _constant(unquote(word.text))
-            if unquote(word.text) is None:
+            operand = _constant(string := unquote(word.text))
+            if string is None:
                 raise BadTemplate(f"{word.text} is not a valid string")
         elif word.kind == "number":
-            operand = _constant(_number(word.text))
+            operand = _constant(_parse_number(word.text))
         elif word.kind == "variable":
-            operand = self._variable(word.text)
+            operand = self._compile_variable(word.text)
         elif word.kind == "field":
-            operand = _Callable(_field(word.text[1:], lambda scope: scope.dot))
+            operand = _Callable(_compile_field(word.text[1:], lambda scope: scope.dot))
         elif word.text == "(":
-            operand = self._parenthesis()
+            operand = self._compile_parenthesis()
         elif word.text == ".":
             operand = lambda scope: scope.dot  # noqa: E731
         elif word.kind == "name":
@@ -310,19 +310,19 @@ class _Parser:
             raise BadTemplate(f"unexpected {word.text!r} in command")
         while self._words[0].kind == "field" and self._words[0].beside:
             holder = operand(()) if isinstance(operand, _Callable) else operand
-            operand = _Callable(_field(self._words.pop(0).text[1:], holder))
+            operand = _Callable(_compile_field(self._words.pop(0).text[1:], holder))
         return operand
 
-    def _variable(self, name: str) -> _Value:
+    def _compile_variable(self, name: str) -> _Value:
         if name not in self._names:
             raise BadTemplate(f'undefined variable "{name}"')
         return lambda scope: scope.variable(name)[1]
 
-    def _parenthesis(self) -> _Value:
+    def _compile_parenthesis(self) -> _Value:
         self._depth += 1
         if self._depth > DEPTH_MAX:
             raise BadTemplate(f"more than {DEPTH_MAX} parentheses in each other")
-        value = self._pipeline()
+        value = self._compile_pipeline()
         if self._words.pop(0).text != ")":
             raise BadTemplate("unclosed left paren")
         self._depth -= 1
@@ -337,8 +337,7 @@ class _Parser:
         function = self._functions.get(name) or BUILTINS.get(name)
         if function is None:
             raise BadTemplate(f'function "{name}" not defined')
-        callee = function
-        return _Callable(lambda arguments: lambda scope: callee(*[argument(scope) for argument in arguments]))
+        return _Callable(lambda arguments: lambda scope: function(*[argument(scope) for argument in arguments]))
 
 
 class _Callable:
@@ -353,7 +352,7 @@ class _Callable:
         return self._bind(arguments)
 
 
-def _leave(how: type[Exception]) -> _Run:
+def _compile_jump(how: type[Exception]) -> _Run:
     def run(scope: _Scope) -> None:
         raise how
 
@@ -364,7 +363,7 @@ def _constant(value: object) -> _Value:
     return lambda scope: value
 
 
-def _field(name: str, holder: _Value) -> Callable[[tuple[_Value, ...]], _Value]:
+def _compile_field(name: str, holder: _Value) -> Callable[[tuple[_Value, ...]], _Value]:
     return lambda arguments: (
         lambda scope: scope.caller.field(holder(scope), name, [argument(scope) for argument in arguments])
     )
@@ -385,7 +384,7 @@ def _logic(name: str, arguments: tuple[_Value, ...]) -> _Value:
     return value
 
 
-def _number(text: str) -> int | float:
+def _parse_number(text: str) -> int | float:
     try:
         return int(text, 0)
     except ValueError:

@@ -60,10 +60,10 @@ class Reader:
                 return "".join(parts), []
             comment = _COMMENT.match(self._text, match.end())
             if comment is None:
-                return "".join(parts), self._words(match.end())
+                return "".join(parts), self._scan_action(match.end())
             self._at = comment.end()
 
-    def _words(self, at: int) -> list[Word]:
+    def _scan_action(self, at: int) -> list[Word]:
         words: list[Word] = []
         beside = False
         while at < len(self._text):

@@ -42,7 +42,7 @@ def expand(text: str, interfaces: Callable[[], Sequence[Interface]]) -> str:
     if "{{" not in text:
         return text
     all_interfaces = list(interfaces())
-    return render(text, Caller(_FUNCTIONS | _sources(all_interfaces), _field, _format), all_interfaces)
+    return render(text, Caller(_FUNCTIONS | _source_functions(all_interfaces), _field, _format), all_interfaces)
 
 
 def _format(value: object) -> str:
@@ -64,7 +64,7 @@ def _field(holder: object, name: str, args: list[object]) -> object:
 # ---- sources ----
 
 
-def _sources(interfaces: list[Interface]) -> dict[str, Callable[..., object]]:
+def _source_functions(interfaces: list[Interface]) -> dict[str, Callable[..., object]]:
     usable = [interface for interface in interfaces if interface.up and is_forwardable(interface.address)]
 
     def by_name(pattern: object) -> list[Interface]:
@@ -264,7 +264,7 @@ def _compare_within_version(key: Callable[[Interface], int]) -> Callable[[Interf
     return lambda first, second: compare(first, second) if first.address.version == second.address.version else 0
 
 
-def _compare_privacy(first: Interface, second: Interface) -> int:
+def _private_first(first: Interface, second: Interface) -> int:
     if first.address.version != second.address.version:
         return -int(is_private(first.address))
     return is_private(second.address) - is_private(first.address)
@@ -275,7 +275,7 @@ _ORDERS: dict[str, Callable[[Interface, Interface], int]] = {
     "default": _compare_by(lambda interface: not interface.default),
     "name": _compare_by(lambda interface: interface.name),
     "port": lambda interface, second: 0,
-    "private": _compare_privacy,
+    "private": _private_first,
     "size": _compare_within_version(lambda interface: interface.address.network.prefixlen),
     "type": _compare_by(lambda interface: interface.address.version),
 }

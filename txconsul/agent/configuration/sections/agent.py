@@ -19,7 +19,7 @@ from txconsul.agent.configuration.setting_declaration import (
     ShortlyNamedSeconds,
     Size,
     Type,
-    computed,
+    computed_field,
     setting,
 )
 from txconsul.agent.configuration.value_types import STRING, UINT32, Block, BlockList
@@ -195,8 +195,8 @@ class Telemetry(Section, frozen=True, kw_only=True):
     filter_default: bool = setting(
         "Keep metrics that `prefix_filter` does not match.", "FilterDefault", True, reload=True
     )
-    allowed_prefixes: tuple[str, ...] = computed("AllowedPrefixes")
-    blocked_prefixes: tuple[str, ...] = computed("BlockedPrefixes")
+    allowed_prefixes: tuple[str, ...] = computed_field("AllowedPrefixes")
+    blocked_prefixes: tuple[str, ...] = computed_field("BlockedPrefixes")
     prometheus_retention_time: ShortlyNamedSeconds = setting(
         "Time after which unused labels expire. Enables the Prometheus format, unless it is 0.",
         "PrometheusOpts.Expiration",

@@ -15,7 +15,7 @@ from txconsul.agent.configuration.setting_declaration import (
     Section,
     Size,
     Unsigned,
-    computed,
+    computed_field,
     section,
     setting,
 )
@@ -149,7 +149,7 @@ class TLS(Section, frozen=True, kw_only=True):
     @ivar automatic: the servers give this client a certificate (C{auto_encrypt.tls}, C{auto_config.enabled}).
     """
 
-    automatic: bool = computed("TLS.AutoTLS")
+    automatic: bool = computed_field("TLS.AutoTLS")
     internal_rpc: TLSProtocol = section("tls.internal_rpc.", "TLS.InternalRPC.", reload=True, unused=("use_auto_cert",))
     https: TLSProtocol = section(
         "tls.https.", "TLS.HTTPS.", reload=True, unused=("verify_outgoing", "verify_server_hostname", "use_auto_cert")
@@ -214,7 +214,7 @@ class ACL(Section, frozen=True, kw_only=True):
         "Store agent tokens that are set through the HTTP API, so that they survive a restart.",
         "ACLTokens.EnablePersistence",
     )
-    tokens: Mapping[str, str] = computed("")
+    tokens: Mapping[str, str] = computed_field("")
 
     @property
     def sends_tokens(self) -> bool:
