@@ -1,4 +1,4 @@
-"""The grammar of filters: parsed trees, and error texts."""
+"""The grammar of filters: parsed trees, and error messages."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class TreeTests(SynchronousTestCase):
         )
 
     def test_values(self) -> None:
-        """Words, paths, numbers and quoted texts, with Go's escapes in double quotes."""
+        """Words, paths, numbers and quoted strings, with Go's escapes in double quotes."""
         for written, value in (
             ("word", "word"),
             ("a.b.c", "a.b.c"),
@@ -95,7 +95,7 @@ class MistakeTests(SynchronousTestCase):
             self.assertEqual(self.mistake(text), expected)
 
     def test_named(self) -> None:
-        """Errors of the grammar itself have their own texts; several are listed line by line."""
+        """Errors of the grammar itself have their own messages; several are listed line by line."""
         for text, expected in (
             ("(a == b", '1:8 (7): rule "grouping": Unmatched parentheses'),
             ('a == "b', '1:8 (7): rule "string": Unterminated string literal'),

@@ -77,7 +77,7 @@ class ParseTests(SynchronousTestCase):
         self.assertEqual(parse_duration("-9223372036854775808ns"), -(2**63))
 
     def _error(self, text: str) -> Exception:
-        """Return the error for a text."""
+        """Return the error for a string."""
         return self.assertRaises(BadDuration, parse_duration, text)
 
     @given(st.text(max_size=20))

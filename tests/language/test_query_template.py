@@ -1,4 +1,4 @@
-"""The template language of prepared queries: results and error texts."""
+"""The template language of prepared queries: results and error messages."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _PIECES = st.sampled_from(
 
 
 class TemplateTests(SynchronousTestCase):
-    """Texts with C{${...}}."""
+    """Strings with C{${...}}."""
 
     def render(self, text: str, scope: Scope = SCOPE) -> str:
         return Template(text).render(scope)
@@ -46,7 +46,7 @@ class TemplateTests(SynchronousTestCase):
             self.assertEqual(self.render(text), expected, text)
 
     def test_expressions(self) -> None:
-        """Arithmetic, comparisons, conditions and quoted texts are evaluated, and values converted."""
+        """Arithmetic, comparisons, conditions and quoted strings are evaluated, and values converted."""
         for text, expected in (
             ("${1+2*3} ${(1+2)*3} ${10-2-3}", "7 9 5"),
             ("${7/2} ${-7/2} ${-7%3} ${7%-3}", "3 -3 -1 1"),
@@ -138,7 +138,7 @@ class TemplateTests(SynchronousTestCase):
         decided()
 
     def test_plainTextIsItself(self) -> None:
-        """A text without dollar signs does not change; with doubled dollar signs, any text does not."""
+        """A string without dollar signs does not change; with doubled dollar signs, any string does not."""
 
         @given(st.text(max_size=20))
         def same(text: str) -> None:

@@ -52,7 +52,7 @@ class TextTests(SynchronousTestCase):
 
     @given(st.binary(max_size=20) | st.sampled_from([codecs.BOM_UTF16_LE + TEXT.encode("utf-16-le"), TEXT.encode()]))
     def test_pieces(self, data: bytes) -> None:
-        """A text that arrives in pieces gives the same result or error."""
+        """A string that arrives in pieces gives the same result or error."""
         data = data.replace(b"\r", b"")
         for size in (1, 3, 100):
             cut = [data[at : at + size] for at in range(0, len(data), size)]
@@ -75,7 +75,7 @@ class TextTests(SynchronousTestCase):
 
     @given(st.binary(max_size=40))
     def test_anyBytes(self, data: bytes) -> None:
-        """Any bytes are a text or refused."""
+        """Any bytes are a string or refused."""
         try:
             self.assertNotIn("\r", decode_text(data, "a"))
         except BadText as error:

@@ -40,7 +40,7 @@ class ShapeTests(SynchronousTestCase):
         self.assertEqual(result_fields.CHECKS([{}])[0]["Definition"], expected)
 
     def test_durations(self) -> None:
-        """Durations are texts, for both names that the agent uses."""
+        """Durations are strings, for both names that the agent uses."""
         definition = {
             "Interval": "90s",
             "TimeoutDuration": 1_500_000_000,
@@ -51,7 +51,7 @@ class ShapeTests(SynchronousTestCase):
         self.assertEqual(durations, ["1m30s", "1.5s", "1h0m0s"])
 
     def test_service(self) -> None:
-        """An instance has the library's format: empty objects stay, most empty texts do not."""
+        """An instance has the library's format: empty objects stay, most empty strings do not."""
         service = {
             "ID": "web",
             "Service": "web",

@@ -188,7 +188,7 @@ class HTTPTests(SynchronousTestCase):
     """Checks of a page."""
 
     def setUp(self) -> None:
-        """A server that answers."""
+        """A server that responds."""
         self.network = Answered()
 
     def check(self, url: str = "http://h:81/p?q", **more: Any) -> HTTPCheck:
@@ -196,7 +196,7 @@ class HTTPTests(SynchronousTestCase):
         return HTTPCheck(self.network, url, **more)  # type: ignore[arg-type]
 
     def answer(self, data: bytes, at: int = -1) -> None:
-        """Answer the last request."""
+        """Respond to the last request."""
         self.network.protocols[at].dataReceived(data)
 
     def sent(self, at: int = -1) -> bytes:
@@ -239,7 +239,7 @@ class HTTPTests(SynchronousTestCase):
             self.assertTrue(self.successResultOf(found).output.endswith("Output: 345"))
 
     def test_interim(self) -> None:
-        """A remark before the answer is not the answer."""
+        """A remark before the response is not the response."""
         found = self.check().run()
         self.answer(b"HTTP/1.1 100 Continue\r\n\r\n")
         self.assertNoResult(found)
@@ -288,7 +288,7 @@ class HTTPTests(SynchronousTestCase):
         self.assertEqual(sent.count(b"Accept: "), 1)
 
     def test_timeout(self) -> None:
-        """A page that does not answer in time is critical, and its connection is closed."""
+        """A page that does not respond in time is critical, and its connection is closed."""
         check = self.check(timeout=3.0)
         found = check.run()
         self.network.clock.advance(3)
@@ -310,7 +310,7 @@ class HTTPTests(SynchronousTestCase):
         self.assertEqual(len(self.network.protocols), 2)
 
     def test_unusable(self) -> None:
-        """An invalid URL or answer is critical, with the reason."""
+        """An invalid URL or response is critical, with the reason."""
         for url in ("127.0.0.1:80/x", "ftp://h/", "http:///p", "http://h:99999/", "http://[::1/"):
             self.assertEqual(self.successResultOf(self.check(url).run()).status, CRITICAL, url)
         for data in (

@@ -149,7 +149,7 @@ class IdentityTests(Files):
 
 
 class Answers(DatagramProtocol):
-    """Answers."""
+    """Responds."""
 
     noisy = False
 
@@ -215,7 +215,7 @@ class UDPClockTests(SynchronousTestCase):
     """The timeout of UDP checks."""
 
     def test_timeout(self) -> None:
-        """Without an answer, the check passes after the timeout, and closes its port."""
+        """Without a response, the check passes after the timeout, and closes its port."""
         network = Recorded()
         found = UDPCheck(network, "10.0.0.1:9", 3.0).run()  # type: ignore[arg-type]
         network.clock.advance(2.9)

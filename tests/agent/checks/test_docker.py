@@ -19,7 +19,7 @@ from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult
 
 
 def answer(status: int, body: Any) -> bytes:
-    """An answer of the daemon."""
+    """A response of the daemon."""
     data = body if isinstance(body, bytes) else json.dumps(body).encode()
     return b"HTTP/1.1 %d Word\r\nContent-Length: %d\r\n\r\n%b" % (status, len(data), data)
 
@@ -65,7 +65,7 @@ class DockerTests(SynchronousTestCase):
         self.check = DockerCheck(self.network, daemon, "web/1", ("check", "-x"), 30.0, 6)  # type: ignore[arg-type]
 
     def next(self, data: bytes, closes: bool = False) -> bytes:
-        """Answer the last request. @return: the request."""
+        """Respond to the last request. @return: the request."""
         protocol = self.network.protocols[-1]
         asked: bytes = protocol.transport.value()
         protocol.dataReceived(data)
@@ -126,7 +126,7 @@ class DockerTests(SynchronousTestCase):
         self.assertEqual(self.output(found), "inspect exec failed for container web/1: invalid exec id e1")
 
     def test_lost(self) -> None:
-        """The daemon closes the connection, or does not answer in time."""
+        """The daemon closes the connection, or does not respond in time."""
         found = self.check.run()
         self.network.protocols[-1].connectionLost()
         self.assertEqual(self.output(found), "create exec failed for container web/1: EOF")
@@ -136,7 +136,7 @@ class DockerTests(SynchronousTestCase):
 
 
 class Daemon(Protocol):
-    """Answers that there is no container."""
+    """Responds that there is no container."""
 
     def dataReceived(self, data: bytes) -> None:
         assert self.transport is not None

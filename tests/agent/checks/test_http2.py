@@ -60,7 +60,7 @@ class Serving(Protocol):
         self.flush()
 
     def answer(self, stream: int) -> None:
-        """Send the answer of the table."""
+        """Send the response of the table."""
         headers, body, trailers = self.answers[self.bodies[stream]]
         self.connection.send_headers(stream, headers, end_stream=not body and not trailers)
         if body:
@@ -70,7 +70,7 @@ class Serving(Protocol):
 
 
 def served(body: bytes, status: str = "0", message: str = "") -> Answer:
-    """A gRPC answer."""
+    """A gRPC response."""
     headers = [(":status", "200"), ("content-type", "application/grpc")]
     return headers, body, [("grpc-status", status), *([("grpc-message", message)] if message else [])]
 
@@ -171,7 +171,7 @@ class GRPCTests(PeerCase):
         )
 
     async def test_unreachable(self) -> None:
-        """Connection refused, no HTTP/2, and no answer."""
+        """Connection refused, no HTTP/2, and no response."""
         result = await self.ask("127.0.0.1:1/pay")
         dialled = "transport: Error while dialing: dial tcp 127.0.0.1:1: connect: connection refused"
         text = f'rpc error: code = Unavailable desc = connection error: desc = "{dialled}"'

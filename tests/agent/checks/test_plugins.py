@@ -45,7 +45,7 @@ def install(test: Any) -> None:
 
 
 class Redis(Protocol):
-    """Answers a ping, or refuses it."""
+    """Responds to a ping, or refuses it."""
 
     answer = b"+PONG\r\n"
 

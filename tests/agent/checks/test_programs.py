@@ -104,7 +104,7 @@ class ProgramTests(TestCase):
     """Programs of this machine."""
 
     def start(self, *arguments: str, size: int = 4096, **more: Any) -> Program:
-        """Begin to run one; it does not outlive the test."""
+        """Start a program; it does not outlive the test."""
         program = starter(reactor)(arguments, OutputTail(size), **more)
         self.addCleanup(program.kill)
         return program

@@ -101,7 +101,7 @@ class OrderTests(ConfigurationTestCase):
         self.assertEqual(self.load("-dev").ui.dir, "")
 
     def test_eachBeatsTheOneBefore(self) -> None:
-        """Defaults, own defaults, files in the order of the command line, flags, texts in HCL."""
+        """Defaults, own defaults, files in the order of the command line, flags, HCL fragments."""
         first = self.write("b.json", '{"log_level": "warn", "domain": "first.", "node_name": "f1"}')
         second = self.write("a.hcl", 'domain = "second."\nnode_name = "f2"')
         loaded = self.load(

@@ -26,7 +26,7 @@ class AddressTests(SynchronousTestCase):
     """The changed addresses."""
 
     def test_http(self) -> None:
-        """Only host and port change; a text that is not a URL does not change."""
+        """Only host and port change; a string that is not a URL does not change."""
         for url, expected in (
             ("http://web/", "http://p:1/"),
             ("https://me:it@[::1]:80/a?b=c#d", "https://me:it@p:1/a?b=c#d"),

@@ -107,7 +107,7 @@ class ServiceTests(RegistrationTestCase):
         self.assertEqual({*self.agent.registrations.checks()}, expected)
 
     def test_refused(self) -> None:
-        """Contradictory definitions are refused with Consul's texts, without any effect."""
+        """Contradictory definitions are refused with Consul's messages, without any effect."""
         proxy = ConnectProxyConfig(destination_service_name="api")
         wild = ConnectProxyConfig(upstreams=(Upstream(destination_name="*", local_bind_port=1),))
         for definition, text in (

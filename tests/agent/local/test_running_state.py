@@ -31,7 +31,7 @@ class RunningState(ABC):
         """Define the only service."""
 
     def test_ttlDeadline(self: Any) -> None:
-        """A TTL does not begin again, also if the service or the check's notes change; unless the TTL changes."""
+        """A TTL does not restart, also if the service or the check's notes change; unless the TTL changes."""
         for ttl, status in (("10s", CRITICAL), ("11s", PASSING)):
             self.define({"name": "web", "check": {"id": "c", "ttl": "10s"}})
             self.own.update_check("c", PASSING, "")
@@ -77,7 +77,7 @@ class RunningState(ABC):
         self.assertEqual(self.own.checks(), before)
 
     def test_criticalSince(self: Any) -> None:
-        """The time until a critical service is deregistered does not begin again."""
+        """The time until a critical service is deregistered does not restart."""
         service = {"name": "web", "check": {"ttl": "1s", "deregister_critical_service_after": "80s"}}
         for _ in range(3):
             self.define(service)

@@ -75,7 +75,7 @@ class ReadingTests(SynchronousTestCase):
         self.assertIs(read("-stale=F")["stale"], False)
 
     def test_valueMayLookLikeAFlag(self) -> None:
-        """The word after a flag that needs a value is its value, even if it begins with a dash."""
+        """The word after a flag that needs a value is its value, even if it starts with a dash."""
         self.assertEqual(read("-name", "-stale")["name"], "-stale")
 
     def test_stopsAtTheFirstArgument(self) -> None:
@@ -123,7 +123,7 @@ class ReadingTests(SynchronousTestCase):
 
 
 class RefusalTests(SynchronousTestCase):
-    """The error texts."""
+    """The error messages."""
 
     def refused(self, *arguments: str) -> str:
         return str(self.assertRaises(FlagError, read, *arguments))

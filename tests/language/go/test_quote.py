@@ -1,4 +1,4 @@
-"""Texts in Go's quotes."""
+"""Strings in Go's quotes."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ class DecimalUintTests(SynchronousTestCase):
         self.assertEqual(parse_decimal_uint("18446744073709551615"), 2**64 - 1)
 
     def test_others(self) -> None:
-        """All other texts are refused with Go's messages."""
+        """All other strings are refused with Go's messages."""
         for text in ("", "-1", "+1", "0x10", "1.5", "1_000", "१", " 1"):
             error = self.assertRaises(ValueError, parse_decimal_uint, text)
             self.assertIn("invalid syntax", str(error))

@@ -10,7 +10,7 @@ from txconsul.language.go.url import address_problem
 
 
 class AddressTests(SynchronousTestCase):
-    """L{address_problem}. The expected texts are Go's."""
+    """L{address_problem}. The expected messages are Go's."""
 
     def test_good(self) -> None:
         """Valid URLs."""

@@ -84,7 +84,7 @@ class ValueTests(SynchronousTestCase):
         self.assertEqual(found["key"], [{"a": [{"p": 1}]}, {"b": [{"c": [{"p": 2}]}]}])
 
     def test_json(self) -> None:
-        """A text that begins with a brace is JSON, with the same structure."""
+        """A string that starts with a brace is JSON, with the same structure."""
         self.assertEqual(parse(' {"x": {"y": 1}, "z": [{"a": {}}, null], "n": null}'), {
             "x": [{"y": 1}],
             "z": [{"a": [{}]}, ""],
@@ -101,7 +101,7 @@ class ValueTests(SynchronousTestCase):
 
 
 class RefusalTests(SynchronousTestCase):
-    """Error texts and positions."""
+    """Error messages and positions."""
 
     def test_places(self) -> None:
         """Errors have line and column."""

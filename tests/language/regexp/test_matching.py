@@ -26,7 +26,7 @@ class MatchTests(SynchronousTestCase):
     """Matches."""
 
     def check(self, pattern: str, yes: list[str], no: list[str]) -> None:
-        """Check matching and other texts."""
+        """Check matching and other strings."""
         compiled = Pattern(pattern, Allowance())
         for text in yes:
             self.assertTrue(compiled.search(text), (pattern, text))
@@ -43,7 +43,7 @@ class MatchTests(SynchronousTestCase):
         self.check("(?m)^b$", ["b", "a\nb\nc"], ["ab"])
 
     def test_repetitions(self) -> None:
-        """Repetitions by sign and by number; lazy ones match the same texts."""
+        """Repetitions by sign and by number; lazy ones match the same strings."""
         self.check("^ab*c$", ["ac", "abbc"], ["abd"])
         self.check("^ab+?c$", ["abc"], ["ac"])
         self.check("^ab??c$", ["ac", "abc"], ["abbc"])
@@ -92,7 +92,7 @@ class MatchTests(SynchronousTestCase):
         self.check("(?i)^\u03a3$", ["\u03c3", "\u03c2"], ["s"])
 
     def test_escapes(self) -> None:
-        """Escapes for characters, and for whole texts."""
+        """Escapes for characters, and for whole strings."""
         self.check(r"^\x41\x{1F600}\101\n\t\.\\\-$", ["A😀A\n\t.\\-"], [])
         self.check(r"^\Qa.b*\E+$", ["a.b*", "a.b**"], ["axb"])
         self.check(r"\Qa.", ["a."], ["ab"])
@@ -109,7 +109,7 @@ class MatchTests(SynchronousTestCase):
 
 
 class MistakeTests(SynchronousTestCase):
-    """Errors have Go's texts."""
+    """Errors have Go's messages."""
 
     def test_mistakes(self) -> None:
         """The error has the invalid part."""
