@@ -252,7 +252,7 @@ class ProxyTests(SynchronousTestCase):
         Without C{proxy-defaults} only upstreams listen. When it arrives, its address applies, although the agent has
         not merged it into the registration.
         """
-        self.patch(ServiceEntries, "_ask", lambda entries, registration: None)
+        self.patch(ServiceEntries, "_start_query", lambda entries, registration: None)
         entry = {"Kind": "proxy-defaults", "Name": "global", "Config": {"bind_address": "127.0.0.1"}}
         proxy = {"DestinationServiceName": "web", "Upstreams": [{"DestinationName": "db", "LocalBindPort": 8181}]}
         sidecar = {"Kind": "connect-proxy", "Name": "web-proxy", "Address": "10.9.0.2", "Port": 8443, "Proxy": proxy}
