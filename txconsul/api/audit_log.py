@@ -126,8 +126,6 @@ class AuditLog:
 
         return handle
 
-    before, refused, unreadable = wrap_application, wrap_refusal_handler, wrap_unreadable_handler
-
     # ---- events ----
 
     def _start_operation(self, request: Request) -> _Operation:

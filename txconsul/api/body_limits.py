@@ -77,8 +77,6 @@ class Bodies:
         self._log.failure("Failed to store a request body", Failure(reason))
         return error_response(self._settings, TxconsulError())
 
-    refused = refusal_response
-
     def _too_large(self, request: Request, reason: TooLarge) -> TooLarge:
         """The error, with the setting that raises its limit, if there is one."""
         path = _path(request)

@@ -65,8 +65,6 @@ class RequestCounting:
 
         return handle
 
-    before = wrap_application
-
     def _count_of(self, request: Request) -> _Count:
         method = request.method.decode() if request.method in _METHODS else "other"
         endpoint = f"{method} {self._path_of(request.target)}"
