@@ -116,7 +116,7 @@ class LocalAgent:
             "a", self.local, self.running, self.entries, files, self.clock, lambda: self.wall, ports, (21500, 21502)
         )
         self.entropy = AntiEntropy(self.local, self.served.door, NODE, self.clock, rng, lambda: 1)
-        self.served.context.agent = AgentContext(services=self.registrations, synced=self.entropy.settled)
+        self.served.context.agent = AgentContext(services=self.registrations, synced=self.entropy.when_synced)
         alive = HealthCheck(node="a", check_id=SERF_HEALTH, name="Serf Health Status", status=PASSING)
         server = NodeService(id="consul", service="consul")
         self.served.call("Catalog.Register", RegisterRequest(**fields(NODE), service=server, check=alive))

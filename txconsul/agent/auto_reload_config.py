@@ -72,21 +72,21 @@ class ChangedFiles(PeriodicService):
 
     def startService(self) -> None:
         """Read the present state of the files, and start to poll."""
-        self._last_stamps = self._stamps()
+        self._last_stamps = self._read_stamps()
         super().startService()
 
-    def _stamps(self) -> dict[str, tuple[int, ...] | None]:
+    def _read_stamps(self) -> dict[str, tuple[int, ...] | None]:
         return {path: _stamp(path) for path in self._files()}
 
     def _act(self) -> Deferred[None]:
-        return Deferred.fromCoroutine(self._poll())
+        return Deferred.fromCoroutine(self._poll_files())
 
-    async def _poll(self) -> None:
-        before = await self._worker.run(self._stamps)
+    async def _poll_files(self) -> None:
+        before = await self._worker.run(self._read_stamps)
         if before == self._last_stamps or not self.running:
             return
         await maybeDeferred(self._changed)
         if self.running:
-            after = await self._worker.run(self._stamps)
+            after = await self._worker.run(self._read_stamps)
             # A file that changes during the reload keeps its old stamp, so that the next poll reloads it.
             self._last_stamps = {path: before.get(path, stamp) for path, stamp in after.items()}

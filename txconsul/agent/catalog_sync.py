@@ -113,10 +113,10 @@ class CatalogSync(MultiService):
         Return a Deferred that fires when the agent's last changes are in the catalog, or cannot be written soon; None
         if they are there. It also waits for the config entries of a new proxy.
         """
-        fetched = self._entries.fetched()
+        fetched = self._entries.when_fetched()
         if fetched is None:
-            return self.anti_entropy.settled()
-        return fetched.addCallback(lambda _: self.anti_entropy.settled())
+            return self.anti_entropy.when_synced()
+        return fetched.addCallback(lambda _: self.anti_entropy.when_synced())
 
     def leave(self) -> None:
         """Stop writing to the catalog: another write would register the leaving node again."""

@@ -106,11 +106,11 @@ class ClientDelegate(MultiService):
         self.context.searching_until = self.context.clock.seconds() + self.context.hold_timeout
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
-        if isinstance(event, MemberEvent) and not self.ready.called and self._servers():
+        if isinstance(event, MemberEvent) and not self.ready.called and self._count_servers():
             self.ready.callback(None)
             self.door.leader_changed()
 
-    def _servers(self) -> int:
+    def _count_servers(self) -> int:
         servers = (server_of(member) for member in self._pools.lan.core.members)
         return sum(server is not None and server.datacenter == self._datacenter for server in servers)
 
@@ -134,4 +134,4 @@ class ClientDelegate(MultiService):
         """Do nothing: other agents send no requests to a client."""
 
     def stats(self) -> dict[str, dict[str, str]]:
-        return {"consul": {"acl": self._acl, "known_servers": str(self._servers()), "server": "false"}}
+        return {"consul": {"acl": self._acl, "known_servers": str(self._count_servers()), "server": "false"}}

@@ -89,13 +89,13 @@ class RemoteExec(Service):
         except json.BadJSON as error:
             self._log.error("failed to decode remote exec event: error={error}", error=error)
             return
-        running = in_background(self._run(job), self._log, "remote exec failed")
+        running = in_background(self._run_job(job), self._log, "remote exec failed")
         self._running.add(running)
         running.addCallback(lambda _: self._running.discard(running))
 
     # ---- one command ----
 
-    async def _run(self, job: CommandEvent) -> None:
+    async def _run_job(self, job: CommandEvent) -> None:
         try:
             spec = await self._read_spec(job)
             if spec is None:
@@ -129,11 +129,11 @@ class RemoteExec(Service):
         script = ""
         try:
             script = _write_script(spec.script) if spec.script else ""
-            args = list(spec.args or ()) or _shell(script or spec.command)
+            args = list(spec.args or ()) or _shell_arguments(script or spec.command)
             self._log.info("running remote exec job: args={args}", args=ascii(args))
             pieces = Pieces(self._clock)
             program = self._start(args, pieces)
-            return await self._upload(job, spec, program, pieces)
+            return await self._upload_output(job, spec, program, pieces)
         except (CannotStart, OSError, ValueError) as error:
             self._log.debug("failed to start remote exec: error={error}", error=error)
             return FAILED
@@ -142,7 +142,7 @@ class RemoteExec(Service):
                 with suppress(OSError):
                     os.unlink(script)
 
-    async def _upload(self, job: CommandEvent, spec: CommandSpec, program: Program, pieces: Pieces) -> int:
+    async def _upload_output(self, job: CommandEvent, spec: CommandSpec, program: Program, pieces: Pieces) -> int:
         pieces.hold = program.hold
         program.ended.addCallback(pieces.end)
         number = 0
@@ -174,7 +174,7 @@ def _key(*parts: str) -> bytes:
     return joined.encode("utf-8", "surrogateescape")
 
 
-def _shell(line: str) -> Sequence[str]:
+def _shell_arguments(line: str) -> Sequence[str]:
     return [os.environ.get("SHELL") or "/bin/sh", "-c", line]
 
 

@@ -111,7 +111,7 @@ def assemble(
 
     failures: list[Failure] = []
 
-    def failed(reason: Failure) -> None:
+    def on_failure(reason: Failure) -> None:
         failures.append(reason)
         if len(failures) > 1:  # one cause often has several effects, and the process is already stopping
             return
@@ -121,12 +121,11 @@ def assemble(
             _log.failure("The agent cannot continue", failure=reason)
         stop()
 
-    def ended() -> None:
+    def on_left() -> None:
         stop_once(reactor)
 
-    agent = Agent(
-        configuration, stores, DirectNetwork(reactor, early=early), environment, failed, reread, change_log_level, ended
-    )
+    network = DirectNetwork(reactor, early=early)
+    agent = Agent(configuration, stores, network, environment, on_failure, reread, change_log_level, on_left)
     LongTurns(reactor, agent.context.metrics).setServiceParent(agent)
     return agent
 

@@ -60,30 +60,30 @@ class AuthMethods:
         self._environment = environment or {}
         self._methods: dict[str, tuple[ACLAuthMethod, _AuthMethod]] = {}
 
-    def _make(self, method: ACLAuthMethod) -> _AuthMethod:
+    def _create_method(self, method: ACLAuthMethod) -> _AuthMethod:
         module, _, name = _TYPES[method.type].partition(":")
         instance: _AuthMethod = getattr(import_module(module), name)(method, self._network, self._environment)
         return instance
 
-    def _method(self, method: ACLAuthMethod) -> _AuthMethod:
+    def _cached_method(self, method: ACLAuthMethod) -> _AuthMethod:
         if method.type not in _TYPES:
             raise InvalidRequest(f"no auth method registered with type: {method.type}")
         cached = self._methods.get(method.name)
         if cached is None or cached[0] != method:
-            cached = self._methods[method.name] = (method, self._make(method))
+            cached = self._methods[method.name] = (method, self._create_method(method))
         return cached[1]
 
     def check(self, method: ACLAuthMethod) -> Deferred[None]:
         return Deferred.fromCoroutine(self._check(method))
 
     async def _check(self, method: ACLAuthMethod) -> None:
-        await self._make(method).check()
+        await self._create_method(method).check()
 
     def empty_identity(self, method: ACLAuthMethod) -> Identity:
-        return self._method(method).empty_identity()
+        return self._cached_method(method).empty_identity()
 
     def identify(self, method: ACLAuthMethod, bearer_token: str) -> Deferred[Identity]:
         return Deferred.fromCoroutine(self._identify(method, bearer_token))
 
     async def _identify(self, method: ACLAuthMethod, bearer_token: str) -> Identity:
-        return await self._method(method).identify(bearer_token, self._now())
+        return await self._cached_method(method).identify(bearer_token, self._now())

@@ -119,27 +119,27 @@ class BuiltinCA:
         return await self._worker.run(signing.root, key, serial, name, id, self._now(), lifetime)
 
     async def sign(self, request: x509.CertificateSigningRequest, names: x509.SubjectAlternativeName) -> str:
-        self._signer()  # fails before a serial number is used up
-        return await self._leaf(request.public_key(), names, await self._serial())
+        self._signing_key_and_issuer()  # fails before a serial number is used up
+        return await self._sign_leaf(request.public_key(), names, await self._serial())
 
     async def vouch(self, public: PublicKeyTypes, names: x509.SubjectAlternativeName) -> str:
-        return await self._leaf(public, names, int.from_bytes(self._entropy(_SERIAL_BYTES), "big"))
+        return await self._sign_leaf(public, names, int.from_bytes(self._entropy(_SERIAL_BYTES), "big"))
 
-    async def _leaf(self, public: PublicKeyTypes, names: x509.SubjectAlternativeName, serial: int) -> str:
-        key, issuer = self._signer()
+    async def _sign_leaf(self, public: PublicKeyTypes, names: x509.SubjectAlternativeName, serial: int) -> str:
+        key, issuer = self._signing_key_and_issuer()
         lifetime = self._settings.leaf_cert_ttl / SECOND
         pem = await self._worker.run(signing.leaf, names, public, issuer, key, serial, self._now(), lifetime)
         return pem if self._primary else pem + issuer.public_bytes(Encoding.PEM).decode()
 
     async def cross_sign(self, root: x509.Certificate) -> str:
-        key, issuer = self._signer()
+        key, issuer = self._signing_key_and_issuer()
         serial = await self._serial()
         return await self._worker.run(signing.cross_signed, root, issuer, key, serial, self._now())
 
     async def sign_intermediate(
         self, request: x509.CertificateSigningRequest, names: x509.SubjectAlternativeName | None
     ) -> str:
-        key, issuer = self._signer()
+        key, issuer = self._signing_key_and_issuer()
         lifetime = self._settings.intermediate_cert_ttl / SECOND
         serial = await self._serial()
         return await self._worker.run(signing.intermediate, request, names, issuer, key, serial, self._now(), lifetime)
@@ -167,7 +167,7 @@ class BuiltinCA:
         state = CAConsulProviderState(id=self._id)
         await self._change(CARequest(op="delete-provider-state", provider_state=state))
 
-    def _signer(self) -> tuple[PrivateKey, x509.Certificate]:
+    def _signing_key_and_issuer(self) -> tuple[PrivateKey, x509.Certificate]:
         state = self._states().get(self._id)
         certificate = "" if state is None else state.root_cert if self._primary else state.intermediate_cert
         if state is None or not (state.private_key and certificate):

@@ -33,7 +33,7 @@ def _leeway(configured: int, default: int) -> float:
     return configured / SECOND if configured > 0 else 0 if configured < 0 else default
 
 
-def _time(claims: Mapping[str, object], name: str) -> float:
+def _time_claim(claims: Mapping[str, object], name: str) -> float:
     value = claims.get(name)
     if value is None:
         return 0
@@ -52,7 +52,7 @@ def check_times(claims: Mapping[str, object], now: float, *, expiration: int, no
     @param skew: allowed difference between clocks, in ns.
     @raise InvalidRequest: the token is not valid now.
     """
-    issued, ends, starts = [_time(claims, name) for name in ("iat", "exp", "nbf")]
+    issued, ends, starts = [_time_claim(claims, name) for name in ("iat", "exp", "nbf")]
     if not issued and not ends and not starts:
         raise InvalidRequest("no issue time, notbefore, or expiration time encoded in token")
     ends = ends or max(issued, starts) + _leeway(expiration, LEEWAY)
@@ -73,7 +73,7 @@ def check_oidc_times(claims: Mapping[str, object], now: float) -> None:
 
     @raise InvalidRequest: the token is not valid now.
     """
-    ends, starts = _time(claims, "exp"), _time(claims, "nbf")
+    ends, starts = _time_claim(claims, "exp"), _time_claim(claims, "nbf")
     if ends < now:
         raise InvalidRequest(f"error validating signature: oidc: token is expired (exp: {ends:g}, now: {now:.0f})")
     if starts > now + _OIDC_SKEW:

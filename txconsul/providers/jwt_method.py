@@ -197,7 +197,7 @@ class JWTMethod:
         except jwt.PyJWTError as error:
             raise InvalidRequest(f"error parsing token: {error}") from None
         config = self._config
-        claims = await self._claims(token)
+        claims = await self._verified_claims(token)
         if self._issuer and claims.get("iss") not in (self._issuer, _ISSUER_ALIASES.get(self._issuer)):
             raise InvalidRequest(
                 "error validating claims: go-jose/go-jose/jwt: validation failed, invalid issuer claim (iss)"
@@ -217,7 +217,7 @@ class JWTMethod:
             map_claims(claims, config.claim_mappings), map_list_claims(claims, config.list_claim_mappings)
         )
 
-    async def _claims(self, token: str) -> dict[str, object]:
+    async def _verified_claims(self, token: str) -> dict[str, object]:
         if self._config.jwt_validation_pub_keys:
             claims = _verify(token, self._keys)
             if claims is None:

@@ -233,7 +233,7 @@ class JoiningTests(PoolsTestCase):
             pools = yield self.open("one", **values)
             error = yield self.assertFailure(pools.join(["127.0.0.1"], wan=True), InvalidRequest)
             self.assertEqual(str(error), why)
-            self.assertEqual(pools.places(), [])
+            self.assertEqual(pools.server_coordinates(), [])
             self.assertEqual(list(pools.stats()), ["serf_lan"])
 
     @inlineCallbacks
@@ -271,17 +271,17 @@ class JoiningTests(PoolsTestCase):
         """The coordinates of all datacenters' servers are listed with their names, unless they have left."""
         one = yield self.open("one")
         two = yield self.open("two", datacenter="dc2")
-        self.assertEqual(one.places()[0].coordinates, (Coordinate(coord=ORIGIN, node="one"),))
+        self.assertEqual(one.server_coordinates()[0].coordinates, (Coordinate(coord=ORIGIN, node="one"),))
         yield two.join([one.lan.address[0]], wan=True)
-        yield eventually(lambda: len(one.places()) == 2)
-        found = one.places()
+        yield eventually(lambda: len(one.server_coordinates()) == 2)
+        found = one.server_coordinates()
         self.assertEqual(
             [(it.area_id, it.datacenter, len(it.coordinates or ())) for it in found],
             [("wan", "dc1", 1), ("wan", "dc2", 1)],
         )
         self.assertEqual(one.position, one.lan.core.vivaldi.position)
         yield Deferred.fromCoroutine(two.leave())
-        yield eventually(lambda: len(one.places()) == 1)
+        yield eventually(lambda: len(one.server_coordinates()) == 1)
 
 
 class MetricsTests(PoolsTestCase):

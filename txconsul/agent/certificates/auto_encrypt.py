@@ -100,14 +100,16 @@ class AutoEncrypt(Service):
     def startService(self) -> None:
         """Request a certificate, and keep it valid."""
         super().startService()
-        self._work = in_background(self._run(), self._log, "The renewal of the agent's certificate stopped")
+        self._work = in_background(
+            self._keep_certificate_valid(), self._log, "The renewal of the agent's certificate stopped"
+        )
 
     def stopService(self) -> None:
         """Stop requesting certificates."""
         super().stopService()
         cancel(self._work)
 
-    async def _run(self) -> None:
+    async def _keep_certificate_valid(self) -> None:
         while True:
             signed = await self._request_first()
             if not self.first.called:

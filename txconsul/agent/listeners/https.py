@@ -35,7 +35,7 @@ class HTTPSOptions(RenewableOptions):
         """
         settings = configuration.tls.https
         own = _read_identity(settings)
-        options = _options(settings, own, issued if issued.chain else self._signed, _HTTP1)
+        options = _tls_options(settings, own, issued if issued.chain else self._signed, _HTTP1)
 
         def apply() -> None:
             self._settings, self._own, self.options = settings, own, options
@@ -45,7 +45,7 @@ class HTTPSOptions(RenewableOptions):
     def use(self, signed: Identity) -> None:
         """Use this server's new certificate from the mesh's CA, unless one is configured."""
         self._signed = signed
-        self.options = _options(self._settings, self._own, signed, _HTTP1)
+        self.options = _tls_options(self._settings, self._own, signed, _HTTP1)
 
 
 def serves_envoys(configuration: Configuration) -> bool:
@@ -58,14 +58,16 @@ def serves_envoys(configuration: Configuration) -> bool:
 def grpc_options(configuration: Configuration, issued: Identity = ANONYMOUS) -> CertificateOptions:
     """Return the options from C{tls.grpc}; see L{HTTPSOptions.prepare}."""
     settings = configuration.tls.grpc
-    return _options(settings, _read_identity(settings), issued if settings.use_auto_cert else ANONYMOUS, (b"h2",))
+    return _tls_options(settings, _read_identity(settings), issued if settings.use_auto_cert else ANONYMOUS, (b"h2",))
 
 
 def _read_identity(settings: TLSProtocol) -> Identity:
     return identity(settings.cert_file, settings.key_file, settings.ca_file, settings.ca_path)
 
 
-def _options(settings: TLSProtocol, own: Identity, issued: Identity, protocols: Sequence[bytes]) -> CertificateOptions:
+def _tls_options(
+    settings: TLSProtocol, own: Identity, issued: Identity, protocols: Sequence[bytes]
+) -> CertificateOptions:
     presented = own if own.chain else issued
     if not presented.chain:
         return CertificateOptions(**protocol_arguments(settings.tls_min_version, settings.tls_cipher_suites))

@@ -41,7 +41,7 @@ class BlockingWatch(Generic[T]):
         self._clock = clock
         self._is_stopped = False
         self._running: Deferred[None] = in_background(
-            self._run(), self._log, "A query for a proxy's configuration stopped"
+            self._repeat_query(), self._log, "A query for a proxy's configuration stopped"
         )
 
     @property
@@ -54,7 +54,7 @@ class BlockingWatch(Generic[T]):
         self._is_stopped = True
         self._running.cancel()
 
-    async def _run(self) -> None:
+    async def _repeat_query(self) -> None:
         index = 0
         while not self._is_stopped:
             try:

@@ -247,7 +247,7 @@ class LeafCertificates(Service):
             if not self._clock_check.running:
                 self._clock_check.start(CLOCK_CHECK_SECONDS, now=False)
             if self._watching is None:
-                self._watching = in_background(self._watch(), self._log, "The query for the CA's roots stopped")
+                self._watching = in_background(self._watch_roots(), self._log, "The query for the CA's roots stopped")
             if len(self._cached) > CACHED_MAX:
                 for oldest in islice(
                     (candidate for candidate, other in self._cached.items() if other.idle and candidate != subject), 1
@@ -317,7 +317,7 @@ class LeafCertificates(Service):
 
     # ---- the CA ----
 
-    async def _watch(self) -> None:
+    async def _watch_roots(self) -> None:
         """Keep the CA's current root up to date, while the agent runs."""
         while True:
             options = QueryOptions(

@@ -199,8 +199,8 @@ class ProxyState:
     def _required_snapshot(self, service: NodeService) -> ConfigSnapshot | None:
         """Return a snapshot with only the required data."""
         name = service_name_of(service)
-        roots, mesh = self._roots(), self._entry(MeshConfigEntry, "mesh")
-        leaf = self._leaf(name) if service.kind in ("connect-proxy", "ingress-gateway") else IssuedCert()
+        roots, mesh = self._ca_roots(), self._entry(MeshConfigEntry, "mesh")
+        leaf = self._leaf_certificate(name) if service.kind in ("connect-proxy", "ingress-gateway") else IssuedCert()
         intentions = self._intentions(name) if service.kind == "connect-proxy" else [[]]
         for key in self._used:
             error = self._watches[key].error
@@ -273,18 +273,18 @@ class ProxyState:
         instances_by_name = {}
         for name in sorted(names or ()):
             for subset, subset_config in {"": ServiceResolverSubset(), **subsets.get(name, {})}.items():
-                if instances := self._instances(name, subset_config, here):
+                if instances := self._service_instances(name, subset_config, here):
                     instances_by_name[name_within(required.roots.trust_domain, here, name, subset)] = instances
                 yield None
         return replace(required, behind=instances_by_name, gateways=self._gateways(), peers=self._peers())
 
     # ---- parts ----
 
-    def _leaf(self, name: str) -> IssuedCert | None:
+    def _leaf_certificate(self, name: str) -> IssuedCert | None:
         leaves, token = self._sources.leaves, self._token
         return self._result(f"the certificate of {name}", lambda i: leaves.of_service(name, token, i, _WAIT_SECONDS))
 
-    def _roots(self) -> IndexedCARoots | None:
+    def _ca_roots(self) -> IndexedCARoots | None:
         request = DCSpecificRequest(datacenter=self._sources.datacenter)
         return self._result("the CA's roots", self._reader(ca.roots, request))
 
@@ -349,7 +349,7 @@ class ProxyState:
         query = self._reader(gateways.gateway_services, request)
         return self._result(f"the services of {gateway.service}", query) or []
 
-    def _chain(self, upstream: Upstream) -> CompiledDiscoveryChain | None:
+    def _discovery_chain(self, upstream: Upstream) -> CompiledDiscoveryChain | None:
         datacenter, config = self._sources.datacenter, upstream_settings(upstream.config)
         request = DiscoveryChainRequest(
             datacenter=datacenter,
@@ -365,7 +365,7 @@ class ProxyState:
 
     def _upstream_target(self, upstream: Upstream) -> UpstreamTarget | None:
         """Return an upstream; None without its discovery chain. Targets whose instances are unknown have none."""
-        chain = self._chain(upstream)
+        chain = self._discovery_chain(upstream)
         if chain is None:
             return None
         peered: dict[str, PeeredService] = {}
@@ -385,10 +385,10 @@ class ProxyState:
         """Return the instances themselves, or the gateways to another datacenter."""
         here, mode = self._sources.datacenter, target.mesh_gateway.mode
         if target.datacenter == here or mode not in ("local", "remote"):
-            return self._instances(target.service, target.subset, target.datacenter)
+            return self._service_instances(target.service, target.subset, target.datacenter)
         return self._gateways().get(here if mode == "local" else target.datacenter, ())
 
-    def _instances(
+    def _service_instances(
         self, name: str, subset: ServiceResolverSubset, datacenter: str, *, connect: bool = True
     ) -> Sequence[CheckServiceNode]:
         request = ServiceSpecificRequest(
@@ -424,8 +424,11 @@ class ProxyState:
     def _linked_service(self, link: GatewayService) -> LinkedService | None:
         """Return one service behind a terminating gateway; None without the data that protects it."""
         name, here = link.service.name, self._sources.datacenter
-        leaf, intentions = self._leaf(name), self._intentions(name)
-        chain, resolver = self._chain(Upstream(destination_name=name)), self._entry(ServiceResolverConfigEntry, name)
+        leaf, intentions = self._leaf_certificate(name), self._intentions(name)
+        chain, resolver = (
+            self._discovery_chain(Upstream(destination_name=name)),
+            self._entry(ServiceResolverConfigEntry, name),
+        )
         if leaf is None or intentions is None or chain is None or resolver is None:
             return None
         subsets = {"": ServiceResolverSubset(), **(resolver.subsets or {})}
@@ -435,7 +438,9 @@ class ProxyState:
             intentions=tuple(intentions[0]),
             protocol=chain.protocol,
             resolver=resolver,
-            instances={key: self._instances(name, subset, here, connect=False) for key, subset in subsets.items()},
+            instances={
+                key: self._service_instances(name, subset, here, connect=False) for key, subset in subsets.items()
+            },
         )
 
 

@@ -240,9 +240,11 @@ class Pools(MultiService):
         node = self.lan.node
         return None if node is None or node.vivaldi is None else node.vivaldi.position
 
-    def places(self) -> list[DatacenterMap]:
+    def server_coordinates(self) -> list[DatacenterMap]:
         """Return the coordinates of the servers in the WAN pool, by datacenter."""
         return server_coordinates(self.wan)
+
+    places = server_coordinates
 
     def stats(self) -> dict[str, dict[str, str]]:
         """Return the statistics of each open pool, by its name in C{/v1/agent/self}."""

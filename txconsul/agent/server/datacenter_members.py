@@ -99,6 +99,7 @@ class ServersOfPool:
         return next((part.short_name for part in self.parts() if part.id == id), "")
 
     def stats(self, server: Known) -> Deferred[Stats]:
+        """Request the Raft statistics of another server."""
         for part in self.parts():
             if part.id == server.id:
                 return self._request_stats(part)

@@ -75,7 +75,7 @@ class PeersFile:
 
     def configuration(self, latest: Configuration) -> Configuration:
         """
-        The members of the group.
+        Read the file, and return the Raft configuration that it defines.
 
         @param latest: the last configuration that this server knows. Entries with an address only, as in the old
             format, get their IDs from it.
@@ -83,7 +83,7 @@ class PeersFile:
         """
         ids = {server.address: server.id for server in latest.servers}
 
-        def server(peer: Peer | str) -> Server:
+        def to_raft_server(peer: Peer | str) -> Server:
             if isinstance(peer, str):
                 peer = Peer(ids[peer], peer)
             return Server(
@@ -91,7 +91,7 @@ class PeersFile:
             )
 
         try:
-            return check(Configuration(servers=tuple([server(peer) for peer in self._read()])))
+            return check(Configuration(servers=tuple([to_raft_server(peer) for peer in self._read()])))
         except KeyError as error:
             raise BadPeers(f"{self.path}: the id of the server at {error.args[0]} is not known here; add it") from None
         except RequestRefused as error:

@@ -41,9 +41,9 @@ class SnapshotArchives:
 
     def save(self) -> Deferred[Saved]:
         """Take a snapshot now, and return it as an archive."""
-        return self._consensus.snapshot().addCallback(self._open)
+        return self._consensus.snapshot().addCallback(self._open_archive)
 
-    def _open(self, snapshot: SnapshotMeta) -> Saved:
+    def _open_archive(self, snapshot: SnapshotMeta) -> Saved:
         meta, stream = self._snapshots.open(snapshot.id)
         return Saved(meta.index, _close_after(write_archive(meta, stream, int(time.time())), stream))
 
@@ -51,7 +51,7 @@ class SnapshotArchives:
         """Replace the whole state by that of an archive."""
         state = tempfile.TemporaryFile()  # noqa: SIM115
 
-        def release(result: Failure | None) -> Deferred[None]:
+        def discard_state_file(result: Failure | None) -> Deferred[None]:
             return (
                 self._slices.run(_truncate_in_steps(state))
                 .addBoth(lambda _: state.close())
@@ -59,12 +59,12 @@ class SnapshotArchives:
             )
 
         # Not by a "finally" of the coroutine: that also runs when the coroutine is collected unfinished.
-        return Deferred.fromCoroutine(self._restore(archive, state)).addBoth(release)
+        return Deferred.fromCoroutine(self._restore(archive, state)).addBoth(discard_state_file)
 
     async def _restore(self, archive: BinaryIO, state: BinaryIO) -> None:
         reader = ArchiveReader(state)
         try:
-            await self._slices.run(_feed(reader, archive))
+            await self._slices.run(_feed_in_steps(reader, archive))
             meta = reader.finish()
             await self._slices.run(_truncate_in_steps(archive))
             state.seek(0)
@@ -74,7 +74,7 @@ class SnapshotArchives:
             raise InvalidRequest(str(error)) from None
 
 
-def _feed(reader: ArchiveReader, archive: BinaryIO) -> Iterator[None]:
+def _feed_in_steps(reader: ArchiveReader, archive: BinaryIO) -> Iterator[None]:
     while piece := archive.read(_PIECE_BYTES):
         reader.feed(piece)
         yield

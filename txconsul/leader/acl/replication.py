@@ -199,7 +199,7 @@ class _ReplicatedACLs(Generic[Item]):
 
     async def changes(self, gone: Sequence[Item], changed: Sequence[Item]) -> list[Change]:
         """Commands for up to C{BATCH} items each."""
-        changes = [self._deletion(map(self.key, items)) for items in _batches(gone)]
+        changes = [self._delete_command(map(self.key, items)) for items in _batches(gone)]
         #: The items whose present names no longer matter when the next command is applied.
         replaced = {self.key(item) for item in gone}
         for listed in _batches(changed):
@@ -208,9 +208,9 @@ class _ReplicatedACLs(Generic[Item]):
                 items = [*self._rename_conflicts(items, replaced), *items]
                 replaced.update(map(self.key, items))
             elif outdated := self._with_other_secrets(items):
-                changes.append(self._deletion(outdated))
+                changes.append(self._delete_command(outdated))
             if items:
-                changes.append(self._write(items))
+                changes.append(self._set_command(items))
         return changes
 
     async def recovery(self, refused: Sequence[Change]) -> list[Change]:
@@ -218,13 +218,13 @@ class _ReplicatedACLs(Generic[Item]):
         writes = [request for command, request in refused if command is self._kind.write[0]]
         if len(writes) < len(refused):
             return []
-        return [self._write([item]) for request in writes for item in getattr(request, self._kind.name)]
+        return [self._set_command([item]) for request in writes for item in getattr(request, self._kind.name)]
 
-    def _write(self, items: Sequence[Item]) -> Change:
+    def _set_command(self, items: Sequence[Item]) -> Change:
         command, request = self._kind.write
         return command, request(tuple(items))
 
-    def _deletion(self, ids: Iterable[str]) -> Change:
+    def _delete_command(self, ids: Iterable[str]) -> Change:
         command, request = self._kind.delete
         return command, request(tuple(ids))
 

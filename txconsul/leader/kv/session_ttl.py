@@ -85,14 +85,14 @@ class SessionTTL(Service):
         ttl = _ttl_seconds(session.ttl)
         if self.running and ttl > 0:
             self._attempts.pop(session.id, None)
-            self._set(session.id, self._clock.seconds() + ttl * TTL_MULTIPLIER)
+            self._set_deadline(session.id, self._clock.seconds() + ttl * TTL_MULTIPLIER)
 
     def forget(self, session_id: str) -> None:
         """The session was destroyed."""
         self._deadlines.pop(session_id, None)
         self._attempts.pop(session_id, None)
 
-    def _set(self, session_id: str, deadline: float) -> None:
+    def _set_deadline(self, session_id: str, deadline: float) -> None:
         self._deadlines[session_id] = deadline
         if len(self._heap) > 64 and len(self._heap) > 4 * len(self._deadlines):
             self._heap = [(until, session) for session, until in self._deadlines.items()]
@@ -128,7 +128,7 @@ class SessionTTL(Service):
         self._log.error("Cannot destroy expired session: session={id} error={why}", id=session_id, why=reason.value)
         if self.running and attempt < RETRY_ATTEMPTS:
             self._attempts[session_id] = attempt + 1
-            self._set(session_id, self._clock.seconds() + RETRY_SECONDS * 2**attempt)
+            self._set_deadline(session_id, self._clock.seconds() + RETRY_SECONDS * 2**attempt)
 
 
 def _ttl_seconds(ttl: str) -> float:

@@ -42,7 +42,7 @@ class Tombstones(Service):
         self._clock = clock
         self._indexes: deque[tuple[float, int]] = deque()
         self._last_index = 0
-        self._loop = LoopingCall(self._step)
+        self._loop = LoopingCall(self._reap_due)
         self._loop.clock = clock
 
     def startService(self) -> None:
@@ -57,7 +57,7 @@ class Tombstones(Service):
         self._last_index = 0
         super().stopService()
 
-    def _step(self) -> None:
+    def _reap_due(self) -> None:
         now = self._clock.seconds()
         index = self._store.tables.index("tombstones")
         if index > self._last_index:

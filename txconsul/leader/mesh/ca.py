@@ -126,14 +126,14 @@ class CertificateAuthority(Service):
         self._changing.run(self._initialize).addCallbacks(self._on_initialized, self._on_initialize_failure)
 
     def _on_initialized(self, _: object) -> None:
-        self._later(PRUNE_SECONDS, self._prune)
+        self._schedule(PRUNE_SECONDS, self._prune_roots)
 
     def _on_initialize_failure(self, reason: Failure) -> None:
         if self.running:
             self._log.warn("Cannot initialize the certificate authority: {error}", error=reason.getErrorMessage())
-        self._later(RETRY_SECONDS, self._try_initialize)
+        self._schedule(RETRY_SECONDS, self._try_initialize)
 
-    def _later(self, seconds: float, call: Callable[[], object]) -> None:
+    def _schedule(self, seconds: float, call: Callable[[], object]) -> None:
         if self.running and self._timer is None:
             self._timer = self._clock.callLater(seconds, call)
 
@@ -146,10 +146,10 @@ class CertificateAuthority(Service):
     async def _ensure_configuration(self) -> None:
         configuration = self._configuration()
         if configuration is None:
-            await self._change(CARequest(op="set-config", config=self._first_configuration()))
+            await self._propose_change(CARequest(op="set-config", config=self._first_configuration()))
         elif "IntermediateCertTTL" not in (configuration.config or {}):
             settings = {**(configuration.config or {}), "IntermediateCertTTL": format_duration(INTERMEDIATE_TTL)}
-            await self._change(CARequest(op="set-config", config=replace(configuration, config=settings)))
+            await self._propose_change(CARequest(op="set-config", config=replace(configuration, config=settings)))
 
     def _first_configuration(self) -> CAConfiguration:
         first = replace(self._first, cluster_id=self._first.cluster_id or self._new_id())
@@ -203,7 +203,7 @@ class CertificateAuthority(Service):
         return BuiltinCA(
             configuration,
             lambda: store.tables.ca_builtin.rows,
-            self._change,
+            self._propose_change,
             self._worker,
             self._entropy,
             self._now,
@@ -212,12 +212,12 @@ class CertificateAuthority(Service):
 
     # ---- changes ----
 
-    def _change(self, request: CARequest) -> Deferred[object]:
+    def _propose_change(self, request: CARequest) -> Deferred[object]:
         return self._propose(encode_command(Command.CONNECT_CA, request), request)
 
     async def _write_roots(self, roots: tuple[CARoot, ...], configuration: CAConfiguration) -> None:
         present = self._require_configuration()
-        await self._change(
+        await self._propose_change(
             CARequest(
                 op="set-roots-config",
                 index=self._store.tables.index(ROOTS),
@@ -258,7 +258,7 @@ class CertificateAuthority(Service):
             await provider.forget()
             raise InvalidRequest(f"error generating CA root certificate: {error}") from None
         if active is not None and active.id == root.id:
-            await self._change(CARequest(op="set-config", config=requested))
+            await self._propose_change(CARequest(op="set-config", config=requested))
             return False
         old = self._provider(present)
         try:
@@ -275,14 +275,14 @@ class CertificateAuthority(Service):
         await old.forget()
         return True
 
-    def _prune(self) -> None:
+    def _prune_roots(self) -> None:
         self._timer = None
         self._changing.run(self._remove_old_roots).addBoth(self._prune_done)
 
     def _prune_done(self, result: object) -> None:
         if isinstance(result, Failure) and self.running:
             self._log.warn("Cannot remove old root certificates: {error}", error=result.getErrorMessage())
-        self._later(PRUNE_RETRY_SECONDS if isinstance(result, Failure) else PRUNE_SECONDS, self._prune)
+        self._schedule(PRUNE_RETRY_SECONDS if isinstance(result, Failure) else PRUNE_SECONDS, self._prune_roots)
 
     async def _remove_old_roots(self) -> None:
         """Remove old roots when all of their leaf certificates have expired."""
@@ -295,7 +295,9 @@ class CertificateAuthority(Service):
             if root.active or root.rotated_out_at == NO_TIME or unpack_time(root.rotated_out_at) > oldest
         )
         if len(remaining) < len(roots):
-            await self._change(CARequest(op="set-roots", index=self._store.tables.index(ROOTS), roots=remaining))
+            await self._propose_change(
+                CARequest(op="set-roots", index=self._store.tables.index(ROOTS), roots=remaining)
+            )
 
     # ---- signing ----
 
@@ -310,17 +312,21 @@ class CertificateAuthority(Service):
             if self._active_root() is None:
                 raise NotInitialized()
 
-    async def wanted(self, csr: str) -> LeafSubject:
+    async def parse_request(self, csr: str) -> LeafSubject:
+        """Validate the signing request for a leaf certificate, and return its subject."""
         await self._wait_until_initialized()
         async with self._parsing:
             return await self._worker.run(read_leaf_subject, csr, self._datacenter, self._domain, self._trust_domain())
 
+    wanted = parse_request
+
     async def sign(self, subject: LeafSubject) -> IssuedCert:
+        """Sign a leaf certificate, within the rate limit."""
         await self._wait_for_rate_limit(AuthoritySettings.read(self._require_configuration().config).csr_max_per_second)
         async with self._signing:
-            return await self._sign(subject)
+            return await self._sign_leaf(subject)
 
-    async def _sign(self, subject: LeafSubject) -> IssuedCert:
+    async def _sign_leaf(self, subject: LeafSubject) -> IssuedCert:
         configuration, root = self._require_configuration(), self._active_root()
         if root is None:
             raise NotInitialized()

@@ -90,7 +90,7 @@ class ConfigEntries:
 
     async def changes(self, gone: Sequence[ConfigEntry], changed: Sequence[ConfigEntry]) -> list[Change]:
         """One command for each entry."""
-        return self._commands([*map(_deletion, gone), *map(_write, changed)])
+        return self._commands([*map(_delete_request, gone), *map(_upsert_request, changed)])
 
     async def recovery(self, refused: Sequence[Change]) -> list[Change]:
         stored = [*self._server.store.tables.config_entries.rows.values()]
@@ -103,11 +103,11 @@ class ConfigEntries:
         return [(Command.CONFIG_ENTRY, replace(request, datacenter=datacenter)) for request in requests]
 
 
-def _write(entry: ConfigEntry) -> ConfigEntryRequest:
+def _upsert_request(entry: ConfigEntry) -> ConfigEntryRequest:
     return ConfigEntryRequest(op="upsert", entry=entry)
 
 
-def _deletion(entry: ConfigEntry) -> ConfigEntryRequest:
+def _delete_request(entry: ConfigEntry) -> ConfigEntryRequest:
     return ConfigEntryRequest(op="delete", entry=entry)
 
 
@@ -125,11 +125,11 @@ def rebuild_plan(
     routes: list[tuple[ConfigEntry, set[str]]] = []
     for entries in in_steps(stored):
         target |= {_key(entry): entry for entry in entries}
-        routes += [(entry, _services(entry)) for entry in entries if entry.KIND in _ROUTING_KINDS]
+        routes += [(entry, _related_services(entry)) for entry in entries if entry.KIND in _ROUTING_KINDS]
         yield
     services: set[str] = set()
     for request in refused:
-        services |= _services(request.entry)
+        services |= _related_services(request.entry)
         if request.op == "delete":
             target.pop(_key(request.entry), None)
         else:
@@ -157,7 +157,7 @@ def rebuild_plan(
         services.update(*[names for _, names in nearest])
 
 
-def _services(entry: ConfigEntry) -> set[str]:
+def _related_services(entry: ConfigEntry) -> set[str]:
     return {name.lower() for name in (entry.entry_name, *entry.related_services)}
 
 
@@ -187,7 +187,7 @@ class _Trial:
         @param routes_first: write the routes while the services still have the protocols of their gateways' listeners.
         @return: the writes that are still refused.
         """
-        yield from self._apply_all([*map(_deletion, obstacles)])
+        yield from self._apply_all([*map(_delete_request, obstacles)])
         entries = [self._target[key] for key in sorted(self._differing) if key in self._target]
         for entry in entries:
             if isinstance(entry, ServiceIntentionsConfigEntry):
@@ -206,7 +206,7 @@ class _Trial:
         mesh = self._get_entry(MeshConfigEntry.KIND, "mesh") or MeshConfigEntry()
         if any(getattr(self._target.get(key), "mutual_tls_mode", "") == "permissive" for key in self._differing):
             # the primary datacenter has withdrawn this permission after it was used
-            self._apply(_write(replace(mesh, allow_enabling_permissive_mutual_tls=True)))
+            self._apply(_upsert_request(replace(mesh, allow_enabling_permissive_mutual_tls=True)))
         yield from self._converge(self._differing - {_key(mesh)})
         yield from self._converge(self._differing)
         return self._remaining(self._differing)
@@ -217,18 +217,18 @@ class _Trial:
         behind a TCP listener, or as the target of another service's route.
         """
         yield from self._converge(key for key in self._differing if key[0] not in _ROUTING_KINDS)
-        if self._apply(_write(gateway)):
+        if self._apply(_upsert_request(gateway)):
             return
         for listener in gateway.listeners or ():
             for name in self._reached_from(service.name for service in listener.services or ()):
                 intentions = self._get_entry(_INTENTIONS, name)
                 sources = () if intentions is None else intentions.sources or ()
                 if listener.protocol == "tcp" and any(source.permissions for source in sources):
-                    self._apply(_write(_deny_sources(intentions, sources)))
+                    self._apply(_upsert_request(_deny_sources(intentions, sources)))
                 defaults = self._get_entry(ServiceConfigEntry.KIND, name) or ServiceConfigEntry(name=name)
-                self._apply(_write(replace(defaults, protocol=listener.protocol)))
+                self._apply(_upsert_request(replace(defaults, protocol=listener.protocol)))
                 yield
-        self._apply(_write(gateway))
+        self._apply(_upsert_request(gateway))
 
     def _reached_from(self, services: Iterable[str]) -> list[str]:
         """These services, and those to which their target routes lead."""
@@ -252,11 +252,11 @@ class _Trial:
         }
         wildcard = sources.pop(("", "*"), SourceIntention(name="*"))
         peers = [source for source in present.sources if source.peer and not source.legacy_id]
-        if not self._apply(_write(_deny_sources(present, [wildcard, *peers]))) and sources:
-            self._apply(_write(_deny_sources(present, [replace(wildcard, legacy_id=""), *peers])))
-            self._apply(_write(_deny_sources(present, sources.values())))
+        if not self._apply(_upsert_request(_deny_sources(present, [wildcard, *peers]))) and sources:
+            self._apply(_upsert_request(_deny_sources(present, [replace(wildcard, legacy_id=""), *peers])))
+            self._apply(_upsert_request(_deny_sources(present, sources.values())))
         if not _keeps_legacy_ids(target, self._get_entry(*_key(target))):
-            self._apply(_deletion(present))
+            self._apply(_delete_request(present))
 
     def _get_entry(self, kind: str, name: str) -> Any:
         return self._store.config_entries.get(kind, name)
@@ -267,9 +267,9 @@ class _Trial:
         for key in sorted(keys):
             present, target = self._get_entry(*key), self._target.get(key)
             if target is None and present is not None:
-                requests.append(_deletion(present))
+                requests.append(_delete_request(present))
             elif target is not None and (present is None or not _is_same(present, target)):
-                requests.append(_write(target))
+                requests.append(_upsert_request(target))
         return requests
 
     def _converge(self, keys: Iterable[Key]) -> Steps[None]:

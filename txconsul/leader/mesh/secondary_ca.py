@@ -141,7 +141,7 @@ class SecondaryAuthority(CertificateAuthority):
         if local_root and pem and signing_key_id(read_certificate(pem)) == local_root.signing_key_id and not renew:
             present = self._require_configuration()
             if (requested.provider, requested.config) != (present.provider, present.config):
-                await self._change(CARequest(op="set-config", config=requested))
+                await self._propose_change(CARequest(op="set-config", config=requested))
             return
         pem = await provider.renew(primary_root.root_cert, self._request_signature)
         known = (local_root or primary_root).intermediate_certs or ()

@@ -122,13 +122,13 @@ class Peers(StateWatcher):
         self._watch_keys(table("peering"), table("peering-secrets"))
         for peering in self._store.peerings.all():
             if not peering.is_active:
-                self._end(peering)
+                self._end_peering(peering)
             elif peering.dials:
                 self._ensure_calling(peering)
 
     # ---- status ----
 
-    def shown(self, peering: Peering) -> Peering:
+    def with_stream_status(self, peering: Peering) -> Peering:
         """The peering with the present status of its stream."""
         link = self._links.get(digits(peering.id))
         if link is None or not peering.is_active:
@@ -145,20 +145,20 @@ class Peers(StateWatcher):
 
     def _ensure_calling(self, peering: Peering) -> None:
         """Call the peer until the peering ends. With a new secret, call again at once."""
-        secret = self._secrets(peering.id).active_secret_id
+        secret = self._stream_secrets(peering.id).active_secret_id
         link = self._links.setdefault(digits(peering.id), PeerStatus())
         if not secret or (link.calling is not None and (link.exchange is not None or link.secret == secret)):
             return
         if link.calling is not None:
             link.calling.cancel()
-        link.calling = Deferred.fromCoroutine(self._call(peering.id, link))
+        link.calling = Deferred.fromCoroutine(self._call_until_deleted(peering.id, link))
         link.calling.addErrback(self._log_call_failure, peering)
 
     def _log_call_failure(self, reason: Failure, peering: Peering) -> None:
         if not reason.check(CancelledError):
             self._log.failure("Stopped calling peer {name} after an error", reason, name=peering.name)
 
-    async def _call(self, id: str, link: PeerStatus) -> None:
+    async def _call_until_deleted(self, id: str, link: PeerStatus) -> None:
         failures, turn = 0, 0
         while (peering := self._store.peerings.get(id)) is not None and peering.is_active:
             addresses = peering.manual_server_addresses or peering.peer_server_addresses
@@ -181,12 +181,12 @@ class Peers(StateWatcher):
             await deferLater(self._clock, _pause(failures, is_follower))
             failures += 1
 
-    def _secrets(self, id: str) -> StreamSecrets:
+    def _stream_secrets(self, id: str) -> StreamSecrets:
         return self._store.peerings.secrets(id).stream or StreamSecrets()
 
     async def _stream(self, address: str, peering: Peering, link: PeerStatus) -> None:
         """Call one server, and exchange resources until the stream ends."""
-        link.secret = self._secrets(peering.id).active_secret_id
+        link.secret = self._stream_secrets(peering.id).active_secret_id
         open_message = Open(peer_id=peering.peer_id, stream_secret_id=link.secret, remote=self._remote)
 
         def create_exchange(call: Call) -> PeerStream:
@@ -221,8 +221,8 @@ class Peers(StateWatcher):
         """
         if open_message is None:
             raise BadRequest("first message when initiating a peering must be: Open")
-        peering = self._peering(open_message)
-        secrets = self._secrets(peering.id)
+        peering = self._active_peering(open_message)
+        secrets = self._stream_secrets(peering.id)
         if same_secret(secrets.pending_secret_id, open_message.stream_secret_id):
             promoted = PromotePendingSecret(active_stream_secret=secrets.pending_secret_id)
             request = PeeringWriteRequest(
@@ -230,7 +230,7 @@ class Peers(StateWatcher):
                 secrets_request=SecretsWriteRequest(peer_id=peering.id, promote_pending=promoted),
             )
             await self.apply(Command.PEERING_WRITE, request)
-            peering = self._peering(open_message)
+            peering = self._active_peering(open_message)
         elif not same_secret(secrets.active_secret_id, open_message.stream_secret_id):
             raise PermissionDenied("invalid peering stream secret")
         if not self.running:
@@ -241,7 +241,7 @@ class Peers(StateWatcher):
         self._log.info("Peer {name} has called", name=peering.name)
         return self._exchange(peering, link, stream)
 
-    def _peering(self, open_message: Open) -> Peering:
+    def _active_peering(self, open_message: Open) -> Peering:
         peering = self._store.peerings.get(open_message.peer_id)
         if peering is None:
             raise BadRequest(f"initial subscription for unknown PeerID: {open_message.peer_id}")
@@ -251,7 +251,7 @@ class Peers(StateWatcher):
 
     # ---- deleted peerings ----
 
-    def _end(self, peering: Peering) -> None:
+    def _end_peering(self, peering: Peering) -> None:
         link = self._links.pop(digits(peering.id), None)
         if link is not None:
             if link.exchange is not None:

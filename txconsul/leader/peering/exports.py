@@ -87,11 +87,11 @@ def present_state(store: Store, peer: str, resource: ExportedResource) -> Record
     if resource.kind == SERVICES:
         return ExportedServiceList(services=tuple(exported_to(store, peer)))
     if resource.kind == BUNDLE:
-        return _bundle(store)
+        return _trust_bundle(store)
     return PeeringServerAddresses(addresses=server_addresses(store))
 
 
-def _bundle(store: Store) -> PeeringTrustBundle:
+def _trust_bundle(store: Store) -> PeeringTrustBundle:
     configuration = store.tables.ca_config.rows.get("")
     return PeeringTrustBundle(
         trust_domain="" if configuration is None else trust_domain(configuration.cluster_id),

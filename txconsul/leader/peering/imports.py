@@ -55,7 +55,7 @@ def of_service(store: Store, peer: str, name: str, instances: Iterable[CheckServ
     for key, instance in received.items():
         present = existing.get(key)
         if present is None or _comparable(present, peer) != _comparable(instance, peer):
-            changes.append((Command.REGISTER, _registration(instance, peer)))
+            changes.append((Command.REGISTER, _register_request(instance, peer)))
         if present is not None:
             checks = {check.check_id.lower() for check in instance.checks or ()}
             changes += [
@@ -90,7 +90,7 @@ def _key(instance: CheckServiceNode) -> Instance:
     return instance.node.node.lower(), (instance.service.id or instance.service.service).lower()
 
 
-def _registration(instance: CheckServiceNode, peer: str) -> RegisterRequest:
+def _register_request(instance: CheckServiceNode, peer: str) -> RegisterRequest:
     node, service = instance.node, instance.service
     assert node is not None
     assert service is not None
