@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.acl.strategies import rule_texts, valid_rules
 from txconsul.acl import rule_parser, rules
-from txconsul.acl.policy_merge import merged
+from txconsul.acl.policy_merge import merge_policies
 from txconsul.acl.resource_types import Policy, Rule
 from txconsul.acl.rules import read_rules
 from txconsul.errors import InvalidRequest
@@ -96,13 +96,13 @@ class ReadingTests(SynchronousTestCase):
             'operator = "read" // not more\nacl="write"',
             '{"key": {"a": {"policy": "list"}}, "acl": "read", "node_prefix": {"": {"policy": "read"}}}',
         ):
-            self.assertIsNotNone(rule_parser.find(text))
-        self.assertIsNone(rule_parser.find('key "a" { policy = "read" } key "${b" { policy = "read" }'))
+            self.assertIsNotNone(rule_parser.parse_simple_rules(text))
+        self.assertIsNone(rule_parser.parse_simple_rules('key "a" { policy = "read" } key "${b" { policy = "read" }'))
 
         def same(text: str) -> None:
-            if rule_parser.find(text) is not None:
+            if rule_parser.parse_simple_rules(text) is not None:
                 plain = read_rules(text)
-                with mock.patch.object(rules, "find", lambda _: None):
+                with mock.patch.object(rules, "parse_simple_rules", lambda _: None):
                     self.assertEqual(plain, read_rules(text))
                     self.assertEqual(plain, read_rules(text, once=False))
 
@@ -125,7 +125,7 @@ class MergingTests(SynchronousTestCase):
             {"acl": "write"},
             {"key": (Rule("k", "list"), Rule("j", "deny")), "service": (Rule("s", "write", "deny"),)},
         )
-        self.assertEqual(merged(policies), expected)
+        self.assertEqual(merge_policies(policies), expected)
         self.assertEqual(policies, before)
 
     def test_order(self) -> None:
@@ -136,6 +136,8 @@ class MergingTests(SynchronousTestCase):
             def content(policy: Policy) -> object:
                 return policy.cluster, {kind: set(rules) for kind, rules in policy.rules.items()}
 
-            self.assertEqual(content(merged([*reversed(policies), *policies])), content(merged(policies)))
+            self.assertEqual(
+                content(merge_policies([*reversed(policies), *policies])), content(merge_policies(policies))
+            )
 
         same()

@@ -339,9 +339,9 @@ class SelectionTests(SynchronousTestCase):
     def test_kept(self) -> None:
         """A filter is compiled once, and the number of cached ones is limited."""
         self.assertIs(filter_for("Port == 1", Row), filter_for("Port == 1", Row))
-        for number in range(filter.FILTERS_KEPT + 10):
+        for number in range(filter.CACHED_FILTERS_MAX + 10):
             filter_for(f"Port == {number}", Row)
-        self.assertEqual(filter_for.cache_info().currsize, filter.FILTERS_KEPT)
+        self.assertEqual(filter_for.cache_info().currsize, filter.CACHED_FILTERS_MAX)
 
     def test_statesAreForgotten(self) -> None:
         """A cached filter does not keep all states of its patterns."""

@@ -41,7 +41,7 @@ from txconsul.records.peering import (
 )
 from txconsul.state.db.watches import kv_key, service
 from txconsul.state.machine import StateMachine
-from txconsul.state.snapshot import KEPT, ORDER, PIECE_BYTES
+from txconsul.state.snapshot import ORDER, PIECE_BYTES, PRESERVED
 
 ID = "11111111-aaaa-4aaa-8aaa-000000000001"
 
@@ -152,7 +152,7 @@ class RoundTripTests(SynchronousTestCase):
         """Records are in Consul's order, including unsupported kinds."""
         it = full()
         for type_ in ORDER:
-            if type_ in KEPT:
+            if type_ in PRESERVED:
                 it.store.tables.kept[int(type_)] = [{b"ID": b"%d" % type_}]
         values = stream(io.BytesIO(b"".join(it.machine.freeze())).read)
         self.assertEqual(next(values), {b"LastIndex": 30})

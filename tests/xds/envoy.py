@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tests.xds.reading import pieces
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, encoded
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, encode_message
 
 #: The dependent resources for each type.
 _WITHIN = {CLUSTER: ENDPOINT, LISTENER: ROUTE}
@@ -36,7 +36,7 @@ class Envoy:
 
     def say(self, url: str, **fields: Any) -> None:
         """Send a request."""
-        self._say(encoded("DeltaDiscoveryRequest", type_url=url, **fields))
+        self._say(encode_message("DeltaDiscoveryRequest", type_url=url, **fields))
 
     def hear(self, response: bytes) -> None:
         """Accept a response, request the dependent resources, and acknowledge it."""

@@ -7,10 +7,10 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from txconsul.xds.envoy_protobuf import read, typed
+from txconsul.xds.envoy_protobuf import read, typed_message
 
 _TYPES = {
-    typed(name)["type_url"]: name
+    typed_message(name)["type_url"]: name
     for name in (
         "AggregateCluster",
         "Cluster",

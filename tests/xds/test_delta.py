@@ -12,27 +12,33 @@ from tests.xds.envoy import Envoy
 from tests.xds.reading import pieces
 from txconsul.errors import BadRequest
 from txconsul.xds.delta import NAMES_MAX, Deltas, Resources
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, encoded, read, typed
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, encode_message, read, typed_message
 
 
 def configuration(clusters: dict[str, int], listeners: dict[str, int]) -> Resources:
     """Return resources with a version number: endpoints for each cluster, routes for each listener."""
     return {
         CLUSTER: {
-            name: encoded("Cluster", type="EDS", name=name, alt_stat_name=str(one)) for name, one in clusters.items()
+            name: encode_message("Cluster", type="EDS", name=name, alt_stat_name=str(one))
+            for name, one in clusters.items()
         },
         ENDPOINT: {
-            name: encoded("ClusterLoadAssignment", cluster_name=f"{name} {one}") for name, one in clusters.items()
+            name: encode_message("ClusterLoadAssignment", cluster_name=f"{name} {one}")
+            for name, one in clusters.items()
         },
         LISTENER: {f"{name}:1.2.3.4:5": listener(f"{name}:1.2.3.4:5", one) for name, one in listeners.items()},
-        ROUTE: {name: encoded("RouteConfiguration", name=f"{name} {one}") for name, one in listeners.items()},
+        ROUTE: {name: encode_message("RouteConfiguration", name=f"{name} {one}") for name, one in listeners.items()},
     }
 
 
 def listener(name: str, one: int) -> bytes:
     """Return a listener with routes."""
-    served = typed("HttpConnectionManager", stat_prefix=str(one), rds={"route_config_name": name.partition(":")[0]})
-    return encoded("Listener", name=name, filter_chains=[{"filters": [{"name": "http", "typed_config": served}]}])
+    served = typed_message(
+        "HttpConnectionManager", stat_prefix=str(one), rds={"route_config_name": name.partition(":")[0]}
+    )
+    return encode_message(
+        "Listener", name=name, filter_chains=[{"filters": [{"name": "http", "typed_config": served}]}]
+    )
 
 
 def talking(deltas: Deltas) -> Envoy:
@@ -77,7 +83,7 @@ class DeltasTests(SynchronousTestCase):
     def ask(self, url: str, **fields: Any) -> str:
         """Send another request. @return: the error that it reports."""
         return self.deltas.requested(
-            read("DeltaDiscoveryRequest", encoded("DeltaDiscoveryRequest", type_url=url, **fields))
+            read("DeltaDiscoveryRequest", encode_message("DeltaDiscoveryRequest", type_url=url, **fields))
         )
 
     def test_order(self) -> None:

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.xds.omitted import Omitted, omitted_on_error
+from txconsul.xds.omitted import Omitted, omit_on_error
 
 
-@omitted_on_error
+@omit_on_error
 def build(error: Exception) -> bytes:
     """Fail to build a resource."""
     raise error
 
 
 class OmittedOnErrorTests(SynchronousTestCase):
-    """The reasons that L{omitted_on_error} gives."""
+    """The reasons that L{omit_on_error} gives."""
 
     def test_invalidValue(self) -> None:
         """A C{ValueError} comes from the user's configuration."""

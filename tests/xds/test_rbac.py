@@ -17,8 +17,8 @@ from txconsul.records.config_entry.intentions import (
     IntentionPermission,
 )
 from txconsul.records.mesh.intentions import ANY, Intention
-from txconsul.xds.envoy_protobuf import encoded
-from txconsul.xds.rbac import rules
+from txconsul.xds.envoy_protobuf import encode_message
+from txconsul.xds.rbac import rbac_rules
 
 TRUST = "1.consul"
 NAMES = ("web", "we.b", "db")
@@ -131,13 +131,13 @@ REQUESTS = [
 
 
 class RulesTests(SynchronousTestCase):
-    """See L{rules}."""
+    """See L{rbac_rules}."""
 
     @given(INTENTIONS, st.booleans())
     def test_requests(self, intentions: list[Intention], default: bool) -> None:
         """Compare requests."""
-        found = rules(intentions, TRUST, default_allow=default, is_http=True)
-        encoded("HttpRBAC", rules=found)
+        found = rbac_rules(intentions, TRUST, default_allow=default, is_http=True)
+        encode_message("HttpRBAC", rules=found)
         for source in (*NAMES, "other"):
             for request in REQUESTS:
                 expected = is_allowed(intentions, source, request, default)
@@ -146,17 +146,17 @@ class RulesTests(SynchronousTestCase):
     @given(INTENTIONS, st.booleans())
     def test_bytes(self, intentions: list[Intention], default: bool) -> None:
         """Compare connections."""
-        found = rules(intentions, TRUST, default_allow=default, is_http=False)
-        encoded("NetworkRBAC", rules=found)
+        found = rbac_rules(intentions, TRUST, default_allow=default, is_http=False)
+        encode_message("NetworkRBAC", rules=found)
         for source in (*NAMES, "other"):
             expected = is_allowed(intentions, source, None, default)
             self.assertEqual(lets_in(found, source, {}), expected, (source, found))
 
     def test_exactly(self) -> None:
         """A name is not a pattern, and another trust domain does not match."""
-        found = rules([Intention(source_name="we.b", action="allow")], TRUST, default_allow=False, is_http=False)
+        found = rbac_rules([Intention(source_name="we.b", action="allow")], TRUST, default_allow=False, is_http=False)
         self.assertEqual([lets_in(found, name, {}) for name in ("we.b", "we-b", "we.b.c")], [True, False, False])
-        elsewhere = rules(
+        elsewhere = rbac_rules(
             [Intention(source_name="we.b", action="allow")], "2.consul", default_allow=False, is_http=False
         )
         self.assertFalse(lets_in(elsewhere, "we.b", {}))
@@ -164,11 +164,11 @@ class RulesTests(SynchronousTestCase):
     def test_peers(self) -> None:
         """A peer's service is different from a local one with the same name; its trust domain identifies it."""
         theirs = Intention(source_name="web", source_peer="two", action="allow")
-        found = rules([theirs], TRUST, default_allow=False, is_http=False)
+        found = rbac_rules([theirs], TRUST, default_allow=False, is_http=False)
         self.assertFalse(lets_in(found, "web", {}))
         self.assertEqual(found["policies"], {})  # there are no such sources
-        found = rules([theirs], "own", default_allow=False, is_http=False, peers={"two": TRUST})
+        found = rbac_rules([theirs], "own", default_allow=False, is_http=False, peers={"two": TRUST})
         self.assertEqual([lets_in(found, name, {}) for name in ("web", "db")], [True, False])
         any_source = Intention(source_name=ANY, action="deny")
-        found = rules([theirs, any_source], "own", default_allow=True, is_http=False, peers={"two": TRUST})
+        found = rbac_rules([theirs, any_source], "own", default_allow=True, is_http=False, peers={"two": TRUST})
         self.assertTrue(lets_in(found, "db", {}))  # the rule is only for services of this cluster

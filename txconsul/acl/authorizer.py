@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from txconsul.acl.policy_merge import merged
+from txconsul.acl.policy_merge import merge_policies
 from txconsul.acl.resource_types import CLUSTER_WIDE, DENY, LIST, NAMED, READ, WRITE, Policy, Rule
 from txconsul.acl.rules import read_stored
 from txconsul.errors import BadRequest, InvalidRequest
@@ -44,30 +44,30 @@ class _Names:
         self._prefixes = {rule.name: _GRANTS[verb_of(rule).lower()] for rule in prefixes}
         self._lengths = sorted({len(name) for name in self._prefixes}, reverse=True)
 
-    def one(self, verb: str, name: str) -> bool | None:
+    def may_name(self, verb: str, name: str) -> bool | None:
         """Return whether the rules allow this for a name; None if no rule applies."""
-        granted = self._exact.get(name)
-        if granted is None:
+        permission = self._exact.get(name)
+        if permission is None:
             return self._prefix_decision(verb, name)
-        return verb in granted
+        return verb in permission
 
     def _prefix_decision(self, verb: str, name: str) -> bool | None:
         for length in self._lengths:
-            granted = self._prefixes.get(name[:length]) if length <= len(name) else None
-            if granted is not None:
-                return verb in granted
+            permission = self._prefixes.get(name[:length]) if length <= len(name) else None
+            if permission is not None:
+                return verb in permission
         return None
 
     def under(self, verb: str, prefix: str) -> bool | None:
         """Return whether the rules allow this for every name with a prefix."""
         rule = self._prefix_decision(verb, prefix)
-        if rule is False or not all(verb in granted for name, granted in self._all() if name.startswith(prefix)):
+        if rule is False or not all(verb in permission for name, permission in self._all() if name.startswith(prefix)):
             return False
         return rule
 
     def any(self, verb: str) -> bool | None:
         """Return whether the rules allow this for at least one name."""
-        if any(verb in granted for _, granted in self._all()):
+        if any(verb in permission for _, permission in self._all()):
             return True
         return False if "" in self._prefixes else None
 
@@ -88,7 +88,7 @@ class Authorizer:
     """
 
     def __init__(self, policies: Iterable[Policy], *, default: bool) -> None:
-        policy = merged(policies)
+        policy = merge_policies(policies)
         rules = policy.rules
         self.default = default
         self._cluster = {about: _GRANTS[verb.lower()] for about, verb in policy.cluster.items()}
@@ -96,11 +96,13 @@ class Authorizer:
             name: _Names(rules.get(name, ()), rules.get(f"{name}_prefix", ()), lambda rule: rule.policy)
             for name in NAMED
         }
-        self._named["intention"] = _Names(rules.get("service", ()), rules.get("service_prefix", ()), _intentions)
+        self._named["intention"] = _Names(
+            rules.get("service", ()), rules.get("service_prefix", ()), _intention_permission
+        )
 
     def may(self, verb: str, resource: str, name: str = "") -> bool:
         """
-        Return whether this is allowed.
+        Return whether the token has a permission (C{verb}) for one resource, by its type and name.
 
         @param verb: C{read} or C{write}; for keys also C{list} and L{WRITE_PREFIX}.
         @param resource: the resource type: one of L{CLUSTER_WIDE} or L{NAMED}, or an C{intention}.
@@ -109,27 +111,27 @@ class Authorizer:
         """
         names = self._named.get(resource)
         if names is not None and verb in _VERBS and name != ANY_NAME:  # the common case
-            allowed = names.one(verb, name)
+            allowed = names.may_name(verb, name)
             return self.default if allowed is None else allowed
-        wanted = verb.lower()
+        permission = verb.lower()
         if names is None and resource not in CLUSTER_WIDE:
             raise BadRequest(f"Invalid ACL resource requested: {quote(resource)}")
-        if wanted not in (_VERBS_OF_KEYS if resource == "key" else _VERBS):
+        if permission not in (_VERBS_OF_KEYS if resource == "key" else _VERBS):
             raise BadRequest(f"Invalid access level for {resource} resource: {verb}")
         if names is None:
-            return self._may_cluster_wide(wanted, resource)
-        if wanted == WRITE_PREFIX:
+            return self._may_cluster_wide(permission, resource)
+        if permission == WRITE_PREFIX:
             return self.may_every(WRITE, resource, name)
         if resource == "intention" and name == ANY_NAME:
-            return self.may_every(WRITE, resource) if wanted == WRITE else self.may_some(wanted, resource)
-        return self._or_default(names.one(wanted, name))
+            return self.may_every(WRITE, resource) if permission == WRITE else self.may_some(permission, resource)
+        return self._or_default(names.may_name(permission, name))
 
     def may_every(self, verb: str, resource: str, prefix: str = "") -> bool:
-        """Return whether this is allowed for every name with a prefix."""
+        """Return whether the token has a permission for every resource of a type whose name has a prefix."""
         return self._or_default(self._named[resource].under(verb, prefix))
 
     def may_some(self, verb: str, resource: str) -> bool:
-        """Return whether this is allowed for at least one name."""
+        """Return whether the token has a permission for at least one resource of a type."""
         return self._or_default(self._named[resource].any(verb))
 
     def ruled(self, resource: str) -> tuple[Iterable[str], Iterable[str]]:
@@ -140,15 +142,15 @@ class Authorizer:
         return self.default if allowed is None else allowed
 
     def _may_cluster_wide(self, verb: str, resource: str) -> bool:
-        granted = self._cluster.get(resource)
-        if granted is None and resource in _INSTEAD:
-            granted = self._cluster.get(_INSTEAD[resource])
-        if granted is None:
+        permission = self._cluster.get(resource)
+        if permission is None and resource in _INSTEAD:
+            permission = self._cluster.get(_INSTEAD[resource])
+        if permission is None:
             return self.default and resource != "acl"
-        return verb in granted
+        return verb in permission
 
 
-def _intentions(rule: Rule) -> str:
+def _intention_permission(rule: Rule) -> str:
     """
     Return the permission of a service rule for the service's intentions. Without an explicit one, it is at most to read
     them.

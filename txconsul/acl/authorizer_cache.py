@@ -34,7 +34,7 @@ class AuthorizerCache:
         self._newest: deque[Authorizer] = deque(maxlen=NEWEST_CACHED)
 
     def of(self, policies: tuple[ACLPolicy, ...], *, default: bool) -> Authorizer:
-        """See L{authorizer}. The same policies return the same object, while it is in use."""
+        """Return the authorizer for these policies. The same policies return the same object, while it is in use."""
         cached = self._authorizers.get((default, policies))
         if cached is None:
             cached = self._authorizers[default, policies] = authorizer(policies, default=default, read=self._parse)

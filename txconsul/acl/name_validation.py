@@ -22,13 +22,13 @@ _BUILTIN = "builtin/"
 
 def check_policy_name(name: str) -> None:
     """@raise InvalidRequest: the name is not valid for a policy."""
-    beginning = "Invalid Policy: invalid Name."
+    prefix = "Invalid Policy: invalid Name."
     if not 1 <= len(name.encode("utf-8", "surrogateescape")) <= _POLICY_CHARACTERS_MAX:
-        raise InvalidRequest(f"{beginning} Length must be greater than 0 and less than {_POLICY_CHARACTERS_MAX}")
+        raise InvalidRequest(f"{prefix} Length must be greater than 0 and less than {_POLICY_CHARACTERS_MAX}")
     if name.startswith(("/", _BUILTIN)):
-        raise InvalidRequest(f"{beginning} Names cannot be prefixed with '/' or '{_BUILTIN}'")
+        raise InvalidRequest(f"{prefix} Names cannot be prefixed with '/' or '{_BUILTIN}'")
     if not _POLICY.fullmatch(name):
-        raise InvalidRequest(f"{beginning} Only alphanumeric characters, a single '/', '-' and '_' are allowed")
+        raise InvalidRequest(f"{prefix} Only alphanumeric characters, a single '/', '-' and '_' are allowed")
 
 
 def is_policy(name: str) -> bool:

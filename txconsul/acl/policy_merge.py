@@ -16,26 +16,28 @@ from txconsul.acl.resource_types import DENY, LIST, READ, WRITE, Policy, Rule
 _RANKS = {READ: 1, LIST: 2, WRITE: 3, DENY: 4}
 
 
-def merged(policies: Iterable[Policy]) -> Policy:
+def merge_policies(policies: Iterable[Policy]) -> Policy:
     """Return one policy with the rules of all of these."""
     cluster: dict[str, str] = {}
     rules: dict[str, dict[str, Rule]] = {}
     for policy in policies:
         for about, verb in policy.cluster.items():
-            stronger = _stronger(cluster.get(about, ""), verb)
+            stronger = _stronger_permission(cluster.get(about, ""), verb)
             if stronger:
                 cluster[about] = stronger
         for kind, some in policy.rules.items():
             known = rules.setdefault(kind, {})
             for rule in some:
                 old = known.get(rule.name)
-                known[rule.name] = rule if old is None else _both(old, rule)
+                known[rule.name] = rule if old is None else _merge_rules(old, rule)
     return Policy(cluster, {kind: tuple(known.values()) for kind, known in rules.items()})
 
 
-def _both(old: Rule, new: Rule) -> Rule:
-    return Rule(old.name, _stronger(old.policy, new.policy), _stronger(old.intentions, new.intentions))
+def _merge_rules(old: Rule, new: Rule) -> Rule:
+    return Rule(
+        old.name, _stronger_permission(old.policy, new.policy), _stronger_permission(old.intentions, new.intentions)
+    )
 
 
-def _stronger(old: str, new: str) -> str:
+def _stronger_permission(old: str, new: str) -> str:
     return new if _RANKS.get(new, 0) > _RANKS.get(old, 0) else old

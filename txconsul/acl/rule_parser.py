@@ -40,9 +40,9 @@ _VERBS = (DENY, READ, LIST, WRITE)
 _NEVER = re.compile("[\x00\ue123]")
 
 
-def find(text: str) -> Policy | None:
-    """Return the rules of a text, in order; None if any part has another notation."""
-    items = _items_of_json(text) if text.lstrip()[:1] == "{" else _items(text)
+def parse_simple_rules(text: str) -> Policy | None:
+    """Parse a policy's rules, in order; None if any part is not in the usual notation."""
+    items = _json_items(text) if text.lstrip()[:1] == "{" else _hcl_items(text)
     cluster: dict[str, str] = {}
     rules: dict[str, list[tuple[str, str, str]]] = {}
     try:
@@ -64,7 +64,7 @@ def find(text: str) -> Policy | None:
 _Item = tuple[str, ...]
 
 
-def _items(text: str) -> Iterator[_Item]:
+def _hcl_items(text: str) -> Iterator[_Item]:
     """@raise ValueError: a part has another notation."""
     at = 0
     for item in _ITEM.finditer(text):
@@ -76,8 +76,8 @@ def _items(text: str) -> Iterator[_Item]:
         raise ValueError
 
 
-def _items_of_json(text: str) -> Iterator[_Item]:
-    """Yield the same for JSON. Objects are tuples of pairs here."""
+def _json_items(text: str) -> Iterator[_Item]:
+    """Yield the items of a policy in JSON. Objects are tuples of pairs here."""
     try:
         pairs, _ = _OBJECTS_AS_TUPLES.raw_decode(text.lstrip())
     except RecursionError:

@@ -24,7 +24,7 @@ _FORMER = frozenset({"identity", "identity_prefix"})
 
 def remarks(text: str) -> list[str]:
     """
-    Return one line for each part of the rules that has no effect. For a text that cannot be parsed, return none: the
+    Return one line for each part of the rules that has no effect. For rules that cannot be parsed, return none: the
     server reports the error.
 
     >>> remarks('key_prefx "secret/" { policy = "deny" }')
@@ -45,25 +45,25 @@ def _warnings(items: Iterable[Item]) -> Iterator[tuple[Item, str]]:
         if kind not in KINDS:
             yield item, _unknown_name_message("rule", item.keys[0], (*KINDS, *CLUSTER_WIDE))
         elif len(item.keys) > 1:
-            yield from _fields(kind, item.keys[1], _inside(item))
+            yield from _field_warnings(kind, item.keys[1], _nested_items(item))
         else:
-            for field in _inside(item):
+            for field in _nested_items(item):
                 if isinstance(field.value, Body | Elements):
-                    yield from _fields(kind, field.keys[0], _inside(field))
+                    yield from _field_warnings(kind, field.keys[0], _nested_items(field))
                 else:
                     warning = f"rule {kind} has no name, and is taken for one of {quote(field.keys[0])}"
                     yield item, f'{warning}; write {kind} "NAME" {{ ... }}'
                     break
 
 
-def _fields(kind: str, name: str, fields: Iterable[Item]) -> Iterator[tuple[Item, str]]:
+def _field_warnings(kind: str, name: str, fields: Iterable[Item]) -> Iterator[tuple[Item, str]]:
     known = ("policy", "intentions") if kind.startswith("service") else ("policy",)
     for field in fields:
         if field.keys[0].lower() not in known:
             yield field, _unknown_name_message(f"field of {kind} {quote(name)}:", field.keys[0], known)
 
 
-def _inside(item: Item) -> list[Item]:
+def _nested_items(item: Item) -> list[Item]:
     value = item.value
     if isinstance(value, Elements):
         return [field for body in value.elements if isinstance(body, Body) for field in body.items]

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from txconsul.acl.resource_types import CLUSTER_WIDE, DENY, KINDS, LIST, NAMED, READ, WRITE, Policy, Rule
-from txconsul.acl.rule_parser import find
+from txconsul.acl.rule_parser import parse_simple_rules
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.language.hcl.scanner import HCLError
@@ -40,26 +40,26 @@ def read_rules(text: str, *, once: bool = True) -> Policy:
     @param once: refuse an argument that is set twice.
     @raise InvalidRequest: the text is malformed, or has an invalid permission.
     """
-    plain = find(text) if len(text) <= TEXT_CHARACTERS_MAX else None
-    return _read(text, once) if plain is None else plain
+    plain = parse_simple_rules(text) if len(text) <= TEXT_CHARACTERS_MAX else None
+    return _parse_policy(text, once) if plain is None else plain
 
 
-def _read(text: str, once: bool) -> Policy:
+def _parse_policy(text: str, once: bool) -> Policy:
     try:
-        items = _by_name(read(text, once=once))
-        cluster = {"acl": _text(items, "acl", "root")}
-        rules = {kind: _rules(items, kind) for kind in KINDS}
-        cluster |= {about: _text(items, about, "root") for about in CLUSTER_WIDE[1:]}
+        items = _group_by_key(read(text, once=once))
+        cluster = {"acl": _string_argument(items, "acl", "root")}
+        rules = {kind: _rules_of_type(items, kind) for kind in KINDS}
+        cluster |= {about: _string_argument(items, about, "root") for about in CLUSTER_WIDE[1:]}
         for kind in _GONE:
-            _rules(items, kind)
+            _rules_of_type(items, kind)
     except HCLError as error:
         raise InvalidRequest(f"Failed to parse ACL rules: {error}") from None
     _check_cluster_wide(cluster, CLUSTER_WIDE[:1])
     for kind, some in rules.items():
         _check_named(kind, some)
     _check_cluster_wide(cluster, CLUSTER_WIDE[1:])
-    given = {about: verb for about, verb in cluster.items() if verb}
-    return Policy(given, {kind: some for kind, some in rules.items() if some})
+    cluster_wide = {resource: verb for resource, verb in cluster.items() if verb}
+    return Policy(cluster_wide, {kind: of_kind for kind, of_kind in rules.items() if of_kind})
 
 
 # ---- from the tree ----
@@ -69,7 +69,7 @@ def _without_key(item: Item) -> Item:
     return Item(item.keys[1:], item.value, item.places[1:])
 
 
-def _by_name(items: Iterable[Item]) -> _ItemsByKey:
+def _group_by_key(items: Iterable[Item]) -> _ItemsByKey:
     """Group items by their first key, ignoring case, and remove that key."""
     by_key: _ItemsByKey = {}
     for item in items:
@@ -77,15 +77,15 @@ def _by_name(items: Iterable[Item]) -> _ItemsByKey:
     return by_key
 
 
-def _about(by_key: _ItemsByKey, name: str) -> tuple[list[Item], list[Item]]:
-    """@return: items with further keys, and items without."""
+def _items_with_key(by_key: _ItemsByKey, name: str) -> tuple[list[Item], list[Item]]:
+    """Return the HCL items that start with a key: those with further keys, and those without."""
     matching = by_key.get(name.lower(), ())
     return [item for item in matching if item.keys], [item for item in matching if not item.keys]
 
 
-def _text(by_key: _ItemsByKey, name: str, where: str) -> str:
+def _string_argument(by_key: _ItemsByKey, name: str, where: str) -> str:
     """Return the value of an argument. The last one counts."""
-    labelled, plain = _about(by_key, name)
+    labelled, plain = _items_with_key(by_key, name)
     result = ""
     end = f"{where}.{name}: unknown type for string"
     if labelled:
@@ -102,9 +102,9 @@ def _text(by_key: _ItemsByKey, name: str, where: str) -> str:
     return result
 
 
-def _rules(by_key: _ItemsByKey, kind: str) -> tuple[Rule, ...]:
+def _rules_of_type(by_key: _ItemsByKey, kind: str) -> tuple[Rule, ...]:
     """Return the rules of a type: blocks with a label, or in one block or object."""
-    labelled, plain = _about(by_key, kind)
+    labelled, plain = _items_with_key(by_key, kind)
     where = f"root.{kind}"
     rules = [*_labelled_rules(labelled, kind, where)]
     for item in plain:
@@ -133,9 +133,9 @@ def _labelled_rules(items: Iterable[Item], kind: str, where: str) -> Iterator[Ru
             raise _error_at(item.value, f"{place}: not an object type for struct ({_go_type(item.value)})")
         else:
             inside = [item]
-        by_key = _by_name(inside)
-        verb = _text(by_key, "Policy", place)
-        yield Rule(name, verb, _text(by_key, "Intentions", place) if kind in _WITH_INTENTIONS else "")
+        by_key = _group_by_key(inside)
+        verb = _string_argument(by_key, "Policy", place)
+        yield Rule(name, verb, _string_argument(by_key, "Intentions", place) if kind in _WITH_INTENTIONS else "")
 
 
 def _first_item(body: Body) -> Item:
@@ -154,22 +154,22 @@ def _go_type(node: object) -> str:
 # ---- valid permissions ----
 
 
-def _valid(verb: str, *, with_list: bool = False) -> bool:
+def _is_permission(verb: str, *, with_list: bool = False) -> bool:
     return verb.lower() in ((DENY, READ, WRITE, LIST) if with_list else (DENY, READ, WRITE))
 
 
 def _check_cluster_wide(cluster: dict[str, str], some: Iterable[str]) -> None:
     for about in some:
-        if cluster[about] and not _valid(cluster[about]):
+        if cluster[about] and not _is_permission(cluster[about]):
             raise InvalidRequest(f"Invalid {about} policy: {quote(cluster[about])}")
 
 
 def _check_named(kind: str, rules: Iterable[Rule]) -> None:
     name = kind.removesuffix("_prefix")
     for rule in rules:
-        if not _valid(rule.policy, with_list=name == "key"):
+        if not _is_permission(rule.policy, with_list=name == "key"):
             raise InvalidRequest(f"Invalid {kind} policy: {_format_rule(name, rule)}")
-        if rule.intentions and not _valid(rule.intentions):
+        if rule.intentions and not _is_permission(rule.intentions):
             raise InvalidRequest(f"Invalid {kind} intentions policy: {_format_rule(name, rule)}")
 
 

@@ -65,18 +65,18 @@ def synthetic(applied: ACLTemplatedPolicy) -> ACLPolicy | None:
 
 def templated(holders: Iterable[ACLToken | ACLRole]) -> Iterator[ACLTemplatedPolicy]:
     """Yield the templated policies of tokens and roles, including those for their identities."""
-    given: dict[object, ACLTemplatedPolicy] = {}
+    by_identity: dict[object, ACLTemplatedPolicy] = {}
     for holder in holders:
         for service in holder.service_identities or ():
-            yield _filled_in(SERVICE_TEMPLATE, service.service_name, service.datacenters)
+            yield _render_template(SERVICE_TEMPLATE, service.service_name, service.datacenters)
         for node in holder.node_identities or ():
-            yield _filled_in(NODE_TEMPLATE, node.node_name, (node.datacenter,))
+            yield _render_template(NODE_TEMPLATE, node.node_name, (node.datacenter,))
         for policy in holder.templated_policies or ():
             # Of two that differ only in their datacenters, the first counts.
-            given.setdefault((policy.template_name, policy.template_variables), policy)
-    yield from given.values()
+            by_identity.setdefault((policy.template_name, policy.template_variables), policy)
+    yield from by_identity.values()
 
 
-def _filled_in(template: str, name: str, datacenters: tuple[str, ...] | None) -> ACLTemplatedPolicy:
+def _render_template(template: str, name: str, datacenters: tuple[str, ...] | None) -> ACLTemplatedPolicy:
     variables = ACLTemplatedPolicyVariables(name=name)
     return ACLTemplatedPolicy(template_name=template, template_variables=variables, datacenters=datacenters)

@@ -70,18 +70,18 @@ def request_content(request: ConfigEntryRequest) -> bytes:
 
 def read_request(content: object) -> ConfigEntryRequest:
     """
-    Decode such a byte string.
+    Decode a request to change a config entry: a byte string with the kind, then the request.
 
     @raise BadMessage: it is invalid.
     """
-    kind, rest = _parts(content)
+    kind, rest = _split_kind(content)
     fields = unpack(rest)
     if type(fields) is not dict:
         raise BadMessage("expected the change of a configuration entry")
-    texts = [fields.get(name) or b"" for name in (b"Datacenter", b"Op", b"Token")]
-    if not all(type(text) is bytes for text in texts):
-        raise BadMessage("expected texts beside a configuration entry")
-    datacenter, op, token = (text.decode("utf-8", "surrogateescape") for text in texts)
+    strings = [fields.get(name) or b"" for name in (b"Datacenter", b"Op", b"Token")]
+    if not all(type(string) is bytes for string in strings):
+        raise BadMessage("expected strings beside a configuration entry")
+    datacenter, op, token = (string.decode("utf-8", "surrogateescape") for string in strings)
     entry = read_entry(kind, fields.get(b"Entry") or {})
     return ConfigEntryRequest(entry=entry, datacenter=datacenter, op=op, token=token)
 
@@ -92,10 +92,10 @@ def kind_of(content: object) -> str:
 
     @raise BadMessage: the byte string is invalid.
     """
-    return _parts(content)[0].decode("utf-8", "surrogateescape")
+    return _split_kind(content)[0].decode("utf-8", "surrogateescape")
 
 
-def _parts(content: object) -> tuple[bytes, bytes]:
+def _split_kind(content: object) -> tuple[bytes, bytes]:
     kind, rest = unpack_first(content) if type(content) is bytes else (None, b"")
     if type(kind) is not bytes:
         raise BadMessage("expected the packed change of a configuration entry")
@@ -136,7 +136,7 @@ def _kind_and_fields(raw: object) -> tuple[type[ConfigEntry], dict[str, object]]
 def _reject_unknown(entry: ConfigEntry, unknown: list[str]) -> ConfigEntry:
     """@raise BadValue: there are unknown fields."""
     if unknown:
-        raise BadValue(several([f'invalid config key "{name}"{_remark(name.lower())}' for name in unknown]))
+        raise BadValue(several([f'invalid config key "{name}"{_enterprise_hint(name.lower())}' for name in unknown]))
     return entry
 
 
@@ -144,7 +144,7 @@ def _reject_unknown(entry: ConfigEntry, unknown: list[str]) -> ConfigEntry:
 _IGNORED = frozenset({"CreateIndex", "ModifyIndex"})
 
 
-def _remark(name: str) -> str:
+def _enterprise_hint(name: str) -> str:
     if name.endswith("namespace"):
         return ", namespaces are a consul enterprise feature"
     return ", api-gateway jwt validation is a consul enterprise feature" if "jwt" in name else ""

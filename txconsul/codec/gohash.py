@@ -77,19 +77,23 @@ class GoStruct:
 
 def go_hash(entry: Record) -> int:
     """The hash of an entry, without its indexes and its own hash."""
-    return _record(entry, entry=True)
+    return _hash_record(entry, entry=True)
 
 
 def hashing(entry: Record) -> Generator[None, None, int]:
-    """L{go_hash} in steps. The contributions of fields are independent, and long lists are hashed in parts."""
-    long = [part for part in _parts(type(entry), True)[1] if _is_long(part.field, getattr(entry, part.field.attribute))]
+    """Compute Consul's hash of an entry in steps. Fields contribute independently; long lists are hashed in parts."""
+    long = [
+        part
+        for part in _default_hash_and_fields(type(entry), True)[1]
+        if _is_long(part.field, getattr(entry, part.field.attribute))
+    ]
     digest = go_hash(replace(entry, **{part.field.attribute: part.field.default for part in long}) if long else entry)
     for field, narrow, name, usual in long:
         rows, hashed = getattr(entry, field.attribute), 0
         for at in range(0, len(rows), STEP_ELEMENTS):
-            hashed = _list(_elements(field, field.shape, rows[at : at + STEP_ELEMENTS], narrow), hashed)
+            hashed = _hash_list(_hash_elements(field, field.shape, rows[at : at + STEP_ELEMENTS], narrow), hashed)
             yield
-        digest ^= usual ^ _pair(name, hashed)
+        digest ^= usual ^ _hash_pair(name, hashed)
     return digest
 
 
@@ -99,7 +103,7 @@ def _is_long(field: Field, value: Any) -> bool:
 
 def value_hash(value: object) -> int:
     """The hash of a value without a record class: strings, numbers, lists, maps and L{GoStruct}s."""
-    return _plain(value)
+    return _hash_untyped(value)
 
 
 def _fnv(data: bytes) -> int:
@@ -110,18 +114,20 @@ def _fnv(data: bytes) -> int:
 
 
 @lru_cache(4096)
-def _text(text: str) -> int:
+def _hash_string(text: str) -> int:
     return _fnv(text.encode("utf-8", "surrogateescape"))
 
 
-def _pair(first: int, second: int) -> int:
+def _hash_pair(first: int, second: int) -> int:
     return _fnv(_PAIR.pack(first, second))
 
 
 @lru_cache(4096)
 def _scalar_hash(label: int, value: str | int, narrow: bool) -> int:
     """The contribution of a string or number field, cached because the same few values are frequent."""
-    return _pair(label, _fnv(value.encode("utf-8", "surrogateescape")) if type(value) is str else _plain(value, narrow))
+    return _hash_pair(
+        label, _fnv(value.encode("utf-8", "surrogateescape")) if type(value) is str else _hash_untyped(value, narrow)
+    )
 
 
 #: The hash of nil, which counts as the number 0.
@@ -129,83 +135,85 @@ _NOTHING = _fnv(bytes(8))
 
 
 @cache
-def _parts(type_: type[Record], entry: bool) -> tuple[int, tuple[_Part, ...]]:
+def _default_hash_and_fields(type_: type[Record], entry: bool) -> tuple[int, tuple[_Part, ...]]:
     """The hash of a record with default values in all fields, and its fields."""
     name = type_.__name__
-    digest = _text(name)
+    digest = _hash_string(name)
     if entry or name in _TENANTED:
-        digest ^= _pair(_text("EnterpriseMeta"), _text("EnterpriseMeta"))
+        digest ^= _hash_pair(_hash_string("EnterpriseMeta"), _hash_string("EnterpriseMeta"))
     parts = []
     for field in fields_of(type_):
         if not field.hide_wire and not (entry and field.wire in _IGNORED):
-            narrow, label = (name, field.wire) in _NARROW, _text(field.wire)
-            usual = _pair(label, _value(field, field.shape, field.default, narrow))
+            narrow, label = (name, field.wire) in _NARROW, _hash_string(field.wire)
+            usual = _hash_pair(label, _hash_field_value(field, field.shape, field.default, narrow))
             digest ^= usual
             parts.append(_Part(field, narrow, label, usual))
     return digest, tuple(parts)
 
 
-def _record(record: Record, entry: bool = False) -> int:
-    digest, parts = _parts(type(record), entry)
+def _hash_record(record: Record, entry: bool = False) -> int:
+    digest, parts = _default_hash_and_fields(type(record), entry)
     for field, narrow, label, usual in parts:
         value = getattr(record, field.attribute)
         if value is not field.default:  # most fields of most records have their defaults
             if type(value) is str or type(value) is int:
                 digest ^= usual ^ _scalar_hash(label, value, narrow)
             else:
-                digest ^= usual ^ _pair(label, _value(field, field.shape, value, narrow))
+                digest ^= usual ^ _hash_pair(label, _hash_field_value(field, field.shape, value, narrow))
     return digest
 
 
 #: The hash of one source. An entry may have thousands, and most of them do not change between two writes.
-_source = lru_cache(1 << 16)(_record)
+_source = lru_cache(1 << 16)(_hash_record)
 
 
-def _sources(sources: Iterable[Record | None]) -> list[int]:
+def _hash_sources(sources: Iterable[Record | None]) -> list[int]:
     try:
         return [_NOTHING if source is None else _source(source) for source in sources]
     except TypeError:  # written with the legacy API: their metadata is a dict, which is not hashable
-        return [_NOTHING if source is None else _record(source) for source in sources]
+        return [_NOTHING if source is None else _hash_record(source) for source in sources]
 
 
-def _elements(field: Field, shape: Shape, values: Iterable[Any], narrow: bool) -> list[int]:
+def _hash_elements(field: Field, shape: Shape, values: Iterable[Any], narrow: bool) -> list[int]:
     if shape.of.of is SourceIntention:
-        return _sources(values)
-    return [_value(field, shape.of, value, narrow) for value in values]
+        return _hash_sources(values)
+    return [_hash_field_value(field, shape.of, value, narrow) for value in values]
 
 
-def _value(field: Field, shape: Shape, value: Any, narrow: bool) -> int:
+def _hash_field_value(field: Field, shape: Shape, value: Any, narrow: bool) -> int:
     if shape.kind is Kind.LIST:
-        return _list(_elements(field, shape, value or (), narrow))
+        return _hash_list(_hash_elements(field, shape, value or (), narrow))
     if shape.kind is Kind.MAP:
-        return _map({_text(key): _value(field, shape.of, item, narrow) for key, item in (value or {}).items()})
+        return _hash_map(
+            {_hash_string(key): _hash_field_value(field, shape.of, item, narrow) for key, item in (value or {}).items()}
+        )
     if shape.kind is Kind.RECORD:
-        return _NOTHING if value is None else _record(value)
+        return _NOTHING if value is None else _hash_record(value)
     if field.time:
-        return _NOTHING if value is None else _text("Time")  # its fields are private in Go
+        return _NOTHING if value is None else _hash_string("Time")  # its fields are private in Go
     if shape.kind is Kind.BYTES:
-        return _list([_fnv(bytes((byte,))) for byte in value or b""])
-    return _plain(value, narrow)
+        return _hash_list([_fnv(bytes((byte,))) for byte in value or b""])
+    return _hash_untyped(value, narrow)
 
 
-def _list(hashes: list[int], found: int = 0) -> int:
-    """@param found: the hash of the previous elements."""
+def _hash_list(hashes: list[int], previous: int = 0) -> int:
+    """@param previous: the hash of the previous elements."""
     for element in hashes:
-        found = _pair(found, element)
-    return found
+        previous = _hash_pair(previous, element)
+    return previous
 
 
-def _map(hashes: dict[int, int]) -> int:
+def _hash_map(hashes: dict[int, int]) -> int:
     digest = 0
     for key, element in hashes.items():
-        digest ^= _pair(key, element)
+        digest ^= _hash_pair(key, element)
     return digest
 
 
-def _plain(value: Any, narrow: bool = False) -> int:
+def _hash_untyped(value: Any, narrow: bool = False) -> int:
     """Hash a value by its own type."""
     if isinstance(value, str):
-        return _text(value)
+        return _hash_string(value)
     if value is None:
         return _NOTHING
     if isinstance(value, bool):
@@ -215,7 +223,9 @@ def _plain(value: Any, narrow: bool = False) -> int:
     if isinstance(value, float):
         return _fnv(struct.pack("<f" if narrow and abs(value) < 3e38 else "<d", value))
     if isinstance(value, dict):
-        return _map({_text(str(key)): _plain(item) for key, item in value.items()})
+        return _hash_map({_hash_string(str(key)): _hash_untyped(item) for key, item in value.items()})
     if isinstance(value, GoStruct):
-        return _text(value.name) ^ _map({_text(name): _plain(item) for name, item in value.fields.items()})
-    return _list([_plain(item) for item in value])
+        return _hash_string(value.name) ^ _hash_map(
+            {_hash_string(name): _hash_untyped(item) for name, item in value.fields.items()}
+        )
+    return _hash_list([_hash_untyped(item) for item in value])

@@ -46,7 +46,7 @@ _packer = msgpack.Packer(use_bin_type=False, autoreset=True, unicode_errors="sur
 _packer_single = msgpack.Packer(
     use_bin_type=False, autoreset=True, unicode_errors="surrogateescape", use_single_float=True
 )
-_packer_apart = msgpack.Packer(use_bin_type=True, autoreset=True, unicode_errors="surrogateescape")
+_packer_new_spec = msgpack.Packer(use_bin_type=True, autoreset=True, unicode_errors="surrogateescape")
 
 
 #: Encode any value with the old specification; maps must be sorted already.
@@ -117,11 +117,11 @@ def stream(read: Callable[[int], bytes]) -> Iterator[Any]:
     class Source:
         """A file object for C{Unpacker} that counts the bytes."""
 
-        given = 0
+        bytes_read = 0
 
         def read(self, size: int) -> bytes:
             data = read(size)
-            self.given += len(data)
+            self.bytes_read += len(data)
             return data
 
     source = Source()
@@ -138,7 +138,7 @@ def stream(read: Callable[[int], bytes]) -> Iterator[Any]:
         try:
             value = unpacker.unpack()
         except msgpack.OutOfData:
-            if start != source.given:
+            if start != source.bytes_read:
                 raise BadMessage("the stream ends within a message") from None
             return
         except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
@@ -153,7 +153,7 @@ def encode(record: Record) -> bytes:
 
 def encode_apart(record: Record) -> bytes:
     """Encode a record with the present specification, which distinguishes text and bytes: Go's C{WriteExt}."""
-    packed: bytes = _packer_apart.pack(to_wire(type(record))(record))
+    packed: bytes = _packer_new_spec.pack(to_wire(type(record))(record))
     return packed
 
 
@@ -176,18 +176,20 @@ def decode(record: type[R], data: bytes | memoryview) -> R:
 @cache
 def to_wire(record: type[Record]) -> Callable[[Record], dict[str, Any]]:
     """The function that converts a record of this class to plain values, with sorted keys."""
-    names: dict[str, object] = {"_any": _any_out}
+    names: dict[str, object] = {"_any": _encode_untyped}
     wire_fields = sorted([f for f in fields_of(record) if not f.hide_wire], key=lambda field: field.wire.encode())
     always = ", ".join(
-        f"{f.wire!r}: {_out(f.shape, f'r.{f.attribute}', names)}" for f in wire_fields if not f.omit_wire
+        f"{f.wire!r}: {_encoding_expression(f.shape, f'r.{f.attribute}', names)}"
+        for f in wire_fields
+        if not f.omit_wire
     )
     omitted = [f for f in wire_fields if f.omit_wire]
     if not omitted:
         return _compile(f"def f(r): return {{{always}}}", names)
-    some = " or ".join([f"r.{f.attribute}" for f in omitted])
-    lines = ["def f(r):", f"    d = {{{always}}}", f"    if not ({some}): return d"]
+    any_is_set = " or ".join([f"r.{f.attribute}" for f in omitted])
+    lines = ["def f(r):", f"    d = {{{always}}}", f"    if not ({any_is_set}): return d"]
     for f in omitted:
-        lines += [f"    if r.{f.attribute}: d[{f.wire!r}] = {_out(f.shape, f'r.{f.attribute}', names)}"]
+        lines += [f"    if r.{f.attribute}: d[{f.wire!r}] = {_encoding_expression(f.shape, f'r.{f.attribute}', names)}"]
     return _compile("\n".join([*lines, "    return dict(sorted(d.items()))"]), names)
 
 
@@ -198,9 +200,9 @@ def compiled_map(parts: Mapping[str, tuple[Shape, str]], arguments: str) -> Call
     @param parts: for each key the shape of its value and a Python expression for it.
     @param arguments: the variables in those expressions, as in C{"r, o"}.
     """
-    names: dict[str, object] = {"_any": _any_out}
-    written = ", ".join(f"{key!r}: {_out(*parts[key], names)}" for key in sorted(parts, key=str.encode))
-    return _compile(f"def f({arguments}): return {{{written}}}", names)
+    names: dict[str, object] = {"_any": _encode_untyped}
+    source = ", ".join(f"{key!r}: {_encoding_expression(*parts[key], names)}" for key in sorted(parts, key=str.encode))
+    return _compile(f"def f({arguments}): return {{{source}}}", names)
 
 
 @cache
@@ -210,7 +212,7 @@ def from_wire(record: type[R]) -> Callable[[object], R]:
     L{BadMessage}.
     """
     names = {"_Record": record, **_names_for_decoding()}
-    parts = [_field_in(field, names) for field in fields_of(record)]
+    parts = [_field_decoding_expression(field, names) for field in fields_of(record)]
     source = (
         "def f(d):\n"
         "    if type(d) is not dict: _bad('map', d)\n"
@@ -222,21 +224,33 @@ def from_wire(record: type[R]) -> Callable[[object], R]:
 
 @cache
 def encoder(shape: Shape) -> Callable[[object], object]:
-    """As L{to_wire}, for a value of any shape."""
-    names: dict[str, object] = {"_any": _any_out}
-    return _compile(f"def f(v): return {_out(shape, 'v', names)}", names)
+    """The function that converts a value of a declared type to plain values for msgpack."""
+    names: dict[str, object] = {"_any": _encode_untyped}
+    return _compile(f"def f(v): return {_encoding_expression(shape, 'v', names)}", names)
 
 
 @cache
 def decoder(shape: Shape) -> Callable[[object], Any]:
-    """As L{from_wire}, for a value of any shape. Nil becomes None if the shape is optional, else an empty value."""
+    """The function that converts plain msgpack values to a declared type. Nil becomes None or an empty value."""
     names = _names_for_decoding()
-    return _compile(f"def f(v): return {_bind(names, _zero(shape))} if v is None else {_in(shape, 'v', names)}", names)
+    zero, decoding = _bind_constant(names, _zero_value(shape)), _decoding_expression(shape, "v", names)
+    return _compile(f"def f(v): return {zero} if v is None else {decoding}", names)
 
 
 def _names_for_decoding() -> dict[str, object]:
-    names: dict[str, object] = {"_bad": _bad, "_any": _any_in, "_text": _text, "_bytes": _bytes}
-    return names | {"_number": _number, "_list": _list, "_map": _map, "_float": _float, "_flag": _flag}
+    names: dict[str, object] = {
+        "_bad": _raise_wrong_type,
+        "_any": _decode_untyped,
+        "_text": _read_string,
+        "_bytes": _read_bytes,
+    }
+    return names | {
+        "_number": _read_int,
+        "_list": _read_list,
+        "_map": _read_map,
+        "_float": _read_float,
+        "_flag": _read_bool,
+    }
 
 
 def _compile(source: str, names: dict[str, object]) -> Callable[..., Any]:
@@ -246,34 +260,35 @@ def _compile(source: str, names: dict[str, object]) -> Callable[..., Any]:
     return function
 
 
-def _bind(names: dict[str, object], value: object) -> str:
+def _bind_constant(names: dict[str, object], value: object) -> str:
     name = f"_v{len(names)}"
     names[name] = value
     return name
 
 
-def _out(shape: Shape, expression: str, names: dict[str, object]) -> str:
+def _encoding_expression(shape: Shape, expression: str, names: dict[str, object]) -> str:
     """The expression that encodes the value of C{expression}."""
     if shape.kind is Kind.SCALAR or shape.kind is Kind.BYTES:
         return expression
     if shape.kind is Kind.ANY:
         return f"_any({expression})"
     if shape.kind is Kind.RECORD:
-        inner = _bind(names, Later(to_wire, shape.of))
-        written = f"{inner}({expression})"
+        inner = _bind_constant(names, Later(to_wire, shape.of))
+        source = f"{inner}({expression})"
     elif shape.kind is Kind.LIST:
         if shape.of.kind in (Kind.SCALAR, Kind.BYTES):
             return expression
-        written = f"[{_out(shape.of, 'x', names)} for x in {expression}]"
+        source = f"[{_encoding_expression(shape.of, 'x', names)} for x in {expression}]"
     else:
-        written = f"{{k: {_out(shape.of, 'x', names)} for k, x in sorted({expression}.items())}}"
-    return f"(None if {expression} is None else {written})" if shape.optional else written
+        source = f"{{k: {_encoding_expression(shape.of, 'x', names)} for k, x in sorted({expression}.items())}}"
+    return f"(None if {expression} is None else {source})" if shape.optional else source
 
 
-def _field_in(field: Field, names: dict[str, object]) -> str:
-    default = _bind(names, field.default)
+def _field_decoding_expression(field: Field, names: dict[str, object]) -> str:
+    default = _bind_constant(names, field.default)
     lookup = f"get({field.wire.encode()!r})"
-    return f"{field.attribute}=({_in(field.shape, 'v', names)} if (v := {lookup}) is not None else {default})"
+    decoding = _decoding_expression(field.shape, "v", names)
+    return f"{field.attribute}=({decoding} if (v := {lookup}) is not None else {default})"
 
 
 #: For each scalar type: the type of the decoded value, the conversion, and the function for all other types.
@@ -286,7 +301,7 @@ _READ = {
 }
 
 
-def _in(shape: Shape, expression: str, names: dict[str, object]) -> str:
+def _decoding_expression(shape: Shape, expression: str, names: dict[str, object]) -> str:
     """The expression that decodes the value of C{expression}, a variable that is not nil."""
     if shape.kind in (Kind.SCALAR, Kind.BYTES):
         # Almost every value has the expected type; a function call for each would take half of the time.
@@ -295,15 +310,15 @@ def _in(shape: Shape, expression: str, names: dict[str, object]) -> str:
     if shape.kind is Kind.ANY:
         return f"_any({expression})"
     if shape.kind is Kind.RECORD:
-        return f"{_bind(names, Later(from_wire, shape.of))}({expression})"
-    zero = _bind(names, _zero(shape.of))
-    inner = f"({_in(shape.of, 'x', names)} if x is not None else {zero})"
+        return f"{_bind_constant(names, Later(from_wire, shape.of))}({expression})"
+    zero = _bind_constant(names, _zero_value(shape.of))
+    inner = f"({_decoding_expression(shape.of, 'x', names)} if x is not None else {zero})"
     if shape.kind is Kind.LIST:
         return f"tuple([{inner} for x in _list({expression})])"
     return f"{{_text(k): {inner} for k, x in _map({expression}).items()}}"
 
 
-def _zero(shape: Shape) -> object:
+def _zero_value(shape: Shape) -> object:
     """The value for nil inside a list or map."""
     if shape.optional:
         return None
@@ -335,41 +350,41 @@ class Later(Generic[T, U]):
         return self.function(value)
 
 
-def _bad(wanted: str, got: object) -> NoReturn:
-    raise BadMessage(f"expected a {wanted}, found {type(got).__name__}")
+def _raise_wrong_type(expected: str, value: object) -> NoReturn:
+    raise BadMessage(f"expected a {expected}, found {type(value).__name__}")
 
 
-def _text(value: object) -> str:
+def _read_string(value: object) -> str:
     if type(value) is not bytes:
-        _bad("string", value)
+        _raise_wrong_type("string", value)
     return value.decode("utf-8", "surrogateescape")
 
 
-def _bytes(value: object) -> bytes:
-    return value if type(value) is bytes else _bad("string of bytes", value)
+def _read_bytes(value: object) -> bytes:
+    return value if type(value) is bytes else _raise_wrong_type("string of bytes", value)
 
 
-def _number(value: object) -> int:
-    return value if type(value) is int else _bad("number", value)
+def _read_int(value: object) -> int:
+    return value if type(value) is int else _raise_wrong_type("number", value)
 
 
-def _float(value: object) -> float:
-    return float(value) if type(value) is float or type(value) is int else _bad("float", value)
+def _read_float(value: object) -> float:
+    return float(value) if type(value) is float or type(value) is int else _raise_wrong_type("float", value)
 
 
-def _flag(value: object) -> bool:
-    return value if type(value) is bool else _bad("boolean", value)
+def _read_bool(value: object) -> bool:
+    return value if type(value) is bool else _raise_wrong_type("boolean", value)
 
 
-def _list(value: object) -> list[object]:
-    return value if type(value) is list else _bad("list", value)
+def _read_list(value: object) -> list[object]:
+    return value if type(value) is list else _raise_wrong_type("list", value)
 
 
-def _map(value: object) -> dict[object, object]:
-    return value if type(value) is dict else _bad("map", value)
+def _read_map(value: object) -> dict[object, object]:
+    return value if type(value) is dict else _raise_wrong_type("map", value)
 
 
-def _any_in(value: object, room: int = DEPTH_MAX) -> object:
+def _decode_untyped(value: object, room: int = DEPTH_MAX) -> object:
     """
     A value without a declared type. Bytes become text if they are valid UTF-8, because the wire does not distinguish
     the two.
@@ -382,19 +397,19 @@ def _any_in(value: object, room: int = DEPTH_MAX) -> object:
     if type(value) in (list, dict) and not room:
         raise BadMessage("malformed msgpack: nested too deeply")
     if type(value) is list:
-        return [_any_in(item, room - 1) for item in value]
+        return [_decode_untyped(item, room - 1) for item in value]
     if type(value) is dict:
-        return {_text(key): _any_in(item, room - 1) for key, item in value.items()}
+        return {_read_string(key): _decode_untyped(item, room - 1) for key, item in value.items()}
     if value is not None and type(value) not in (bool, int, float):
-        _bad("value that is not an extension", value)
+        _raise_wrong_type("value that is not an extension", value)
     return value
 
 
-def _any_out(value: object) -> object:
+def _encode_untyped(value: object) -> object:
     if isinstance(value, Record):
         return to_wire(type(value))(value)
     if isinstance(value, list | tuple):
-        return [_any_out(item) for item in value]
+        return [_encode_untyped(item) for item in value]
     if isinstance(value, dict):
-        return {key: _any_out(item) for key, item in sorted(value.items())}
+        return {key: _encode_untyped(item) for key, item in sorted(value.items())}
     return value

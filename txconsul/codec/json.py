@@ -40,7 +40,7 @@ _INT_MIN, _INT_MAX = -(2**63), 2**63 - 1
 
 
 class BadJSON(BadRequest):
-    """The text is not valid JSON, or a value has the wrong type."""
+    """The data is not valid JSON, or a value has the wrong type."""
 
 
 # ---- encoding ----
@@ -48,11 +48,11 @@ class BadJSON(BadRequest):
 
 def encode(value: object) -> bytes:
     """Encode a record, lists and maps of records, or plain values. Other iterables are lists."""
-    plain = _any_out(value)
+    plain = _encode_untyped(value)
     try:
         return _encoder.encode(plain)
     except (UnicodeEncodeError, UnicodeDecodeError):  # text that is not UTF-8: Go writes U+FFFD
-        return _encoder.encode(_clean(plain))
+        return _encoder.encode(_replace_invalid_utf8(plain))
 
 
 def indent(data: bytes) -> bytes:
@@ -66,28 +66,28 @@ def to_json(record: type[Record]) -> Callable[[Record], dict[str, Any]]:
     The function that converts a record of this class to plain values for the encoder. Nested maps of its result may be
     shared: do not change them.
     """
-    return _compile(record, _any_out)
+    return _compile_encoder(record, _encode_untyped)
 
 
 @cache
 def to_fields(record: type[Record]) -> Callable[[Record], dict[str, object]]:
-    """Like L{to_json}, but nested records, lists and maps are not converted."""
-    return _compile(record, lambda value: value)
+    """The function that converts a record of this class to a dict by JSON names, without converting nested values."""
+    return _compile_encoder(record, lambda value: value)
 
 
-def _compile(record: type[Record], nested: Callable[[object], object]) -> Callable[[Record], dict[str, object]]:
+def _compile_encoder(record: type[Record], nested: Callable[[object], object]) -> Callable[[Record], dict[str, object]]:
     names: dict[str, object] = {
         "_any": nested,
-        "_text": _show_text,
+        "_text": _bytes_to_string,
         "_time": lambda value: None if value is None else format_time(value),
         "_duration": format_duration,
-        "_float": _show_float,
+        "_float": _encode_float,
     }
     fields = [f for f in fields_of(record) if not f.hide_json]
     for f in fields:
         if f.shape.kind is Kind.RECORD and not f.shape.optional:
             names |= {f"_zero_{f.attribute}": f.default, f"_shown_{f.attribute}": nested(f.default)}
-    always = ", ".join(f"{f.json!r}: {_out(f, names)}" for f in fields if not f.omit_json)
+    always = ", ".join(f"{f.json!r}: {_field_expression(f, names)}" for f in fields if not f.omit_json)
     lines = ["def f(r):", f"    d = {{{always}}}"]
     for f in fields:
         if f.omit_json:
@@ -96,14 +96,14 @@ def _compile(record: type[Record], nested: Callable[[object], object]) -> Callab
                 empty += f" != _zero_{f.attribute}"
             elif f.shape.kind is Kind.SCALAR and f.shape.optional:
                 empty += " is not None"  # Go omits a nil pointer, not a pointer to a zero value
-            lines.append(f"    if {empty}: d[{f.json!r}] = {_out(f, names)}")
+            lines.append(f"    if {empty}: d[{f.json!r}] = {_field_expression(f, names)}")
     exec("\n".join([*lines, "    return d"]), names)  # the source is generated only from declarations
     compiled = names["f"]
     assert callable(compiled)
     return compiled
 
 
-def _out(field: Field, names: dict[str, object]) -> str:
+def _field_expression(field: Field, names: dict[str, object]) -> str:
     expression = f"r.{field.attribute}"
     if field.text:
         return f"_text({expression})" if field.shape.optional else f"{expression}.decode('utf-8', 'replace')"
@@ -113,10 +113,10 @@ def _out(field: Field, names: dict[str, object]) -> str:
         return f"_duration({expression})"
     if f"_zero_{field.attribute}" in names:  # most services are not in a mesh, and most checks have no definition
         return f"(_shown_{field.attribute} if {expression} == _zero_{field.attribute} else _any({expression}))"
-    return _expression(field.shape, expression)
+    return _shape_expression(field.shape, expression)
 
 
-def _expression(shape: Shape, expression: str) -> str:
+def _shape_expression(shape: Shape, expression: str) -> str:
     if shape.kind is Kind.SCALAR and shape.of is float:
         return f"_float({expression})"
     if shape.kind in (Kind.SCALAR, Kind.BYTES):
@@ -138,28 +138,30 @@ class _Writers(dict[type, _Writer]):
         if issubclass(kind, Record):
             write = to_json(kind)
         elif issubclass(kind, dict):
-            write = _show_map
+            write = _encode_map
         elif issubclass(kind, float):
-            write = _show_float
+            write = _encode_float
         elif issubclass(kind, Iterable) and not issubclass(kind, (str, bytes)):
-            write = _show_list
+            write = _encode_list
         else:
-            write = _as_it_is
+            write = _identity
         self[kind] = write
         return write
 
 
-def _as_it_is(value: object) -> object:
+def _identity(value: object) -> object:
     return value
 
 
-def _show_list(values: Iterable[object]) -> list[object]:
+def _encode_list(values: Iterable[object]) -> list[object]:
     return [value if type(value) is str else _writers[type(value)](value) for value in values]
 
 
-def _show_map(values: dict[object, object]) -> dict[object, object]:
+def _encode_map(values: dict[object, object]) -> dict[object, object]:
     return {
-        _show_text(key) if type(key) is bytes else key: value if type(value) is str else _writers[type(value)](value)
+        _bytes_to_string(key) if type(key) is bytes else key: value
+        if type(value) is str
+        else _writers[type(value)](value)
         for key, value in values.items()
     }
 
@@ -167,7 +169,7 @@ def _show_map(values: dict[object, object]) -> dict[object, object]:
 _writers = _Writers()
 
 
-def _any_out(value: object) -> object:
+def _encode_untyped(value: object) -> object:
     return _writers[type(value)](value)
 
 
@@ -178,7 +180,7 @@ _WHOLE_END = 2.0**53
 _POINT_MIN, _POINT_END = 1e-6, 1e21
 
 
-def _show_float(value: float | None) -> object:
+def _encode_float(value: float | None) -> object:
     """Format a float like Go: C{1} for 1.0, C{0.00001} for 1e-05. The shortest digits are the same in Python and Go."""
     if value is None or not isfinite(value):
         return None
@@ -193,31 +195,31 @@ def _show_float(value: float | None) -> object:
     return msgspec.Raw(f"{mantissa}e{sign}{number}".encode())
 
 
-def _show_text(value: bytes | None) -> str | None:
+def _bytes_to_string(value: bytes | None) -> str | None:
     return None if value is None else value.decode("utf-8", "replace")
 
 
-def _clean(value: object) -> object:
+def _replace_invalid_utf8(value: object) -> object:
     if isinstance(value, str):
         return value.encode("utf-8", "surrogateescape").decode("utf-8", "replace")
     if isinstance(value, list | tuple):
-        return [_clean(item) for item in value]
+        return [_replace_invalid_utf8(item) for item in value]
     if isinstance(value, dict):
-        return {_clean(key): _clean(item) for key, item in value.items()}
+        return {_replace_invalid_utf8(key): _replace_invalid_utf8(item) for key, item in value.items()}
     return value
 
 
 # ---- decoding ----
 
 
-#: The most values in a text. Each may take two bytes there, a hundred times that in memory, and some microseconds to
-#: check. This is enough for a config entry with a hundred thousand intentions.
+#: The most values in a document. Each may take two bytes there, a hundred times that in memory, and some microseconds
+#: to check. This is enough for a config entry with a hundred thousand intentions.
 VALUES_MAX = 500_000
 _SIGNS = (b",", b"{", b"[")
 
 
-def _values(data: bytes) -> int:
-    """The approximate number of values in a text."""
+def _count_values(data: bytes) -> int:
+    """The approximate number of values in a document."""
     strings = (data.count(b'"') - data.count(b'\\"')) // 2
     if strings > VALUES_MAX:
         return strings
@@ -230,12 +232,12 @@ def _values(data: bytes) -> int:
 
 def parse(data: bytes) -> Any:
     """
-    Parse the first JSON value of a text; data after it is ignored.
+    Parse the first JSON value of a document; data after it is ignored.
 
     @raise BadJSON: it is invalid, has more than L{VALUES_MAX} values, or is nested deeper than L{DEPTH_MAX}, because
         recursive functions process and log it.
     """
-    if len(data) > VALUES_MAX and _values(data) > VALUES_MAX:
+    if len(data) > VALUES_MAX and _count_values(data) > VALUES_MAX:
         raise BadJSON(f"invalid JSON: more than {VALUES_MAX} values")
     value = _parse(data)
     if data.count(b"{") + data.count(b"[") > DEPTH_MAX and is_deep(value):
@@ -285,7 +287,7 @@ _NO_UTF8 = re.compile("[\udc80-\udcff]")
 
 
 def _first_value(data: bytes) -> tuple[object] | None:
-    """The first value of a text with data after it, in a tuple; None if there is none."""
+    """The first value of a document with data after it, in a tuple; None if there is none."""
     import json  # rarely needed: msgspec only parses complete strings
 
     try:
@@ -313,10 +315,10 @@ def decode_stored(record: type[R], data: bytes) -> R:
 
     @raise BadJSON: invalid JSON, or a value of the wrong type.
     """
-    return _record(record, _parse(data), "", _Reading(strict=False, stored=True))
+    return _decode_record(record, _parse(data), "", _DecodeOptions(strict=False, stored=True))
 
 
-class _Reading(NamedTuple):
+class _DecodeOptions(NamedTuple):
     """
     @ivar strict: refuse unknown fields.
     @ivar stored: accept any number as a duration.
@@ -326,7 +328,7 @@ class _Reading(NamedTuple):
     stored: bool
 
 
-_STRICT, _LENIENT = _Reading(strict=True, stored=False), _Reading(strict=False, stored=False)
+_STRICT, _LENIENT = _DecodeOptions(strict=True, stored=False), _DecodeOptions(strict=False, stored=False)
 
 
 def from_json(record: type[R], value: object, where: str = "", strict: bool = False) -> R:
@@ -336,33 +338,33 @@ def from_json(record: type[R], value: object, where: str = "", strict: bool = Fa
     @param strict: refuse unknown fields at any level.
     @raise BadJSON: a value has the wrong type; the message contains the field.
     """
-    return _record(record, value, where, _STRICT if strict else _LENIENT)
+    return _decode_record(record, value, where, _STRICT if strict else _LENIENT)
 
 
-def _record(record: type[R], value: object, where: str, how: _Reading) -> R:
+def _decode_record(record: type[R], value: object, where: str, options: _DecodeOptions) -> R:
     if value is None:
         return record()
     if not isinstance(value, dict):
-        raise _mismatch(value, where or record.__name__, record.__name__)
-    table = _readers(record)
+        raise _wrong_type_error(value, where or record.__name__, record.__name__)
+    table = _fields_by_json_name(record)
     values: dict[str, object] = {}
     for name, item in value.items():
-        known = table.get(name) or table.get(name.lower())
-        if known is None:
-            if how.strict:
+        field_and_type = table.get(name) or table.get(name.lower())
+        if field_and_type is None:
+            if options.strict:
                 raise BadJSON(f'json: unknown field "{name}"')
             continue
-        field, plain = known
+        field, plain = field_and_type
         if type(item) is plain:
             values[field.attribute] = item
         elif item is not None:
             inner = f"{where}.{field.wire}" if where else field.wire
-            values[field.attribute] = _in(field, field.shape, item, inner, how)
+            values[field.attribute] = _decode_value(field, field.shape, item, inner, options)
     return record(**values)
 
 
 @cache
-def _readers(record: type[Record]) -> dict[str, tuple[Field, type | None]]:
+def _fields_by_json_name(record: type[Record]) -> dict[str, tuple[Field, type | None]]:
     """The fields by their JSON names, and for each the type whose values need no conversion."""
     table: dict[str, tuple[Field, type | None]] = {}
     for field in fields_of(record):
@@ -378,71 +380,71 @@ def _readers(record: type[Record]) -> dict[str, tuple[Field, type | None]]:
 _ANY, _SCALAR, _BYTES, _RECORD, _LIST = Kind.ANY, Kind.SCALAR, Kind.BYTES, Kind.RECORD, Kind.LIST
 
 
-def _in(field: Field, shape: Shape, value: object, where: str, how: _Reading) -> object:
+def _decode_value(field: Field, shape: Shape, value: object, where: str, options: _DecodeOptions) -> object:
     kind = shape.kind
     if kind is _ANY:
-        return _any_in(value, where)
+        return _decode_untyped(value, where)
     if value is None:
         return None if shape.optional else shape.of() if kind in (_SCALAR, _BYTES, _RECORD) else None
     if kind is _SCALAR:
-        return _scalar(field, shape.of, value, where, how)
+        return _decode_scalar(field, shape.of, value, where, options)
     if kind is _RECORD:
-        return _record(shape.of, value, where, how)
+        return _decode_record(shape.of, value, where, options)
     if kind is _BYTES:
-        return _bytes(field, value, where)
+        return _decode_bytes(field, value, where)
     if kind is _LIST:
         if not isinstance(value, list):
-            raise _mismatch(value, where, "list")
-        return tuple([_in(field, shape.of, item, where, how) for item in value])
+            raise _wrong_type_error(value, where, "list")
+        return tuple([_decode_value(field, shape.of, item, where, options) for item in value])
     if not isinstance(value, dict):
-        raise _mismatch(value, where, "map")
-    return {name: _in(field, shape.of, item, f"{where}.{name}", how) for name, item in value.items()}
+        raise _wrong_type_error(value, where, "map")
+    return {name: _decode_value(field, shape.of, item, f"{where}.{name}", options) for name, item in value.items()}
 
 
-def _any_in(value: object, where: str) -> object:
+def _decode_untyped(value: object, where: str) -> object:
     """
     A value without a declared type. Numbers that do not fit into an integer on the wire become floats, like all numbers
     in Go.
     """
     if type(value) is int and not _INT_MIN <= value <= _UINT_MAX:
-        return _float(value, where)
+        return _decode_float(value, where)
     if type(value) is list:
-        return [_any_in(item, where) for item in value]
+        return [_decode_untyped(item, where) for item in value]
     if type(value) is dict:
-        return {name: _any_in(item, f"{where}.{name}") for name, item in value.items()}
+        return {name: _decode_untyped(item, f"{where}.{name}") for name, item in value.items()}
     return value
 
 
-def _float(value: float, where: str) -> float:
+def _decode_float(value: float, where: str) -> float:
     try:
         return float(value)
     except OverflowError:
         raise BadJSON(f"json: cannot unmarshal number into field {where} of type float64") from None
 
 
-def _scalar(field: Field, wanted: type, value: object, where: str, how: _Reading) -> object:
-    if wanted is float and (type(value) is int or type(value) is float):
-        return _float(value, where)
+def _decode_scalar(field: Field, expected: type, value: object, where: str, options: _DecodeOptions) -> object:
+    if expected is float and (type(value) is int or type(value) is float):
+        return _decode_float(value, where)
     if field.duration_input:
         try:
             if isinstance(value, str):
                 return parse_duration(value)
-            if type(value) is int and not how.stored:
+            if type(value) is int and not options.stored:
                 check_nanoseconds(value)
         except BadDuration as error:
             raise BadJSON(str(error)) from None
-    if type(value) is not wanted:
-        raise _mismatch(value, where, wanted.__name__)
-    if isinstance(value, int) and wanted is int:
+    if type(value) is not expected:
+        raise _wrong_type_error(value, where, expected.__name__)
+    if isinstance(value, int) and expected is int:
         low, high = (0, _UINT_MAX) if field.unsigned else (_INT_MIN, _INT_MAX)
         if not low <= value <= high:
             raise BadJSON(f"json: cannot unmarshal number {value} into field {where}")
     return value
 
 
-def _bytes(field: Field, value: object, where: str) -> bytes:
+def _decode_bytes(field: Field, value: object, where: str) -> bytes:
     if not isinstance(value, str):
-        raise _mismatch(value, where, "string")
+        raise _wrong_type_error(value, where, "string")
     if field.text:
         return value.encode("utf-8", "surrogateescape")
     if field.time:
@@ -456,5 +458,5 @@ def _bytes(field: Field, value: object, where: str) -> bytes:
         raise BadJSON(f"illegal base64 data in field {where}") from None
 
 
-def _mismatch(value: object, where: str, wanted: str) -> BadJSON:
-    return BadJSON(f"json: cannot unmarshal {json_kind(value)} into field {where} of type {wanted}")
+def _wrong_type_error(value: object, where: str, expected: str) -> BadJSON:
+    return BadJSON(f"json: cannot unmarshal {json_kind(value)} into field {where} of type {expected}")

@@ -73,7 +73,7 @@ def pieces(value: object, pretty: bool = False, end: bytes = b"") -> Iterator[by
     """
     ready: list[bytes] = []
     size = 0
-    for part in _parts(value, weigh(value), pretty, 0):
+    for part in _encode_parts(value, weigh(value), pretty, 0):
         ready.append(part)
         size += len(part)
         if size >= _JOINED_BYTES_MAX:
@@ -83,7 +83,7 @@ def pieces(value: object, pretty: bool = False, end: bytes = b"") -> Iterator[by
         yield b"".join(ready) + end
 
 
-def _parts(value: object, weight: int, pretty: bool, depth: int) -> Iterator[bytes]:
+def _encode_parts(value: object, weight: int, pretty: bool, depth: int) -> Iterator[bytes]:
     """@param depth: the nesting level of the value."""
     if weight <= PIECE_BYTES or type(value) is str or not isinstance(value, (Iterable, Record)):
         data = encode(value)
@@ -112,10 +112,10 @@ def _parts(value: object, weight: int, pretty: bool, depth: int) -> Iterator[byt
         elif isinstance(group, dict):
             ((name, content),) = group.items()
             yield before + encode({name: 0})[1:-2] + b" " * pretty
-            yield from _parts(content, PIECE_BYTES + 1, pretty, depth + 1)
+            yield from _encode_parts(content, PIECE_BYTES + 1, pretty, depth + 1)
         else:
             yield before
-            yield from _parts(group[0], PIECE_BYTES + 1, pretty, depth + 1)
+            yield from _encode_parts(group[0], PIECE_BYTES + 1, pretty, depth + 1)
         before = b"," + within
     yield (line if before[:1] == b"," else opening) + closing
 
@@ -126,25 +126,25 @@ def groups(value: Any) -> Iterator[tuple[Any, bool]]:
 
     @return: each with a flag whether it is one longer item.
     """
-    whole: Callable[..., object] = dict if isinstance(value, Members) else list
+    container: Callable[..., object] = dict if isinstance(value, Members) else list
     group: list[object] = []
     size = 0
     for item in value:
-        weight = _ITEM_BYTES + (len(item[0]) + weigh(item[1]) if whole is dict else weigh(item))
+        weight = _ITEM_BYTES + (len(item[0]) + weigh(item[1]) if container is dict else weigh(item))
         if group and size + weight > PIECE_BYTES:
-            yield whole(group), False
+            yield container(group), False
             group, size = [], 0
         group.append(item)
         size += weight
         if weight > PIECE_BYTES:
-            yield whole(group), True
+            yield container(group), True
             group, size = [], 0
     if group:
-        yield whole(group), False
+        yield container(group), False
 
 
 def weigh(value: object) -> int:
-    """Estimate the size of a value as JSON. Of a lazy or long one, it only says that it is more than a piece."""
+    """Estimate the size of a value as JSON, in bytes. For a lazy or long one, the result is just above a piece."""
     return _weighers[type(value)](value)
 
 
@@ -159,19 +159,19 @@ class _Weighers(dict[type, _Weigher]):
         weigher = (
             _compile_estimator(kind)
             if issubclass(kind, Record)
-            else _weigh_rows
+            else _weigh_lazy
             if issubclass(kind, Iterable)
-            else _short
+            else _weigh_scalar
         )
         self[kind] = weigher
         return weigher
 
 
-def _short(value: object) -> int:
+def _weigh_scalar(value: object) -> int:
     return _FIELD_BYTES
 
 
-def _weigh_rows(value: object) -> int:
+def _weigh_lazy(value: object) -> int:
     return PIECE_BYTES + 1
 
 
@@ -181,7 +181,7 @@ def _weigh_map(value: dict[object, object]) -> int:
     return _FIELD_BYTES * len(value) + sum([_weighers[type(item)](item) for item in value.values()])
 
 
-def _weigh_all(values: Collection[object]) -> int:
+def _weigh_list(values: Collection[object]) -> int:
     if len(values) > _LIST_MAX:
         return PIECE_BYTES + 1
     kinds = {*map(type, values)}
@@ -200,8 +200,8 @@ _weighers = _Weighers(
     {
         str: len,
         bytes: len,
-        list: _weigh_all,
-        tuple: _weigh_all,
+        list: _weigh_list,
+        tuple: _weigh_list,
         dict: _weigh_map,
         msgspec.Raw: lambda value: len(memoryview(value)),
     }
@@ -212,14 +212,14 @@ def _compile_estimator(record: type[Record]) -> _Weigher:
     """The function that estimates records of this class, compiled from its declaration."""
     fields = [field for field in fields_of(record) if not field.hide_json]
     names: dict[str, object] = {"_weigh": weigh} | {f"_{field.attribute}": field.default for field in fields}
-    parts = [str(_FIELD_BYTES * len(fields)), *filter(None, map(_weight, fields))]
+    parts = [str(_FIELD_BYTES * len(fields)), *filter(None, map(_size_expression, fields))]
     exec(f"def f(r): return {' + '.join(parts)}", names)  # the source is generated only from declarations
     compiled = names["f"]
     assert callable(compiled)
     return compiled
 
 
-def _weight(field: Field) -> str:
+def _size_expression(field: Field) -> str:
     """The expression for a field's size; empty for one that is usually short."""
     kind, of, _ = field.shape
     value = f"r.{field.attribute}"

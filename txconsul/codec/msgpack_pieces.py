@@ -51,7 +51,7 @@ def pieces(shape: Shape, value: object) -> Iterator[bytes]:
     """
     ready: list[bytes] = []
     size = 0
-    for part in _parts(shape, value):
+    for part in _encode_parts(shape, value):
         ready.append(part)
         size += len(part)
         if size >= STEP_BYTES:
@@ -60,13 +60,13 @@ def pieces(shape: Shape, value: object) -> Iterator[bytes]:
     yield b"".join(ready)
 
 
-def _parts(shape: Shape, value: Any) -> Iterator[bytes]:
+def _encode_parts(shape: Shape, value: Any) -> Iterator[bytes]:
     write = encoder(shape)
     if value is None or shape.kind not in _CONTAINERS:
         yield pack(write(value))
         return
     if shape.kind is Kind.RECORD:
-        yield from _record_parts(shape.of, value)
+        yield from _encode_record_parts(shape.of, value)
         return
     is_map = shape.kind is Kind.MAP
     header = map_header if is_map else list_header
@@ -77,12 +77,12 @@ def _parts(shape: Shape, value: Any) -> Iterator[bytes]:
         elif is_map:
             ((key, item),) = group.items()
             yield pack(key)
-            yield from _parts(shape.of, item)
+            yield from _encode_parts(shape.of, item)
         else:
-            yield from _parts(shape.of, group[0])
+            yield from _encode_parts(shape.of, group[0])
 
 
-def _record_parts(kind: type[Record], record: Record) -> Iterator[bytes]:
+def _encode_record_parts(kind: type[Record], record: Record) -> Iterator[bytes]:
     long = {
         field.wire: field
         for field in fields_of(kind)
@@ -96,7 +96,7 @@ def _record_parts(kind: type[Record], record: Record) -> Iterator[bytes]:
     for name in names:
         yield pack(name)
         if name in long:
-            yield from _parts(long[name].shape, getattr(record, long[name].attribute))
+            yield from _encode_parts(long[name].shape, getattr(record, long[name].attribute))
         else:
             yield pack(short[name])
 
@@ -117,7 +117,7 @@ class StepReader:
             raise BadMessage("something follows the message")
 
     def plain(self) -> Any:
-        """The next value at once, as L{unpack} returns it."""
+        """Decode the next value in one step, to plain values with bytes for strings."""
         size = STEP_BYTES
         while True:
             count, data = self._take(1, 1, size)
@@ -128,7 +128,7 @@ class StepReader:
             size *= 4
 
     def value(self, shape: Shape) -> Steps:
-        """The next value, as L{decoder} returns it."""
+        """Decode the next value to its declared type, in steps."""
         if shape.kind not in _CONTAINERS or self._is_short():
             return decoder(shape)(self.plain())
         if shape.kind is Kind.LIST:
@@ -137,7 +137,7 @@ class StepReader:
             return (yield from self.items(shape, dict))
         declared = {field.wire.encode(): field for field in fields_of(shape.of)}
         plain, decoded = yield from self.fields(
-            {name: _reading(field.shape) for name, field in declared.items() if field.shape.kind in _CONTAINERS}
+            {name: _reader_for(field.shape) for name, field in declared.items() if field.shape.kind in _CONTAINERS}
         )
         return replace(from_wire(shape.of)(plain), **{declared[name].attribute: item for name, item in decoded.items()})
 
@@ -150,13 +150,13 @@ class StepReader:
         while left:
             count, data = self._take(left, 2 if is_map else 1, STEP_BYTES)
             if count:
-                some = decoder(shape)(unpack(header(count) + data))
+                batch = decoder(shape)(unpack(header(count) + data))
             elif is_map:
                 key = decoder(_TEXT)(self.plain())
-                some = {key: (yield from self.value(shape.of))}
+                batch = {key: (yield from self.value(shape.of))}
             else:
-                some = ((yield from self.value(shape.of)),)
-            add(convert(some))
+                batch = ((yield from self.value(shape.of)),)
+            add(convert(batch))
             left -= count or 1
             yield
         return result
@@ -234,5 +234,5 @@ class StepReader:
         return unpacker
 
 
-def _reading(shape: Shape) -> Callable[[StepReader], Steps]:
+def _reader_for(shape: Shape) -> Callable[[StepReader], Steps]:
     return lambda reader: reader.value(shape)

@@ -58,5 +58,5 @@ _CODERS: dict[type[Record], Coder[Record]] = {
 
 
 def coder(record: type[Record]) -> Coder[Record]:
-    """The coder for a record class."""
+    """The protobuf encoder and decoder for a record class of cluster peering."""
     return _CODERS[record]

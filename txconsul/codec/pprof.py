@@ -76,11 +76,11 @@ def encode_profile(
     @param began_ns: since 1970.
     @param period: the distance between two samples.
     """
-    texts, functions, locations = _Numbers(0), _Numbers(1), _Numbers(1)
-    texts[""]  # the first text must be empty
+    strings, functions, locations = _Numbers(0), _Numbers(1), _Numbers(1)
+    strings[""]  # the first string must be empty
 
     def kind(measure: Measure) -> dict[str, int]:
-        return {"type": texts[measure.type], "unit": texts[measure.unit]}
+        return {"type": strings[measure.type], "unit": strings[measure.unit]}
 
     fields: dict[str, object] = {
         "sample_type": [kind(measure) for measure in measures],
@@ -89,7 +89,7 @@ def encode_profile(
         ],
         "time_nanos": began_ns,
         "duration_nanos": duration_ns,
-        "default_sample_type": texts[measures[-1].type],
+        "default_sample_type": strings[measures[-1].type],
     }
     if period is not None:
         fields |= {"period_type": kind(period[0]), "period": period[1]}
@@ -100,14 +100,14 @@ def encode_profile(
     fields["function"] = [
         {
             "id": id,
-            "name": texts[function.function],
-            "system_name": texts[function.function],
-            "filename": texts[function.file],
+            "name": strings[function.function],
+            "system_name": strings[function.function],
+            "filename": strings[function.file],
             "start_line": function.first_line,
         }
         for function, id in functions.items()
     ]
-    fields["string_table"] = list(texts)
+    fields["string_table"] = list(strings)
     return gzip.compress(_MESSAGES["Profile"](**fields).SerializeToString(), mtime=0)
 
 

@@ -70,7 +70,7 @@ def declare_messages(package: str, table: str) -> dict[str, type[Message]]:
             for number, word in enumerate(parts.split()):
                 enum.value.add(name=word, number=number)
         else:
-            _declare(file.message_type.add(name=name), package, parts.split(", ") if parts else (), enums)
+            _declare_fields(file.message_type.add(name=name), package, parts.split(", ") if parts else (), enums)
     pool.AddSerializedFile(file.SerializeToString())
     return {
         declared.name: GetMessageClass(pool.FindMessageTypeByName(f"{package}.{declared.name}"))
@@ -125,38 +125,38 @@ def _converters(message: _Descriptor) -> dict[str, Conversion]:
     }
 
 
-def _has_maps(described: _Descriptor, seen: set[str]) -> bool:
+def _has_maps(descriptor: _Descriptor, seen: set[str]) -> bool:
     """Whether a message type contains, at any level, a map of messages or a C{Struct}."""
-    if described.full_name in seen:
+    if descriptor.full_name in seen:
         return False
-    seen.add(described.full_name)
-    if described.full_name == _STRUCT:
+    seen.add(descriptor.full_name)
+    if descriptor.full_name == _STRUCT:
         return True
-    inside = [field.message_type for field in described.fields if field.message_type is not None]
-    return bool(inside and described.GetOptions().map_entry) or any(_has_maps(message, seen) for message in inside)
+    inside = [field.message_type for field in descriptor.fields if field.message_type is not None]
+    return bool(inside and descriptor.GetOptions().map_entry) or any(_has_maps(message, seen) for message in inside)
 
 
 def _converter(field: Any) -> Conversion:
-    described = field.message_type
-    if described.GetOptions().map_entry:
-        value = GetMessageClass(described.fields_by_name["value"].message_type)
-        return lambda given: {key: _one(value, item) for key, item in given.items()}
-    message_class = GetMessageClass(described)
-    return lambda given: (
-        _one(message_class, given)
-        if isinstance(given, (dict, Message))
-        else [_one(message_class, item) for item in given]
+    descriptor = field.message_type
+    if descriptor.GetOptions().map_entry:
+        value = GetMessageClass(descriptor.fields_by_name["value"].message_type)
+        return lambda content: {key: _to_message(value, item) for key, item in content.items()}
+    message_class = GetMessageClass(descriptor)
+    return lambda content: (
+        _to_message(message_class, content)
+        if isinstance(content, (dict, Message))
+        else [_to_message(message_class, item) for item in content]
     )
 
 
-def _one(message: type[Message], given: Message | dict[str, object]) -> object:
+def _to_message(message: type[Message], content: Message | dict[str, object]) -> object:
     """Convert a dict to a message; a message is returned unchanged."""
-    if isinstance(given, Message):
-        return given
+    if isinstance(content, Message):
+        return content
     if message.DESCRIPTOR.full_name != _STRUCT:
-        return build_message(message, **given)
+        return build_message(message, **content)
     struct: Any = message()
-    struct.update(given)
+    struct.update(content)
     return struct
 
 
@@ -175,7 +175,7 @@ def parse_message(message: type[Message], data: bytes) -> Any:
         raise BadMessage(f"invalid protobuf message: {error}") from None
 
 
-def _declare(message: DescriptorProto, package: str, parts: Iterable[str], enums: set[str]) -> None:
+def _declare_fields(message: DescriptorProto, package: str, parts: Iterable[str], enums: set[str]) -> None:
     for part in parts:
         number, name, *words = part.split()
         is_map = words[:1] == ["map"]
@@ -184,7 +184,7 @@ def _declare(message: DescriptorProto, package: str, parts: Iterable[str], enums
         if is_map:
             entry = message.nested_type.add(name=f"{name}Entry")
             entry.options.map_entry = True
-            _declare(entry, package, ("1 key", f"2 value {kind}"), enums)
+            _declare_fields(entry, package, ("1 key", f"2 value {kind}"), enums)
             field.label = FieldDescriptorProto.LABEL_REPEATED
             field.type = FieldDescriptorProto.TYPE_MESSAGE
             field.type_name = f".{package}.{message.name}.{entry.name}"
@@ -224,44 +224,48 @@ def writer(message: type[Message], record: type[Record]) -> Writer:
 
 def _writer(message: _Descriptor, record: type[Record]) -> Writer:
     record_fields = {field.wire: field for field in fields_of(record)}
-    own: list[tuple[str, str, Conversion | None]] = []
-    added: list[tuple[str, Conversion]] = []
+    plain_fields: list[tuple[str, str, Conversion | None]] = []
+    extra_fields: list[tuple[str, Conversion]] = []
     for field in message.fields:
         if field.name in record_fields:
-            own.append((field.name, record_fields[field.name].attribute, _value(field, record_fields[field.name])))
+            plain_fields.append(
+                (field.name, record_fields[field.name].attribute, _field_writer(field, record_fields[field.name]))
+            )
         elif field.name == "RaftIndex":
-            added.append((field.name, _raft_index))
+            extra_fields.append((field.name, _raft_index_fields))
         elif field.name == "EnterpriseMeta":
-            added.append((field.name, lambda _: {}))
+            extra_fields.append((field.name, lambda _: {}))
         else:
             raise TypeError(f"{record.__name__} has no {field.name}")
-    return partial(_write_fields, own, added)
+    return partial(_write_fields, plain_fields, extra_fields)
 
 
 def _write_fields(
-    own: list[tuple[str, str, Conversion | None]], added: list[tuple[str, Conversion]], record: object
+    plain_fields: list[tuple[str, str, Conversion | None]], extra_fields: list[tuple[str, Conversion]], record: object
 ) -> dict[str, object]:
-    fields = {name: make(record) for name, make in added}
-    for name, attribute, make in own:
+    fields = {name: make(record) for name, make in extra_fields}
+    for name, attribute, make in plain_fields:
         value = getattr(record, attribute)
-        if value or make is _duration:  # empty values are not written, except for records and, as in Consul, durations
+        if (
+            value or make is _duration_fields
+        ):  # empty values are not written, except for records and, as in Consul, durations
             fields[name] = value if make is None else make(value)
     return fields
 
 
-def _raft_index(record: Any) -> dict[str, int]:
+def _raft_index_fields(record: Any) -> dict[str, int]:
     return {"CreateIndex": record.create_index, "ModifyIndex": record.modify_index}
 
 
-def _value(theirs: _FieldDescriptor, record_fields: Field) -> Conversion | None:
+def _field_writer(message_field: _FieldDescriptor, record_fields: Field) -> Conversion | None:
     """The conversion of a field's value; None if it is not changed."""
-    shape, message = record_fields.shape, theirs.message_type
+    shape, message = record_fields.shape, message_field.message_type
     if message is None or message.name == "Struct":
         return None
     if message.name == "Duration":
-        return _duration
+        return _duration_fields
     if message.name == "Timestamp":
-        return _timestamp
+        return _timestamp_fields
     if shape.kind is Kind.RECORD:
         return _writer(message, shape.of)
     if shape.kind is Kind.LIST:
@@ -277,13 +281,13 @@ def _value(theirs: _FieldDescriptor, record_fields: Field) -> Conversion | None:
     return lambda values: {key: {only.name: value or ()} for key, value in values.items()}
 
 
-def _duration(nanoseconds: int) -> dict[str, int]:
+def _duration_fields(nanoseconds: int) -> dict[str, int]:
     seconds, nanos = divmod(abs(nanoseconds), SECOND)
     sign = -1 if nanoseconds < 0 else 1
     return {"seconds": sign * seconds, "nanos": sign * nanos}
 
 
-def _timestamp(time: bytes) -> dict[str, int]:
+def _timestamp_fields(time: bytes) -> dict[str, int]:
     seconds, nanos = divmod(unpack_time(time), SECOND)
     return {"seconds": seconds, "nanos": nanos}
 
@@ -294,7 +298,7 @@ def _timestamp(time: bytes) -> dict[str, int]:
 def _reader(message: _Descriptor, record: type[R]) -> Callable[[Message], R]:
     """The function that converts a message to a record. Fields that the record does not have are ignored."""
     record_fields = {field.wire: field for field in fields_of(record)}
-    known = [
+    readers = [
         (field.name, record_fields[field.name].attribute, _field_reader(field, record_fields[field.name]))
         for field in message.fields
         if field.name in record_fields
@@ -302,7 +306,7 @@ def _reader(message: _Descriptor, record: type[R]) -> Callable[[Message], R]:
 
     def read(value: Message) -> R:
         fields = {}
-        for name, attribute, make in known:
+        for name, attribute, make in readers:
             converted = make(value, name)
             if converted is not None:
                 fields[attribute] = converted
@@ -311,14 +315,14 @@ def _reader(message: _Descriptor, record: type[R]) -> Callable[[Message], R]:
     return read
 
 
-def _field_reader(theirs: _FieldDescriptor, record_fields: Field) -> Callable[[Message, str], object]:
+def _field_reader(message_field: _FieldDescriptor, record_fields: Field) -> Callable[[Message, str], object]:
     """The function that reads a field's value from a message; it returns None for the default."""
-    shape, message = record_fields.shape, theirs.message_type
+    shape, message = record_fields.shape, message_field.message_type
     if shape.kind is Kind.LIST:
         read_item = _reader(message, shape.of.of) if message is not None else lambda value: value
         return lambda value, name: tuple([read_item(item) for item in getattr(value, name)]) or None
     if shape.kind is Kind.MAP and message is not None and message.name != "Struct":
-        item = _map_item(message.fields_by_name["value"].message_type, shape.of)
+        item = _map_value_reader(message.fields_by_name["value"].message_type, shape.of)
         return lambda value, name: {key: item(member) for key, member in getattr(value, name).items()} or None
     if message is None:
         return lambda value, name: getattr(value, name) or None
@@ -334,13 +338,13 @@ _GOOGLE_READERS: dict[str, Conversion] = {
 }
 
 
-def _map_item(message: _Descriptor | None, record_fields: Shape) -> Conversion:
+def _map_value_reader(message: _Descriptor | None, record_fields: Shape) -> Conversion:
     """The conversion of a map's value."""
     if message is None:
         return lambda value: value
     if record_fields.kind is Kind.RECORD:
         return _reader(message, record_fields.of)
-    (only,) = message.fields  # see L{_value}
+    (only,) = message.fields  # see L{_field_writer}
     return lambda value: tuple(getattr(value, only.name))
 
 

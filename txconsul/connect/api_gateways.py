@@ -47,7 +47,7 @@ class Entries(Protocol):
 
 def binding_changes(entries: Entries, protocol: Callable[[str], str], now: bytes) -> Iterator[ConfigEntryRequest]:
     """
-    Return the changes that must be written; none if everything is up to date.
+    Return the writes that update the statuses of API gateways and routes, and the C{bound-api-gateway} entries.
 
     @param protocol: returns the protocol of a service; it raises L{InvalidRequest} if the service's config entries are
         inconsistent.
@@ -55,13 +55,13 @@ def binding_changes(entries: Entries, protocol: Callable[[str], str], now: bytes
     """
     gateways = {entry.name: _Gateway(entry, entries) for entry in entries.list("api-gateway")}
     routes: list[Route] = [*entries.list("http-route"), *entries.list("tcp-route")]
-    followed = [(route, _bind_route(route, gateways, protocol)) for route in routes]
+    route_conditions = [(route, _bind_route(route, gateways, protocol)) for route in routes]
     results: list[tuple[APIGatewayConfigEntry | Route, Conditions]] = [
         *[(gateway.entry, gateway.conditions()) for gateway in gateways.values()],
-        *followed,
+        *route_conditions,
     ]
     for entry, conditions in results:
-        status = _status(entry.status, conditions, now)
+        status = _new_status(entry.status, conditions, now)
         if status is not entry.status:
             yield ConfigEntryRequest(op="upsert-with-status-cas", entry=replace(entry, status=status))
     for gateway in gateways.values():
@@ -73,7 +73,7 @@ def binding_changes(entries: Entries, protocol: Callable[[str], str], now: bytes
             yield ConfigEntryRequest(op="delete-cas", entry=entry)
 
 
-def _status(present: Status, conditions: Conditions, now: bytes) -> Status:
+def _new_status(present: Status, conditions: Conditions, now: bytes) -> Status:
     """
     Return the new status, or the present object if nothing changed. A condition that does not change keeps its time.
     """
@@ -86,7 +86,7 @@ def _status(present: Status, conditions: Conditions, now: bytes) -> Status:
     return present if {*after} == {*before.values()} else Status(conditions=tuple(after))
 
 
-def _set(conditions: Conditions, condition: Condition) -> None:
+def _set_condition(conditions: Conditions, condition: Condition) -> None:
     conditions[condition.type, condition.resource] = condition
 
 
@@ -130,16 +130,16 @@ class _Gateway:
                 problem = failed + "route has not been accepted"
             elif isinstance(route, HTTPRouteConfigEntry) and not _shares_host(listener, route.hostnames):
                 problem = failed + f"listener {listener.name} is does not have any hostnames that match the route"
-            elif listener.protocol == _protocol(route):
+            elif listener.protocol == _route_protocol(route):
                 bound = True
                 if own not in self._routes[listener.name]:
                     self._routes[listener.name].append(own)
             elif parent.section_name:
                 problem = (
                     f"failed to bind route {route.name} to gateway {self.entry.name}: "
-                    f"listener {listener.name} is not a {_protocol(route)} listener"
+                    f"listener {listener.name} is not a {_route_protocol(route)} listener"
                 )
-        for service in _services(route) if bound else ():
+        for service in _route_services(route) if bound else ():
             led = self._services.setdefault(service, [])
             if own not in led:
                 led.append(own)
@@ -156,22 +156,24 @@ class _Gateway:
             here = ResourceReference(kind="api-gateway", name=self.entry.name, section_name=listener.name)
             missing = self._missing.get(listener.name)
             if missing is None:
-                _set(conditions, _holds("ResolvedRefs", "ResolvedRefs", "resolved refs", here))
+                _set_condition(conditions, _true_condition("ResolvedRefs", "ResolvedRefs", "resolved refs", here))
             else:
                 text = f"certificate {quote(missing)} not found"
-                _set(conditions, _fails("ResolvedRefs", "InvalidCertificateRef", text, here))
+                _set_condition(conditions, _false_condition("ResolvedRefs", "InvalidCertificateRef", text, here))
             if listener.protocol == "tcp" and len(self._routes[listener.name]) > 1:
                 text = "TCP-based listeners currently only support binding a single route"
-                _set(conditions, _holds("Conflicted", "RouteConflict", text, here))
+                _set_condition(conditions, _true_condition("Conflicted", "RouteConflict", text, here))
             else:
-                _set(conditions, _fails("Conflicted", "NoConflict", "listener has no route conflicts", here))
+                _set_condition(
+                    conditions, _false_condition("Conflicted", "NoConflict", "listener has no route conflicts", here)
+                )
         if self._missing:
-            _set(
+            _set_condition(
                 conditions,
-                _fails("Accepted", "InvalidCertificates", "gateway references invalid certificates", _ITSELF),
+                _false_condition("Accepted", "InvalidCertificates", "gateway references invalid certificates", _ITSELF),
             )
         else:
-            _set(conditions, _holds("Accepted", "Accepted", "gateway is valid", _ITSELF))
+            _set_condition(conditions, _true_condition("Accepted", "Accepted", "gateway is valid", _ITSELF))
         return conditions
 
     def bound(self) -> BoundAPIGatewayConfigEntry:
@@ -198,62 +200,62 @@ def _bind_route(route: Route, gateways: dict[str, _Gateway], protocol: Callable[
     @return: its conditions.
     """
     conditions: Conditions = {}
-    judged = _acceptance(route, protocol)
-    _set(conditions, judged)
+    judged = _accepted_condition(route, protocol)
+    _set_condition(conditions, judged)
     for parent in route.parents or ():
         gateway = gateways.get(parent.name)
         if gateway is None:
-            _set(conditions, _fails("Bound", "GatewayNotFound", "gateway was not found", parent))
+            _set_condition(conditions, _false_condition("Bound", "GatewayNotFound", "gateway was not found", parent))
             continue
         problem = gateway.bind(route, parent, judged.status == "True")
         if problem:
-            _set(conditions, _fails("Bound", "FailedToBind", problem, parent))
+            _set_condition(conditions, _false_condition("Bound", "FailedToBind", problem, parent))
         else:
-            _set(conditions, _holds("Bound", "Bound", "successfully bound route", parent))
+            _set_condition(conditions, _true_condition("Bound", "Bound", "successfully bound route", parent))
     return conditions
 
 
-def _acceptance(route: Route, protocol: Callable[[str], str]) -> Condition:
+def _accepted_condition(route: Route, protocol: Callable[[str], str]) -> Condition:
     """Whether a route can reach its services. As in Consul, the last service decides."""
-    condition = _fails(
+    condition = _false_condition(
         "Accepted", "NoUpstreamServicesTargeted", "route must target at least one upstream service", _ITSELF
     )
-    for service in _services(route):
+    for service in _route_services(route):
         problem = ""
         try:
-            if protocol(service) != _protocol(route):
+            if protocol(service) != _route_protocol(route):
                 problem = "route protocol does not match targeted service protocol"
         except InvalidRequest as error:
             problem = str(error)
         if problem:
-            condition = _fails("Accepted", "InvalidDiscoveryChain", problem, _ITSELF)
+            condition = _false_condition("Accepted", "InvalidDiscoveryChain", problem, _ITSELF)
         else:
-            condition = _holds("Accepted", "Accepted", "route is valid", _ITSELF)
+            condition = _true_condition("Accepted", "Accepted", "route is valid", _ITSELF)
     return condition
 
 
-def _services(route: Route) -> list[str]:
+def _route_services(route: Route) -> list[str]:
     if isinstance(route, TCPRouteConfigEntry):
         return [service.name for service in route.services or ()]
     return [service.name for rule in route.rules or () for service in rule.services or ()]
 
 
-def _protocol(route: Route) -> str:
+def _route_protocol(route: Route) -> str:
     return "tcp" if isinstance(route, TCPRouteConfigEntry) else "http"
 
 
 def _shares_host(listener: APIGatewayListener, hosts: Sequence[str] | None) -> bool:
     """Whether a listener and a route have a common host."""
-    wanted = listener.hostname or "*"
+    hostname = listener.hostname or "*"
     if not hosts:
         return True
-    end = wanted.removeprefix("*").removeprefix(".")
-    return any(host.endswith(end) if "*" in wanted else host == end for host in hosts)
+    end = hostname.removeprefix("*").removeprefix(".")
+    return any(host.endswith(end) if "*" in hostname else host == end for host in hosts)
 
 
-def _holds(type: str, reason: str, message: str, resource: ResourceReference) -> Condition:
+def _true_condition(type: str, reason: str, message: str, resource: ResourceReference) -> Condition:
     return Condition(type=type, status="True", reason=reason, message=message, resource=resource)
 
 
-def _fails(type: str, reason: str, message: str, resource: ResourceReference) -> Condition:
+def _false_condition(type: str, reason: str, message: str, resource: ResourceReference) -> Condition:
     return Condition(type=type, status="False", reason=reason, message=message, resource=resource)

@@ -57,7 +57,7 @@ class AuthoritySettings(msgspec.Struct, frozen=True, kw_only=True):
     root_cert: str = ""
 
     @classmethod
-    def read(cls, given: Mapping[str, object] | None) -> AuthoritySettings:
+    def read(cls, config: Mapping[str, object] | None) -> AuthoritySettings:
         """
         Read the settings that all providers have in common.
 
@@ -65,7 +65,7 @@ class AuthoritySettings(msgspec.Struct, frozen=True, kw_only=True):
         """
         values: dict[str, Any] = {}
         problems: list[str] = []
-        for name, value in (given or {}).items():
+        for name, value in (config or {}).items():
             known = _FIELDS.get(name.lower())
             if known is None or value is None:
                 continue
@@ -105,7 +105,7 @@ class AuthoritySettings(msgspec.Struct, frozen=True, kw_only=True):
             raise BadSettings("RSA key length must be 2048 or 4096 bits")
 
 
-def settings_for(provider: str, given: Mapping[str, object] | None, primary: bool = True) -> AuthoritySettings:
+def settings_for(provider: str, config: Mapping[str, object] | None, primary: bool = True) -> AuthoritySettings:
     """
     Read and validate the settings of a provider.
 
@@ -113,20 +113,20 @@ def settings_for(provider: str, given: Mapping[str, object] | None, primary: boo
     @param primary: whether this is the primary datacenter.
     @raise BadSettings: they are invalid.
     """
-    settings = AuthoritySettings.read(given)
+    settings = AuthoritySettings.read(config)
     if provider == "consul" and settings.root_cert and not settings.private_key:
         raise BadSettings("must provide a private key when providing a root cert")
     if provider == "vault":
-        _check_vault(given or {}, primary)
+        _check_vault(config or {}, primary)
     settings.check()
     if provider == "aws-pca":
         _check_aws(settings)
     return settings
 
 
-def _check_vault(given: Mapping[str, object], primary: bool) -> None:
-    names = {name.lower().replace("_", "") for name, value in given.items() if value}
-    has_method = any(name.lower().replace("_", "") == "authmethod" for name in given)
+def _check_vault(config: Mapping[str, object], primary: bool) -> None:
+    names = {name.lower().replace("_", "") for name, value in config.items() if value}
+    has_method = any(name.lower().replace("_", "") == "authmethod" for name in config)
     if "token" not in names and not has_method:
         raise BadSettings("must provide a Vault token or configure a Vault auth method")
     if "token" in names and has_method:
@@ -148,17 +148,17 @@ def _check_aws(settings: AuthoritySettings) -> None:
         )
 
 
-def _duration(value: object) -> int:
+def _read_duration(value: object) -> int:
     if isinstance(value, str):
         return parse_duration(value)
-    return _whole(value)
+    return _read_integer(value)
 
 
-def _whole(value: object) -> int:
-    return int(_number(value))
+def _read_integer(value: object) -> int:
+    return int(_read_number(value))
 
 
-def _number(value: object) -> float:
+def _read_number(value: object) -> float:
     if isinstance(value, str):
         string = value
         try:
@@ -172,7 +172,7 @@ def _number(value: object) -> float:
     raise ValueError("not a number")
 
 
-def _text(value: object) -> str:
+def _read_string(value: object) -> str:
     if isinstance(value, str):
         return value
     raise ValueError("not a string")
@@ -180,16 +180,16 @@ def _text(value: object) -> str:
 
 #: By name in lower case: the field, the name for errors, and the function that reads it.
 _FIELDS: dict[str, tuple[str, str, Callable[[object], object]]] = {
-    shown.lower(): (field, shown, read)
-    for field, shown, read in (
-        ("leaf_cert_ttl", "LeafCertTTL", _duration),
-        ("intermediate_cert_ttl", "IntermediateCertTTL", _duration),
-        ("root_cert_ttl", "RootCertTTL", _duration),
-        ("private_key_type", "PrivateKeyType", _text),
-        ("private_key_bits", "PrivateKeyBits", _whole),
-        ("csr_max_per_second", "CSRMaxPerSecond", _number),
-        ("csr_max_concurrent", "CSRMaxConcurrent", _whole),
-        ("private_key", "PrivateKey", _text),
-        ("root_cert", "RootCert", _text),
+    label.lower(): (field, label, read)
+    for field, label, read in (
+        ("leaf_cert_ttl", "LeafCertTTL", _read_duration),
+        ("intermediate_cert_ttl", "IntermediateCertTTL", _read_duration),
+        ("root_cert_ttl", "RootCertTTL", _read_duration),
+        ("private_key_type", "PrivateKeyType", _read_string),
+        ("private_key_bits", "PrivateKeyBits", _read_integer),
+        ("csr_max_per_second", "CSRMaxPerSecond", _read_number),
+        ("csr_max_concurrent", "CSRMaxConcurrent", _read_integer),
+        ("private_key", "PrivateKey", _read_string),
+        ("root_cert", "RootCert", _read_string),
     )
 }

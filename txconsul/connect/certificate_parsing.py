@@ -36,7 +36,7 @@ class BadCertificate(InvalidRequest):
     """The text contains no valid certificate, request or key."""
 
 
-def _block(pem: str, kind: str) -> bytes:
+def _first_block(pem: str, kind: str) -> bytes:
     """Return the bytes if the first block is of this kind. The parser reports other problems."""
     if "-----BEGIN " not in pem:
         raise BadCertificate("no PEM-encoded data found")
@@ -52,7 +52,7 @@ def read_certificate(pem: str) -> x509.Certificate:
     @raise BadCertificate: there is none, or it is invalid.
     """
     try:
-        return x509.load_pem_x509_certificate(_block(pem, "CERTIFICATE"))
+        return x509.load_pem_x509_certificate(_first_block(pem, "CERTIFICATE"))
     except UNREADABLE as error:
         raise BadCertificate(f"x509: malformed certificate: {error}") from None
 
@@ -64,7 +64,7 @@ def read_request(pem: str) -> x509.CertificateSigningRequest:
     @raise BadCertificate: there is none, or it is invalid.
     """
     try:
-        return x509.load_pem_x509_csr(_block(pem, "CERTIFICATE REQUEST"))
+        return x509.load_pem_x509_csr(_first_block(pem, "CERTIFICATE REQUEST"))
     except UNREADABLE as error:
         raise BadCertificate(f"x509: malformed certificate request: {error}") from None
 

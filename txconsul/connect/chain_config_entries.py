@@ -35,15 +35,15 @@ def entries_of_chain(service: str, read: Read) -> Entries:
         return () if entry is None else entry.related_services
 
     look(*PROXY_DEFAULTS)
-    divided = dict.fromkeys([service, *look(ROUTER, service)])
-    _follow(divided, lambda name: look(SPLITTER, name))
-    _follow(divided, lambda name: look(RESOLVER, name))
-    for name in divided:
+    services = dict.fromkeys([service, *look(ROUTER, service)])
+    _add_reachable(services, lambda name: look(SPLITTER, name))
+    _add_reachable(services, lambda name: look(RESOLVER, name))
+    for name in services:
         look(DEFAULTS, name)
     return entries
 
 
-def _follow(names: dict[str, None], after: Callable[[str], tuple[str, ...]]) -> None:
+def _add_reachable(names: dict[str, None], after: Callable[[str], tuple[str, ...]]) -> None:
     """Add all names that can be reached from these."""
     todo = [*names]
     for name in todo:

@@ -101,9 +101,9 @@ class ChainTargets:
     def _entry(self, kind: type[E], name: str) -> E | None:
         return as_kind(self._entries.get((kind.KIND, name)), kind)
 
-    def speaks(self, service: str) -> None:
+    def record_protocol(self, service: str) -> None:
         """
-        Check the protocol of a service.
+        Record the protocol of one of the chain's services.
 
         @raise InvalidRequest: it differs from the others.
         """
@@ -117,7 +117,7 @@ class ChainTargets:
             )
         self.protocol = protocol
 
-    def resolved(self, service: str, subset: str = "") -> str:
+    def resolver_node(self, service: str, subset: str = "") -> str:
         """
         Return the key of the resolver node for a service, after redirects.
 
@@ -126,14 +126,14 @@ class ChainTargets:
         place, resolver = self._follow_redirects(ChainTarget(service, subset, self._setting.datacenter))
         key = f"resolver:{place.id}"
         if resolver is not None:
-            ending = self._ending(place, resolver)
+            chain_resolver = self._add_target(place, resolver)
             node = DiscoveryGraphNode(
-                type="resolver", name=place.id, resolver=ending, load_balancer=resolver.load_balancer
+                type="resolver", name=place.id, resolver=chain_resolver, load_balancer=resolver.load_balancer
             )
             self.nodes[key] = node  # so that a target that fails over to this one finds it
             failover = self._failover(place, resolver)
             if failover is not None:
-                self.nodes[key] = replace(node, resolver=replace(ending, failover=failover))
+                self.nodes[key] = replace(node, resolver=replace(chain_resolver, failover=failover))
         return key
 
     def _follow_redirects(self, place: ChainTarget) -> tuple[ChainTarget, ServiceResolverConfigEntry | None]:
@@ -145,7 +145,7 @@ class ChainTargets:
         order: list[str] = []
         while f"resolver:{place.id}" not in self.nodes:
             if not place.peer:
-                self.speaks(place.service)
+                self.record_protocol(place.service)
             resolver = self._entry(ServiceResolverConfigEntry, place.service)
             if resolver is None:
                 return place, ServiceResolverConfigEntry(name=place.service)
@@ -199,7 +199,7 @@ class ChainTargets:
             if other != place:
                 other, its_resolver = self._follow_redirects(other)
                 if its_resolver is not None:
-                    self._ending(other, its_resolver)
+                    self._add_target(other, its_resolver)
                 targets.append(other.id)
         return (
             DiscoveryFailover(policy=rule.policy or self._defaults.failover_policy, targets=tuple(targets))
@@ -207,7 +207,7 @@ class ChainTargets:
             else None
         )
 
-    def _ending(self, place: ChainTarget, resolver: ServiceResolverConfigEntry) -> DiscoveryResolver:
+    def _add_target(self, place: ChainTarget, resolver: ServiceResolverConfigEntry) -> DiscoveryResolver:
         """Add a target for requests."""
         subset = ServiceResolverSubset()
         if place.subset:
@@ -216,16 +216,16 @@ class ChainTargets:
                     f"service {quote(place.service)} does not have a subset named {quote(place.subset)}"
                 )
             subset = (resolver.subsets or {})[place.subset]
-        timeout = self._choose("connect_timeout", max(resolver.connect_timeout, 0) or _CONNECT_TIMEOUT)
+        timeout = self._apply_override("connect_timeout", max(resolver.connect_timeout, 0) or _CONNECT_TIMEOUT)
         name = "" if place.peer else f"{place.sni}.internal.{self._setting.trust_domain}"
         defaults = self._entry(ServiceConfigEntry, place.service) or ServiceConfigEntry()
         sni, mode, directly = defaults.external_sni, "", False
         if sni:
             _check_external(place.service, resolver)
         else:
-            everywhere = self._defaults
-            mode = self._choose("mesh_gateway", defaults.mesh_gateway.mode or everywhere.mesh_gateway.mode)
-            directly = defaults.transparent_proxy.dialed_directly or everywhere.transparent_proxy.dialed_directly
+            proxy_defaults = self._defaults
+            mode = self._apply_override("mesh_gateway", defaults.mesh_gateway.mode or proxy_defaults.mesh_gateway.mode)
+            directly = defaults.transparent_proxy.dialed_directly or proxy_defaults.transparent_proxy.dialed_directly
         self.targets[place.id] = DiscoveryTarget(
             id=place.id,
             service=place.service,
@@ -250,8 +250,8 @@ class ChainTargets:
             request_timeout=resolver.request_timeout,
         )
 
-    def _choose(self, what: str, configured: T) -> T:
-        """The value from the config entries, unless the setting overrides it."""
+    def _apply_override(self, what: str, configured: T) -> T:
+        """Return the proxy's override of a setting if it has one, else the value from the config entries."""
         other: T = getattr(self._setting, what)
         if not other or other == configured:
             return configured
@@ -261,12 +261,12 @@ class ChainTargets:
 
 def _check_external(service: str, resolver: ServiceResolverConfigEntry) -> None:
     """@raise InvalidRequest: subsets or redirects are defined for a service outside the mesh."""
-    for what, given in (
+    for what, value in (
         ("redirects", resolver.redirect),
         ("subsets", resolver.subsets),
         ("failover", resolver.failover),
     ):
-        if given:
+        if value:
             raise InvalidRequest(
                 f"service {quote(service)} has an external SNI set; cannot define {what} for external services"
             )

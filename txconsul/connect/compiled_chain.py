@@ -17,7 +17,7 @@ from txconsul.records.config_entry.base import as_kind
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
-from txconsul.records.config_entry.splitter import ServiceSplit, share
+from txconsul.records.config_entry.splitter import ServiceSplit, combine_weights
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryGraphNode, DiscoverySplit
 
 
@@ -33,13 +33,16 @@ def compile_chain(service: str, read: Read, setting: Setting) -> CompiledDiscove
     if setting.protocol and setting.protocol != chain.protocol:
         customized.add("protocol")
     defaults = as_kind(chain.entries.get((DEFAULTS, service)), ServiceConfigEntry)
-    everywhere = as_kind(chain.entries.get(PROXY_DEFAULTS), ProxyConfigEntry)
+    proxy_defaults = as_kind(chain.entries.get(PROXY_DEFAULTS), ProxyConfigEntry)
     extensions = [
-        extension for entry in (everywhere, defaults) if entry is not None for extension in entry.envoy_extensions or ()
+        extension
+        for entry in (proxy_defaults, defaults)
+        if entry is not None
+        for extension in entry.envoy_extensions or ()
     ]
     start = chain.nodes[chain.start]
     return CompiledDiscoveryChain(
-        customization_hash=_customization(setting, customized) if customized else "",
+        customization_hash=_customization_hash(setting, customized) if customized else "",
         datacenter=setting.datacenter,
         default=start.resolver is not None
         and start.resolver.default
@@ -76,13 +79,13 @@ def _flatten(chain: Chain, splits: tuple[DiscoverySplit, ...]) -> list[Discovery
         split = todo.pop()
         after = chain.nodes[split.next_node]
         if after.type == "splitter":
-            todo += [_within(split, part) for part in reversed(after.splits or ())]
+            todo += [_combine_splits(split, part) for part in reversed(after.splits or ())]
         else:
             flat.append(split)
     return flat
 
 
-def _within(outer: DiscoverySplit, inner: DiscoverySplit) -> DiscoverySplit:
+def _combine_splits(outer: DiscoverySplit, inner: DiscoverySplit) -> DiscoverySplit:
     """Combine two nested splits."""
     around, definition = outer.definition or ServiceSplit(), inner.definition or ServiceSplit()
     definition = replace(
@@ -91,7 +94,9 @@ def _within(outer: DiscoverySplit, inner: DiscoverySplit) -> DiscoverySplit:
         # responses pass the splitters in reverse order, so the first one is applied last
         response_headers=_merge_header_modifiers(definition.response_headers, around.response_headers),
     )
-    return DiscoverySplit(definition=definition, next_node=inner.next_node, weight=share(outer.weight, inner.weight))
+    return DiscoverySplit(
+        definition=definition, next_node=inner.next_node, weight=combine_weights(outer.weight, inner.weight)
+    )
 
 
 def _merge_header_modifiers(
@@ -116,7 +121,7 @@ def _merge_header_modifiers(
 
 _OFFSET, _PRIME = 0xCBF29CE484222325, 0x100000001B3
 _PAIR, _NUMBER = struct.Struct("<QQ"), struct.Struct("<q")
-_SHOWN = 8
+_HASH_DIGITS = 8
 
 
 def _fnv(data: bytes) -> int:
@@ -127,16 +132,16 @@ def _fnv(data: bytes) -> int:
     return value
 
 
-def _of_fields(fields: dict[str, int]) -> int:
+def _hash_fields(fields: dict[str, int]) -> int:
     """The hash of an unnamed structure, from the hashes of its fields."""
     value = _fnv(b"")
-    for name, hashed in fields.items():
-        value ^= _fnv(_PAIR.pack(_fnv(name.encode()), hashed))
+    for name, field_hash in fields.items():
+        value ^= _fnv(_PAIR.pack(_fnv(name.encode()), field_hash))
     return value
 
 
-def _customization(setting: Setting, customized: set[str]) -> str:
-    """The same hash as Consul's, because Consul and txconsul may serve the same proxy."""
+def _customization_hash(setting: Setting, customized: set[str]) -> str:
+    """The hash of a proxy's overrides. It equals Consul's, because Consul and txconsul may serve the same proxy."""
     mode = setting.mesh_gateway if "mesh_gateway" in customized else ""
     protocol = setting.protocol if "protocol" in customized else ""
     timeout = setting.connect_timeout if "connect_timeout" in customized else 0
@@ -146,4 +151,4 @@ def _customization(setting: Setting, customized: set[str]) -> str:
         "OverrideProtocol": _fnv(protocol.encode("utf-8", "surrogateescape")),
         "OverrideConnectTimeout": _fnv(_NUMBER.pack(timeout)),
     }
-    return f"{_of_fields(fields):x}"[:_SHOWN]
+    return f"{_hash_fields(fields):x}"[:_HASH_DIGITS]

@@ -53,46 +53,46 @@ class Chain:
             raise InvalidRequest("serviceName is required")
         self.service = service
         self.entries = entries_of_chain(service, read)
-        self._divides = not setting.protocol or setting.protocol in HTTP_LIKE
-        self._ends = ChainTargets(service, self.entries, setting)
-        self.nodes: dict[str, DiscoveryGraphNode] = self._ends.nodes
-        self.targets: dict[str, DiscoveryTarget] = self._ends.targets
-        self.customized: set[str] = self._ends.customized
+        self._allows_routing = not setting.protocol or setting.protocol in HTTP_LIKE
+        self._targets = ChainTargets(service, self.entries, setting)
+        self.nodes: dict[str, DiscoveryGraphNode] = self._targets.nodes
+        self.targets: dict[str, DiscoveryTarget] = self._targets.targets
+        self.customized: set[str] = self._targets.customized
         #: Splitter -> the total number of splits after it.
-        self._ways: dict[str, int] = {}
+        self._split_counts: dict[str, int] = {}
         self.start = self._start_node()
-        self.protocol = self._ends.protocol
-        self.protocol_sources = self._ends.protocol_sources
-        if self._ways:
-            self._check_circles()
-            self._check_ways()
+        self.protocol = self._targets.protocol
+        self.protocol_sources = self._targets.protocol_sources
+        if self._split_counts:
+            self._check_cycles()
+            self._check_split_count()
         if not self.start.startswith("resolver:") and self.protocol not in HTTP_LIKE:
             raise InvalidRequest(
                 f"discovery chain {quote(service)} uses a protocol {quote(self.protocol)}"
                 " that does not permit advanced routing or splitting behavior"
             )
 
-    def _dividing(self, kind: type[E], name: str) -> E | None:
+    def _router_or_splitter(self, kind: type[E], name: str) -> E | None:
         """A router or splitter, unless the protocol makes it ineffective."""
         entry = as_kind(self.entries.get((kind.KIND, name)), kind)
-        if entry is not None and not self._divides:
+        if entry is not None and not self._allows_routing:
             self.customized.add("protocol")
             return None
         return entry
 
     def _start_node(self) -> str:
-        router = self._dividing(ServiceRouterConfigEntry, self.service)
+        router = self._router_or_splitter(ServiceRouterConfigEntry, self.service)
         if router is None:
             return self._splitter_or_resolver(self.service)
-        self._ends.speaks(self.service)
+        self._targets.record_protocol(self.service)
         routes = []
         for route in router.routes or ():
             goal = route.destination
             service, subset = (goal.service or self.service, goal.service_subset) if goal else (self.service, "")
-            after = self._ends.resolved(service, subset) if subset else self._splitter_or_resolver(service)
+            after = self._targets.resolver_node(service, subset) if subset else self._splitter_or_resolver(service)
             routes.append(DiscoveryRoute(definition=route, next_node=after))
         routes.append(
-            DiscoveryRoute(definition=_all_else(router.name), next_node=self._splitter_or_resolver(router.name))
+            DiscoveryRoute(definition=_catch_all_route(router.name), next_node=self._splitter_or_resolver(router.name))
         )
         node = DiscoveryGraphNode(type="router", name=f"{router.name}.default.default", routes=tuple(routes))
         self.nodes[node.key] = node
@@ -100,9 +100,9 @@ class Chain:
 
     def _splitter_or_resolver(self, service: str) -> str:
         """The first node for requests to a service."""
-        return self._split(service) or self._ends.resolved(service)
+        return self._splitter_node(service) or self._targets.resolver_node(service)
 
-    def _split(self, service: str, depth: int = 0) -> str:
+    def _splitter_node(self, service: str, depth: int = 0) -> str:
         """
         The node of a splitter; empty if there is none.
 
@@ -112,7 +112,7 @@ class Chain:
         key = f"splitter:{name}"
         if key in self.nodes:
             return key
-        splitter = self._dividing(ServiceSplitterConfigEntry, service)
+        splitter = self._router_or_splitter(ServiceSplitterConfigEntry, service)
         if splitter is None:
             return ""
         if depth > SPLITTERS_MAX:
@@ -120,22 +120,22 @@ class Chain:
                 f"discovery chain {quote(self.service)} has more than {SPLITTERS_MAX} splitters in a row"
             )
         self.nodes[key] = DiscoveryGraphNode()  # so that a later splitter finds it if there is a cycle
-        splits, balancer, ways = [], None, 0
+        splits, balancer, split_count = [], None, 0
         for split in splitter.splits or ():
             goal = split.service or service
-            after = self._split(goal, depth + 1) if goal != service and not split.service_subset else ""
-            ways += self._ways.get(after, 1)
+            after = self._splitter_node(goal, depth + 1) if goal != service and not split.service_subset else ""
+            split_count += self._split_counts.get(after, 1)
             if not after:
-                after = self._ends.resolved(goal, split.service_subset)
+                after = self._targets.resolver_node(goal, split.service_subset)
                 load_balancer = self.nodes[after].load_balancer
                 if balancer is None and load_balancer is not None and load_balancer.is_by_hash:
                     balancer = load_balancer
             splits.append(DiscoverySplit(definition=split, weight=split.weight, next_node=after))
-        self._ways[key] = ways
+        self._split_counts[key] = split_count
         self.nodes[key] = DiscoveryGraphNode(type="splitter", name=name, splits=tuple(splits), load_balancer=balancer)
         return key
 
-    def _check_circles(self) -> None:
+    def _check_cycles(self) -> None:
         """@raise InvalidRequest: there is a cycle of splitters."""
         todo, path, seen = [self.start], dict[str, None](), set()
         while todo:
@@ -148,16 +148,17 @@ class Chain:
                 path[key] = None
                 todo += ["", *self.nodes[key].next_nodes]
 
-    def _check_ways(self) -> None:
+    def _check_split_count(self) -> None:
         """@raise InvalidRequest: nested splitters lead to too many splits."""
         if (
-            self._ways
-            and sum(self._ways.get(key, 0) for key in (self.start, *self.nodes[self.start].next_nodes)) > SPLITS_MAX
+            self._split_counts
+            and sum(self._split_counts.get(key, 0) for key in (self.start, *self.nodes[self.start].next_nodes))
+            > SPLITS_MAX
         ):
             raise InvalidRequest(f"discovery chain {quote(self.service)} has more than {SPLITS_MAX} splits")
 
 
-def _all_else(service: str) -> ServiceRoute:
+def _catch_all_route(service: str) -> ServiceRoute:
     """The route for requests that match no other."""
     return ServiceRoute(
         match=ServiceRouteMatch(http=ServiceRouteHTTPMatch(path_prefix="/")),

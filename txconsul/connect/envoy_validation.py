@@ -64,19 +64,19 @@ _VARIABLE = re.compile(
 
 def validate_entry(entry: ConfigEntry) -> Iterator[None]:
     """
-    Validate a config entry, in steps.
+    Validate, in steps, that Envoy would accept the values of a config entry.
 
     @raise InvalidRequest: Envoy would reject a value.
     """
-    return _validating(_entry_problems(entry))
+    return _raise_first_in_steps(_entry_problems(entry))
 
 
 def validate_permissions(permissions: Iterable[IntentionPermission | None] | None) -> Iterator[None]:
-    """Like L{validate_entry}, for the permissions of one intention."""
-    return _validating(_permission_problems(permissions or ()))
+    """Validate, in steps, that Envoy would accept the L7 permissions of one intention."""
+    return _raise_first_in_steps(_permission_problems(permissions or ()))
 
 
-def _validating(problems: Iterable[str]) -> Iterator[None]:
+def _raise_first_in_steps(problems: Iterable[str]) -> Iterator[None]:
     for problem in problems:
         if problem:
             raise InvalidRequest(problem)
@@ -84,29 +84,31 @@ def _validating(problems: Iterable[str]) -> Iterator[None]:
 
 
 def _entry_problems(entry: ConfigEntry) -> Iterator[str]:
-    """One result for each part of an entry."""
+    """Yield for each part of an entry why Envoy would reject it; an empty string for a valid part."""
     if isinstance(entry, ServiceIntentionsConfigEntry):
         for at, source in enumerate(entry.sources or ()):
             if source is not None and source.permissions:
-                yield from (_within(f"Sources[{at}].", problem) for problem in _permission_problems(source.permissions))
+                yield from (
+                    _with_prefix(f"Sources[{at}].", problem) for problem in _permission_problems(source.permissions)
+                )
     elif isinstance(entry, ServiceRouterConfigEntry):
         for at, route in enumerate(entry.routes or ()):
-            yield from (_within(f"Route[{at}] ", problem) for problem in _route_problems(route))
-            yield _within(f"Route[{at}] ", modifiers_problem(route.destination))
+            yield from (_with_prefix(f"Route[{at}] ", problem) for problem in _route_problems(route))
+            yield _with_prefix(f"Route[{at}] ", modifiers_problem(route.destination))
     elif isinstance(entry, ServiceSplitterConfigEntry):
         for at, split in enumerate(entry.splits or ()):
-            yield _within(f"Splits[{at}].", modifiers_problem(split))
+            yield _with_prefix(f"Splits[{at}].", modifiers_problem(split))
     elif isinstance(entry, ServiceResolverConfigEntry):
         yield from _resolver_problems(entry)
     elif isinstance(entry, IngressGatewayConfigEntry):
         for at, listener in enumerate(entry.listeners or ()):
-            yield _within(f"Listeners[{at}].Port ", _port_problem(listener.port))
+            yield _with_prefix(f"Listeners[{at}].Port ", _port_problem(listener.port))
             for place, service in enumerate(listener.services or ()):
-                problem = _within("Name ", header_text_problem(service.name)) or modifiers_problem(service)
-                yield _within(f"Listeners[{at}].Services[{place}].", problem)
+                problem = _with_prefix("Name ", header_string_problem(service.name)) or modifiers_problem(service)
+                yield _with_prefix(f"Listeners[{at}].Services[{place}].", problem)
     elif isinstance(entry, TerminatingGatewayConfigEntry):
         for at, linked in enumerate(entry.services or ()):
-            yield _within(f"Services[{at}].SNI ", _name_problem(linked.sni, _SERVER_NAME_BYTES_MAX))
+            yield _with_prefix(f"Services[{at}].SNI ", _name_problem(linked.sni, _SERVER_NAME_BYTES_MAX))
     elif isinstance(entry, ServiceConfigEntry | ProxyConfigEntry):
         yield from _defaults_problems(entry)
     elif isinstance(entry, HTTPRouteConfigEntry):
@@ -115,10 +117,10 @@ def _entry_problems(entry: ConfigEntry) -> Iterator[str]:
 
 def _defaults_problems(entry: ServiceConfigEntry | ProxyConfigEntry) -> Iterator[str]:
     if isinstance(entry, ServiceConfigEntry):
-        yield _within("ExternalSNI ", _name_problem(entry.external_sni, _SERVER_NAME_BYTES_MAX))
+        yield _with_prefix("ExternalSNI ", _name_problem(entry.external_sni, _SERVER_NAME_BYTES_MAX))
     for at, path in enumerate(entry.expose.paths or ()):
-        yield _within(f"Expose.Paths[{at}].ListenerPort ", _port_problem(path.listener_port))
-        yield _within(f"Expose.Paths[{at}].LocalPathPort ", _port_problem(path.local_path_port))
+        yield _with_prefix(f"Expose.Paths[{at}].ListenerPort ", _port_problem(path.listener_port))
+        yield _with_prefix(f"Expose.Paths[{at}].LocalPathPort ", _port_problem(path.local_path_port))
 
 
 def _port_problem(port: int) -> str:
@@ -132,7 +134,7 @@ def _resolver_problems(entry: ServiceResolverConfigEntry) -> Iterator[str]:
         if ring is not None and 0 < ring.maximum_ring_size < ring.minimum_ring_size:
             yield "LoadBalancer.RingHashConfig.MinimumRingSize must not be greater than MaximumRingSize"
         for at, policy in enumerate(balancer.hash_policies or ()):
-            yield _within(f"LoadBalancer.HashPolicies[{at}].", hash_policy_problem(policy))
+            yield _with_prefix(f"LoadBalancer.HashPolicies[{at}].", hash_policy_problem(policy))
 
 
 def _http_route_problems(entry: HTTPRouteConfigEntry) -> Iterator[str]:
@@ -141,7 +143,7 @@ def _http_route_problems(entry: HTTPRouteConfigEntry) -> Iterator[str]:
             conditions: list[Any] = [match.path, *(match.headers or ()), *(match.query or ())]
             for condition in conditions:
                 if condition.match == "regex":
-                    yield _within(f"Rule[{at}], Match[{place}], regex ", regex_problem(condition.value))
+                    yield _with_prefix(f"Rule[{at}], Match[{place}], regex ", regex_problem(condition.value))
 
 
 # ---- matching requests ----
@@ -149,18 +151,20 @@ def _http_route_problems(entry: HTTPRouteConfigEntry) -> Iterator[str]:
 
 def permissions_problem(permissions: Iterable[IntentionPermission | None] | None) -> str:
     """The problem with the permissions of an intention."""
-    return _first(_permission_problems(permissions or ()))
+    return _first_problem(_permission_problems(permissions or ()))
 
 
 def _permission_problems(permissions: Iterable[IntentionPermission | None]) -> Iterator[str]:
     for at, permission in enumerate(permissions):
         if permission is not None and permission.http is not None:
-            yield from (_within(f"Permissions[{at}].HTTP.", problem) for problem in _match_problems(permission.http))
+            yield from (
+                _with_prefix(f"Permissions[{at}].HTTP.", problem) for problem in _match_problems(permission.http)
+            )
 
 
 def route_problem(route: ServiceRoute) -> str:
     """The problem with a route of a router, apart from the headers that it changes."""
-    return _first(_route_problems(route))
+    return _first_problem(_route_problems(route))
 
 
 def _route_problems(route: ServiceRoute) -> Iterator[str]:
@@ -168,10 +172,10 @@ def _route_problems(route: ServiceRoute) -> Iterator[str]:
     if http:
         yield from _match_problems(http)
         for at, parameter in enumerate(http.query_param or ()):
-            yield _within(f"QueryParam[{at}].Name ", _name_problem(parameter.name, _PARAMETER_BYTES_MAX))
-            yield _within(f"QueryParam[{at}].", _condition_problem(parameter))
+            yield _with_prefix(f"QueryParam[{at}].Name ", _name_problem(parameter.name, _PARAMETER_BYTES_MAX))
+            yield _with_prefix(f"QueryParam[{at}].", _condition_problem(parameter))
     if destination:
-        yield _within("PrefixRewrite ", header_text_problem(destination.prefix_rewrite))
+        yield _with_prefix("PrefixRewrite ", header_string_problem(destination.prefix_rewrite))
         if not 0 <= destination.num_retries <= UINT32_MAX:
             yield "NumRetries is out of range"
         if not all(0 <= code <= UINT32_MAX for code in destination.retry_on_status_codes or ()):
@@ -179,28 +183,28 @@ def _route_problems(route: ServiceRoute) -> Iterator[str]:
 
 
 def _match_problems(http: IntentionHTTPPermission | ServiceRouteHTTPMatch) -> Iterator[str]:
-    """The conditions that intentions and routers have in common."""
-    yield _within("PathExact ", _text_problem(http.path_exact))
-    yield _within("PathPrefix ", _text_problem(http.path_prefix))
-    yield _within("PathRegex ", regex_problem(http.path_regex))
+    """Yield the problems of the path, header and method conditions of an intention or a route."""
+    yield _with_prefix("PathExact ", _string_problem(http.path_exact))
+    yield _with_prefix("PathPrefix ", _string_problem(http.path_prefix))
+    yield _with_prefix("PathRegex ", regex_problem(http.path_regex))
     headers: Iterable[IntentionHTTPHeaderPermission | ServiceRouteHTTPMatchHeader | None] = http.header or ()
     for at, header in enumerate(headers):
         if header is not None:
-            yield _within(f"Header[{at}].Name ", _name_problem(header.name, _HEADER_BYTES_MAX))
-            yield _within(f"Header[{at}].", _condition_problem(header))
-    yield _within("Methods ", regex_problem("|".join(http.methods or ())))
+            yield _with_prefix(f"Header[{at}].Name ", _name_problem(header.name, _HEADER_BYTES_MAX))
+            yield _with_prefix(f"Header[{at}].", _condition_problem(header))
+    yield _with_prefix("Methods ", regex_problem("|".join(http.methods or ())))
 
 
 def _condition_problem(
     condition: IntentionHTTPHeaderPermission | ServiceRouteHTTPMatchHeader | ServiceRouteHTTPMatchQueryParam,
 ) -> str:
-    texts = "".join([getattr(condition, name, "") for name in ("exact", "prefix", "suffix", "contains")])
-    return _within("Regex ", regex_problem(condition.regex)) or _within("Value ", _text_problem(texts))
+    strings = "".join([getattr(condition, name, "") for name in ("exact", "prefix", "suffix", "contains")])
+    return _with_prefix("Regex ", regex_problem(condition.regex)) or _with_prefix("Value ", _string_problem(strings))
 
 
 def hash_policy_problem(policy: HashPolicy) -> str:
     """The problem with a hash policy of a load balancer."""
-    return _within("FieldValue ", header_text_problem(policy.field_value))
+    return _with_prefix("FieldValue ", header_string_problem(policy.field_value))
 
 
 # ---- changing headers ----
@@ -210,8 +214,8 @@ def modifiers_problem(owner: IngressService | ServiceRouteDestination | ServiceS
     """The problem with the C{RequestHeaders} and C{ResponseHeaders} of a record, which may be None."""
     if owner is None:
         return ""
-    return _within("RequestHeaders: ", _first(_modifier_problems(owner.request_headers))) or _within(
-        "ResponseHeaders: ", _first(_modifier_problems(owner.response_headers))
+    return _with_prefix("RequestHeaders: ", _first_problem(_modifier_problems(owner.request_headers))) or _with_prefix(
+        "ResponseHeaders: ", _first_problem(_modifier_problems(owner.response_headers))
     )
 
 
@@ -231,7 +235,7 @@ def changed_header_problem(name: str, value: str = "") -> str:
         return f"the name {quote(name)} {problem}"
     if name.startswith(":") or name.lower() == "host":
         return f"Envoy does not change the header {quote(name)}"
-    problem = header_text_problem(value) or _length_problem(value, _HEADER_BYTES_MAX)
+    problem = header_string_problem(value) or _length_problem(value, _HEADER_BYTES_MAX)
     if not problem and "%" in _VARIABLE.sub("", value):
         problem = "has a % that is not part of a variable of Envoy; write %% for the sign"
     return problem and f"the value of {quote(name)} {problem}"
@@ -241,25 +245,25 @@ def changed_header_problem(name: str, value: str = "") -> str:
 
 
 def _name_problem(name: str, bytes_max: int) -> str:
-    return header_text_problem(name) or _length_problem(name, bytes_max)
+    return header_string_problem(name) or _length_problem(name, bytes_max)
 
 
 def _length_problem(text: str, bytes_max: int) -> str:
     return f"is longer than {bytes_max} bytes" if len(text.encode()) > bytes_max else ""
 
 
-def header_text_problem(text: str) -> str:
+def header_string_problem(text: str) -> str:
     """The problem with a string that becomes a part of a header."""
-    return "has a line break or a null byte" if _NOT_IN_HEADERS.search(text) else _text_problem(text)
+    return "has a line break or a null byte" if _NOT_IN_HEADERS.search(text) else _string_problem(text)
 
 
-def _text_problem(text: str) -> str:
+def _string_problem(text: str) -> str:
     return "is not valid UTF-8" if _NOT_UTF8.search(text) else ""
 
 
-def _within(where: str, problem: str) -> str:
+def _with_prefix(where: str, problem: str) -> str:
     return problem and where + problem
 
 
-def _first(problems: Iterable[str]) -> str:
+def _first_problem(problems: Iterable[str]) -> str:
     return next(filter(None, problems), "")

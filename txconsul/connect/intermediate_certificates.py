@@ -81,5 +81,5 @@ def half_over(certificate: x509.Certificate, now: float) -> bool:
 
     @param now: seconds since 1970.
     """
-    begins, ends = nanoseconds(certificate.not_valid_before_utc), nanoseconds(certificate.not_valid_after_utc)
-    return now * 2_000_000_000 >= begins + ends
+    starts, ends = nanoseconds(certificate.not_valid_before_utc), nanoseconds(certificate.not_valid_after_utc)
+    return now * 2_000_000_000 >= starts + ends

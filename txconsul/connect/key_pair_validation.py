@@ -36,7 +36,7 @@ class _Block(NamedTuple):
     data: bytes
 
 
-def _blocks(pem: str) -> list[_Block]:
+def _pem_blocks(pem: str) -> list[_Block]:
     """The blocks of a PEM text; other text is skipped."""
     blocks = []
     for block in _BLOCK.finditer(pem):
@@ -49,14 +49,14 @@ def _blocks(pem: str) -> list[_Block]:
 
 def check_key_pair(certificate: str, key: str) -> None:
     """@raise BadCertificate: one of them is invalid, or they do not belong together."""
-    keys = _blocks(key)
+    keys = _pem_blocks(key)
     if not keys:
         raise BadCertificate("failed to parse private key PEM")
     if keys[0].kind == "RSA PRIVATE KEY":
         first = _read_key(keys[0])
         if isinstance(first, rsa.RSAPrivateKey) and first.key_size < RSA_BITS_MIN:
             raise BadCertificate("key length must be at least 2048 bits")
-    certificates = _blocks(certificate)
+    certificates = _pem_blocks(certificate)
     if not certificates:
         raise BadCertificate("failed to parse certificate PEM")
     read = _read_certificate(certificates[0])
@@ -70,12 +70,12 @@ def check_key_pair(certificate: str, key: str) -> None:
     own = next((key for key in keys if key.kind.endswith("PRIVATE KEY")), None)
     if own is None:
         raise BadCertificate("tls: found a certificate rather than a key in the PEM for the private key")
-    wanted, given = _read_certificate(leaf).public_key(), _read_key(own).public_key()
-    if type(wanted) is not type(given):
+    certificate_key, own_key = _read_certificate(leaf).public_key(), _read_key(own).public_key()
+    if type(certificate_key) is not type(own_key):
         raise BadCertificate("tls: private key type does not match public key type")
-    if _bytes(wanted) != _bytes(given):
+    if _public_key_bytes(certificate_key) != _public_key_bytes(own_key):
         raise BadCertificate("tls: private key does not match public key")
-    for host in _hosts(read):
+    for host in _host_names(read):
         if not is_domain_name(host):
             raise BadCertificate(f"host {quote(host)} must be a valid DNS hostname")
 
@@ -97,11 +97,11 @@ def _read_key(block: _Block) -> rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey |
     return key
 
 
-def _bytes(key: CertificatePublicKeyTypes) -> bytes:
+def _public_key_bytes(key: CertificatePublicKeyTypes) -> bytes:
     return key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
 
 
-def _hosts(certificate: x509.Certificate) -> list[str]:
+def _host_names(certificate: x509.Certificate) -> list[str]:
     """The host names of a certificate."""
     names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
     hosts = [str(names[-1].value) if names else ""]

@@ -48,27 +48,30 @@ class Leaf:
         return self.valid(now) and self._active in ("", self._signer)
 
     def want(self, now: float) -> None:
-        """A usable certificate is needed now."""
+        """Request a certificate, unless there is a usable one or a request is pending."""
         if not self.good(now) and not self._asking:
-            self._ask()
+            self._request_certificate()
 
     def root(self, signer: str, now: float) -> None:
-        """The CA signs with this key now. All agents are informed at the same time."""
+        """
+        Record the CA's active signing key. If it is new, renew after a random delay, because all agents learn it at
+        once.
+        """
         self._active = signer
         if self._signer and signer != self._signer and not self._asking:
             soon = now + self._rng.random() * SPREAD_SECONDS
             self._due = soon if self._due is None else min(self._due, soon)
 
-    def signed(self, signer: str, begins: float, ends: float, now: float) -> None:
-        """A new certificate, signed with this key, is valid from C{begins} to C{ends}."""
+    def signed(self, signer: str, starts: float, ends: float, now: float) -> None:
+        """A new certificate, signed with this key, is valid from C{starts} to C{ends}."""
         self._asking = False
         self._signer = signer
         self._ends = ends
         self._pause = PAUSE_SECONDS_MIN
-        latest = begins + (ends - begins) * LATEST_SHARE
+        latest = starts + (ends - starts) * LATEST_SHARE
         # If the new one has already expired, a clock is wrong, and an immediate request would not help.
         soonest = now if now < ends else now + PAUSE_SECONDS_MAX
-        earliest = max(begins + (ends - begins) * EARLIEST_SHARE, soonest)
+        earliest = max(starts + (ends - starts) * EARLIEST_SHARE, soonest)
         self._due = earliest + self._rng.random() * max(latest - earliest, 0.0)
 
     def moved(self, seconds: float) -> None:
@@ -94,10 +97,10 @@ class Leaf:
     def wake(self, now: float) -> None:
         """Request the next certificate, if it is due."""
         if self._due is not None and self._due <= now and not self._asking:
-            self._ask()
+            self._request_certificate()
 
     def next_deadline(self) -> float | None:
-        """When L{wake} has work."""
+        """When the next certificate must be requested."""
         return self._due
 
     def take_output(self) -> list[RequestLeaf]:
@@ -105,7 +108,7 @@ class Leaf:
         output, self._output = self._output, []
         return output
 
-    def _ask(self) -> None:
+    def _request_certificate(self) -> None:
         self._asking = True
         self._due = None
         self._output.append(RequestLeaf())

@@ -49,7 +49,7 @@ class LeafSubject:
 
 def read_leaf_subject(pem: str, datacenter: str, domain: str, trust: str) -> LeafSubject:
     """
-    Read and check a request.
+    Parse and validate the signing request for a leaf certificate.
 
     @param domain: of DNS, as configured.
     @param trust: the cluster's trust domain.

@@ -41,13 +41,13 @@ def check_peer_name(name: str) -> None:
 
 
 def encode_token(token: PeeringToken) -> str:
-    """Encode a token."""
+    """Encode a peering token."""
     return base64.b64encode(json.encode(token)).decode("ascii")
 
 
 def read_token(text: str) -> PeeringToken:
     """
-    Decode a token.
+    Decode a peering token.
 
     @raise InvalidRequest: it is invalid or incomplete.
     """

@@ -32,7 +32,7 @@ _COPIED = (
     "local_request_timeout_ms",
 )
 #: The fields of an upstream's configuration, which keep their names.
-_REACHED_BY = (
+_UPSTREAM_FIELDS = (
     "envoy_listener_json",
     "envoy_cluster_json",
     "protocol",
@@ -47,21 +47,21 @@ _NO_GATEWAY = MeshGatewayConfig()
 
 def resolve(request: ServiceConfigRequest, read: Read) -> ServiceConfigResponse:
     """
-    Return the settings for a service.
+    Merge the C{proxy-defaults} and C{service-defaults} that apply to a service and to its upstreams.
 
     @param read: C{(kind, name) -> entry}; it is called for every entry that affects the result.
     """
-    everywhere = as_kind(read(*PROXY_DEFAULTS), ProxyConfigEntry)
+    proxy_defaults = as_kind(read(*PROXY_DEFAULTS), ProxyConfigEntry)
     own = as_kind(read(DEFAULTS, request.name), ServiceConfigEntry)
-    common = ServiceConfigResponse() if everywhere is None else _for_all(everywhere)
-    resolved = common if own is None else _for_service(common, own)
+    common = ServiceConfigResponse() if proxy_defaults is None else _from_proxy_defaults(proxy_defaults)
+    resolved = common if own is None else _add_service_defaults(common, own)
     if not request.upstream_service_names and "transparent" not in (request.mode, resolved.mode):
         return resolved
-    upstreams = [*_upstreams(request, resolved, everywhere, own, read)]
+    upstreams = [*_upstream_configs(request, resolved, proxy_defaults, own, read)]
     return replace(resolved, upstream_configs=tuple(upstreams) or None)
 
 
-def _for_all(defaults: ProxyConfigEntry) -> ServiceConfigResponse:
+def _from_proxy_defaults(defaults: ProxyConfigEntry) -> ServiceConfigResponse:
     return ServiceConfigResponse(
         access_logs=defaults.access_logs,
         envoy_extensions=defaults.envoy_extensions,
@@ -74,7 +74,7 @@ def _for_all(defaults: ProxyConfigEntry) -> ServiceConfigResponse:
     )
 
 
-def _for_service(common: ServiceConfigResponse, own: ServiceConfigEntry) -> ServiceConfigResponse:
+def _add_service_defaults(common: ServiceConfigResponse, own: ServiceConfigEntry) -> ServiceConfigResponse:
     """Add the service's own settings to the defaults of all."""
     expose, transparent = common.expose, common.transparent_proxy
     copied = {name: value for name in _COPIED if (value := getattr(own, name))}
@@ -97,50 +97,50 @@ def _for_service(common: ServiceConfigResponse, own: ServiceConfigEntry) -> Serv
     )
 
 
-def _upstreams(
+def _upstream_configs(
     request: ServiceConfigRequest,
     response: ServiceConfigResponse,
-    everywhere: ProxyConfigEntry | None,
+    proxy_defaults: ProxyConfigEntry | None,
     own: ServiceConfigEntry | None,
     read: Read,
 ) -> Iterator[OpaqueUpstreamConfig]:
     """The settings for upstreams: those in the registration, those in config entries, and the default."""
     configured = (None if own is None else own.upstream_config) or UpstreamConfiguration()
-    everywhere = everywhere or ProxyConfigEntry()
+    proxy_defaults = proxy_defaults or ProxyConfigEntry()
     overrides = {
         _peered_name(override.peer, override.name): override
         for override in configured.overrides or ()
         if override is not None and override.name
     }
-    defaults = {} if configured.defaults is None else _reached_by(configured.defaults, response.mesh_gateway)
+    defaults = {} if configured.defaults is None else _upstream_config_map(configured.defaults, response.mesh_gateway)
     inherited = {"mesh_gateway": _to_config_map(response.mesh_gateway)} if response.mesh_gateway.mode else {}
     gateway = {"mesh_gateway": _to_config_map(request.mesh_gateway)} if request.mesh_gateway.mode else {}
-    opaque = {name: value for name, value in (everywhere.config or {}).items() if name == "mesh_gateway"}
+    opaque = {name: value for name, value in (proxy_defaults.config or {}).items() if name == "mesh_gateway"}
     common = {**opaque, **inherited, **defaults, **gateway}
     if common or configured.defaults is not None:
         yield OpaqueUpstreamConfig(upstream=ANY_UPSTREAM, config=common)
-    named = dict.fromkeys([*(request.upstream_service_names or ()), *overrides])
+    upstreams = dict.fromkeys([*(request.upstream_service_names or ()), *overrides])
     # as in Consul, the local service's entry also applies to an imported service with the same name, if it is read
     # anyway
-    here = {request.name, *(upstream.service_name.name for upstream in named if not upstream.peer)}
-    for upstream in named:
+    here = {request.name, *(upstream.service_name.name for upstream in upstreams if not upstream.peer)}
+    for upstream in upstreams:
         name = upstream.service_name.name
         service_defaults = as_kind(read(DEFAULTS, name), ServiceConfigEntry) if name in here else None
         override = overrides.get(upstream)
         config = {
-            **_protocol(everywhere.protocol.lower()),
+            **_protocol_config(proxy_defaults.protocol.lower()),
             **common,
-            **_protocol("" if service_defaults is None else service_defaults.protocol),
+            **_protocol_config("" if service_defaults is None else service_defaults.protocol),
             **inherited,
             **defaults,
             **gateway,
-            **({} if override is None else _reached_by(override, _NO_GATEWAY)),
+            **({} if override is None else _upstream_config_map(override, _NO_GATEWAY)),
         }
         if config:
             yield OpaqueUpstreamConfig(upstream=upstream, config=config)
 
 
-def _protocol(name: str) -> dict[str, str]:
+def _protocol_config(name: str) -> dict[str, str]:
     return {"protocol": name} if name else {}
 
 
@@ -148,13 +148,13 @@ def _peered_name(peer: str, name: str) -> PeeredServiceName:
     return PeeredServiceName(peer=peer, service_name=ServiceName(name=name))
 
 
-def _reached_by(upstream: UpstreamConfig, gateway: MeshGatewayConfig) -> dict[str, object]:
+def _upstream_config_map(upstream: UpstreamConfig, gateway: MeshGatewayConfig) -> dict[str, object]:
     """
-    The fields that are set.
+    The settings of an upstream that are set, as the opaque map of a proxy's registration.
 
     @param gateway: the default if no mode is set.
     """
-    values = {name: getattr(upstream, name) for name in _REACHED_BY}
+    values = {name: getattr(upstream, name) for name in _UPSTREAM_FIELDS}
     if not upstream.mesh_gateway.mode:
         values["mesh_gateway"] = gateway
     return {name: _to_config_map(value) for name, value in values.items() if value and value != _NO_GATEWAY}

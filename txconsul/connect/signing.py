@@ -75,9 +75,9 @@ def root(key: PrivateKey, serial: int, name: str, id: AuthorityID, now: float, l
     """
     public = key.public_key()
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
-    usage = _usage(digital_signature=True, key_cert_sign=True, crl_sign=True)
+    usage = _key_usage(digital_signature=True, key_cert_sign=True, crl_sign=True)
     builder = (
-        _builder(subject, subject, public, serial, now, lifetime)
+        _certificate_builder(subject, subject, public, serial, now, lifetime)
         .add_extension(usage, critical=True)
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
         .add_extension(x509.SubjectKeyIdentifier(key_id(public)), critical=False)
@@ -96,7 +96,9 @@ def cross_signed(
     @param issuer: the certificate of C{key}.
     """
     public: Any = certificate.public_key()
-    builder = _builder(certificate.subject, issuer.subject, public, serial, now - DRIFT_SECONDS, CROSS_SIGNED_SECONDS)
+    builder = _certificate_builder(
+        certificate.subject, issuer.subject, public, serial, now - DRIFT_SECONDS, CROSS_SIGNED_SECONDS
+    )
     for copied in certificate.extensions:
         if not isinstance(copied.value, x509.AuthorityKeyIdentifier):
             builder = builder.add_extension(copied.value, copied.critical)
@@ -120,9 +122,9 @@ def intermediate(
     @param issuer: the certificate of C{key}.
     """
     public: Any = request.public_key()
-    usage = _usage(digital_signature=True, key_cert_sign=True, crl_sign=True)
+    usage = _key_usage(digital_signature=True, key_cert_sign=True, crl_sign=True)
     builder = (
-        _builder(request.subject, issuer.subject, public, serial, now - DRIFT_SECONDS, lifetime)
+        _certificate_builder(request.subject, issuer.subject, public, serial, now - DRIFT_SECONDS, lifetime)
         .add_extension(usage, critical=True)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(x509.SubjectKeyIdentifier(key_id(public)), critical=False)
@@ -148,9 +150,9 @@ def leaf(
     @param names: its identity.
     @param issuer: the certificate of C{key}.
     """
-    usage = _usage(digital_signature=True, key_encipherment=True, data_encipherment=True, key_agreement=True)
+    usage = _key_usage(digital_signature=True, key_encipherment=True, data_encipherment=True, key_agreement=True)
     builder = (
-        _builder(x509.Name([]), issuer.subject, public, serial, now - DRIFT_SECONDS, lifetime)
+        _certificate_builder(x509.Name([]), issuer.subject, public, serial, now - DRIFT_SECONDS, lifetime)
         .add_extension(usage, critical=True)
         .add_extension(
             x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SERVER_AUTH]), critical=False
@@ -195,18 +197,18 @@ def new_intermediate_request(id: AuthorityID, key: PrivateKey, name: str) -> str
 # ---- helpers ----
 
 
-def _builder(
+def _certificate_builder(
     subject: x509.Name, issuer: x509.Name, public: PublicKey, serial: int, start: float, lifetime: float
 ) -> x509.CertificateBuilder:
-    begins = datetime.fromtimestamp(int(start), UTC)
+    valid_from = datetime.fromtimestamp(int(start), UTC)
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(issuer)
         .public_key(public)
         .serial_number(serial)
-        .not_valid_before(begins)
-        .not_valid_after(begins + timedelta(seconds=int(lifetime)))
+        .not_valid_before(valid_from)
+        .not_valid_after(valid_from + timedelta(seconds=int(lifetime)))
     )
 
 
@@ -216,7 +218,7 @@ _USAGES = (
 )
 
 
-def _usage(**allowed: bool) -> x509.KeyUsage:
+def _key_usage(**allowed: bool) -> x509.KeyUsage:
     return x509.KeyUsage(**{name: allowed.get(name, False) for name in _USAGES})
 
 

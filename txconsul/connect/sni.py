@@ -8,14 +8,14 @@ from __future__ import annotations
 
 
 def name_within(trust: str, datacenter: str, service: str, subset: str = "") -> str:
-    """The name of a service, or of a subset, in the same trust domain."""
+    """The TLS server name (SNI) of a service, or of a subset, in the same trust domain."""
     place = f"{service}.default.{datacenter}.internal.{trust}"
     return f"{subset}.{place}" if subset else place
 
 
 def exported_name(trust: str, peer: str, service: str) -> str:
     """
-    The name of a service that is exported to a peer.
+    The TLS server name (SNI) of a service that is exported to a peer.
 
     @param trust: the trust domain of the exporting cluster.
     @param peer: the peer's name there.

@@ -32,7 +32,7 @@ class BadSpiffeID(InvalidRequest):
 
 
 def escape_name(name: str) -> str:
-    """Return a name as it is written in an id."""
+    """Escape a name for the path of a SPIFFE ID."""
     return quote(name, safe=_SAFE, errors="surrogateescape")
 
 
@@ -111,7 +111,7 @@ _URI = re.compile(r"spiffe://([^/?#]*)([^?#]*)")
 
 def parse_spiffe_id(text: str) -> SpiffeID:
     """
-    Parse an id.
+    Parse a SPIFFE ID.
 
     @raise BadSpiffeID: it is not an id of the mesh.
 

@@ -38,9 +38,9 @@ MATCHES_MAX = 512
 #: Matches with a regular expression. The limit on their size applies to all of them together.
 PATTERNS_MAX = 32
 #: Compiled filters in the cache, the most recently used. Clients repeat their filters.
-FILTERS_KEPT = 128
+CACHED_FILTERS_MAX = 128
 #: Cached automaton steps of all patterns of one cached filter, about 100 bytes each.
-_STEPS_KEPT = 4_000
+_CACHED_STEPS_MAX = 4_000
 
 R = TypeVar("R", bound=Record)
 T = TypeVar("T")
@@ -69,7 +69,7 @@ class Filter:
 
     def select(self, records: Iterable[R]) -> list[R]:
         """
-        Return the records that pass.
+        Return the records that match the filter.
 
         @raise TooCostly: a regular expression takes too long.
         """
@@ -133,12 +133,12 @@ class _Patterns:
         self.allowance.refill()
 
     def __exit__(self, *_: object) -> None:
-        if self._all and sum(pattern.kept for pattern in self._all) > _STEPS_KEPT:
+        if self._all and sum(pattern.kept for pattern in self._all) > _CACHED_STEPS_MAX:
             for pattern in self._all:
                 pattern.forget()
 
 
-@lru_cache(FILTERS_KEPT)
+@lru_cache(CACHED_FILTERS_MAX)
 def filter_for(expression: str, record: type[Record]) -> Filter:
     """
     Compile an expression for records of one class.
@@ -147,9 +147,9 @@ def filter_for(expression: str, record: type[Record]) -> Filter:
         text, which is Consul's.
     """
     try:
-        return _filter(_tree(expression), record)
+        return _compile_filter(_parse_with_limits(expression), record)
     except BadExpression as error:
-        raise _no_evaluator(error) from None
+        raise _evaluator_error(error) from None
 
 
 def select_seen(expression: str, record: type[R], records: Mapping[str, R]) -> dict[str, R]:
@@ -161,35 +161,35 @@ def select_seen(expression: str, record: type[R], records: Mapping[str, R]) -> d
     @raise TooCostly: a regular expression takes too long.
     """
     try:
-        tree = _tree(expression)
+        tree = _parse_with_limits(expression)
     except BadExpression as error:
-        raise _no_evaluator(error) from None
-    return _filter(tree, record).select_values(records) if records else {}
+        raise _evaluator_error(error) from None
+    return _compile_filter(tree, record).select_values(records) if records else {}
 
 
-def _no_evaluator(error: BadExpression) -> BadExpression:
+def _evaluator_error(error: BadExpression) -> BadExpression:
     return BadExpression(f"Failed to create boolean expression evaluator: {error}")
 
 
-def _tree(expression: str) -> Expression:
+def _parse_with_limits(expression: str) -> Expression:
     if len(expression) > TEXT_MAX:
         raise BadExpression(f"Expression with length {len(expression)} exceeds the limit ({TEXT_MAX})")
     tree = parse(expression)
-    asked = _count(tree)
-    if asked > MATCHES_MAX:
-        raise BadExpression(f"Number of match expressions ({asked}) exceeds the limit ({MATCHES_MAX})")
+    match_count = _count_matches(tree)
+    if match_count > MATCHES_MAX:
+        raise BadExpression(f"Number of match expressions ({match_count}) exceeds the limit ({MATCHES_MAX})")
     return tree
 
 
-def _filter(tree: Expression, record: type[Record]) -> Filter:
+def _compile_filter(tree: Expression, record: type[Record]) -> Filter:
     patterns = _Patterns()
     return Filter(_compile(tree, record, patterns), patterns)
 
 
-def _count(tree: Expression) -> int:
+def _count_matches(tree: Expression) -> int:
     if isinstance(tree, Match):
         return 1
-    return _count(tree.part) if isinstance(tree, Not) else sum(map(_count, tree.parts))
+    return _count_matches(tree.part) if isinstance(tree, Not) else sum(map(_count_matches, tree.parts))
 
 
 def _compile(tree: Expression, record: type[Record], patterns: _Patterns) -> Test:
@@ -213,7 +213,7 @@ def _compile(tree: Expression, record: type[Record], patterns: _Patterns) -> Tes
 
 
 def _compile_match(match: Match, record: type[Record], patterns: _Patterns) -> Test:
-    path = _path(match.selector, record)
+    path = _resolve_selector(match.selector, record)
     last = path[-1]
     selector = quote(".".join(match.selector))
     if match.operator not in last.operators:
@@ -227,13 +227,13 @@ def _compile_match(match: Match, record: type[Record], patterns: _Patterns) -> T
                 f"Failed to coerce value {quote(match.value)} for selector {selector}: {error}"
             ) from None
     operator = _CONTRARY.get(match.operator, match.operator)
-    test = _test(operator, last, value, patterns)
+    test = _value_test(operator, last, value, patterns)
     if operator is not match.operator:
         test = _negate(test, operator, value)
-    return _reaching(path, test, _MISSING[match.operator])
+    return _path_test(path, test, _MISSING[match.operator])
 
 
-def _path(selector: tuple[str, ...], record: type[Record]) -> list[Selectable]:
+def _resolve_selector(selector: tuple[str, ...], record: type[Record]) -> list[Selectable]:
     """Return the selectable for each part of a selector."""
     path: list[Selectable] = []
     within: Mapping[str, Selectable] = selectable_fields(record)
@@ -247,7 +247,7 @@ def _path(selector: tuple[str, ...], record: type[Record]) -> list[Selectable]:
     return path
 
 
-def _test(operator: Operator, last: Selectable, value: Any, patterns: _Patterns) -> Test:
+def _value_test(operator: Operator, last: Selectable, value: Any, patterns: _Patterns) -> Test:
     """Return the test of the value at the end of the path."""
     if operator is Operator.EQUAL:
         return lambda actual: bool(actual == value)
@@ -273,12 +273,12 @@ def _negate(test: Test, operator: Operator, value: object) -> Test:
 # ---- from a record to the value ----
 
 
-def _reaching(path: list[Selectable], test: Test, missing: bool) -> Test:
+def _path_test(path: list[Selectable], test: Test, missing: bool) -> Test:
     """Return the test of a record, given the test of the value at the end of C{path}."""
     fast = test
     for place in reversed(range(len(path))):
         holder = path[place - 1] if place else None
-        fast = _step(path[place], holder, fast, missing)
+        fast = _step_test(path[place], holder, fast, missing)
     through_records = all(step.shape.kind is Kind.RECORD for step in path[:-1])
     if not through_records:
         return fast
@@ -294,7 +294,7 @@ def _reaching(path: list[Selectable], test: Test, missing: bool) -> Test:
     return ask
 
 
-def _step(step: Selectable, holder: Selectable | None, inner: Test, missing: bool) -> Test:
+def _step_test(step: Selectable, holder: Selectable | None, inner: Test, missing: bool) -> Test:
     """Return the test of C{holder} (None: the record itself), given the test of its part C{step}."""
     inner = _with_zero_default(step, inner)
     name = step.attribute
@@ -302,11 +302,11 @@ def _step(step: Selectable, holder: Selectable | None, inner: Test, missing: boo
         return lambda actual: inner(actual[name]) if actual and name in actual else missing
     read = attrgetter(name)
     if holder is not None and holder.shape.kind is Kind.LIST:
-        return lambda actual: _any(actual, read, inner)
+        return lambda actual: _any_matches(actual, read, inner)
     return lambda actual: inner(read(actual))
 
 
-def _any(items: Iterable[object] | None, read: Callable[[object], object], inner: Test) -> bool:
+def _any_matches(items: Iterable[object] | None, read: Callable[[object], object], inner: Test) -> bool:
     for item in items or ():  # noqa: SIM110 - a loop takes half the time of a generator
         if item is not None and inner(read(item)):
             return True

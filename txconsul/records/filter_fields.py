@@ -72,40 +72,40 @@ def selectable_fields(record: type[Record]) -> Mapping[str, Selectable]:
     selectable = {}
     for field in fields_of(record):
         if field.attribute not in hidden and field.shape.kind is not Kind.ANY:
-            selectable[field.wire] = _of_field(field)
+            selectable[field.wire] = _selectable_field(field)
     return selectable
 
 
-def _of_field(field: Field) -> Selectable:
+def _selectable_field(field: Field) -> Selectable:
     shape = field.shape
     if shape.kind is Kind.BYTES and field.text:
         shape = Shape(Kind.SCALAR, bytes, shape.optional)
-    return _of_shape(shape, field.attribute, field.unsigned)
+    return _selectable_shape(shape, field.attribute, field.unsigned)
 
 
-def _of_shape(shape: Shape, attribute: str = "", unsigned: bool = False) -> Selectable:
+def _selectable_shape(shape: Shape, attribute: str = "", unsigned: bool = False) -> Selectable:
     nothing = frozenset[Operator]()
     if shape.kind is Kind.SCALAR:
         textual = shape.of in (str, bytes)
         operators = _EQUALITY | _MEMBERSHIP | _PATTERN if textual else _EQUALITY
-        return Selectable(operators, _coercion(shape.of, unsigned), {}, None, attribute, shape)
+        return Selectable(operators, _parser_for(shape.of, unsigned), {}, None, attribute, shape)
     if shape.kind is Kind.RECORD:
         return Selectable(nothing, str, selectable_fields(shape.of), None, attribute, shape)
     if shape.kind is Kind.LIST:
         item = shape.of
         if item.kind is Kind.SCALAR:
-            return Selectable(_EMPTINESS | _MEMBERSHIP, _coercion(item.of, False), {}, None, attribute, shape)
-        within = {} if item.kind is Kind.ANY else _of_shape(item).within
+            return Selectable(_EMPTINESS | _MEMBERSHIP, _parser_for(item.of, False), {}, None, attribute, shape)
+        within = {} if item.kind is Kind.ANY else _selectable_shape(item).within
         return Selectable(_EMPTINESS, str, within, None, attribute, shape)
     if shape.kind is Kind.MAP:
-        every = None if shape.of.kind is Kind.ANY else _of_shape(shape.of)
+        every = None if shape.of.kind is Kind.ANY else _selectable_shape(shape.of)
         return Selectable(_EMPTINESS | _MEMBERSHIP, str, {}, every, attribute, shape)
     if shape.kind is Kind.BYTES:  # in Go, a list of small numbers
-        return Selectable(_EMPTINESS | _MEMBERSHIP, _byte, {}, None, attribute, shape)
+        return Selectable(_EMPTINESS | _MEMBERSHIP, _parse_byte, {}, None, attribute, shape)
     return Selectable(nothing, str, {}, None, attribute, shape)
 
 
-def _coercion(kind: type, unsigned: bool) -> Callable[[str], object]:
+def _parser_for(kind: type, unsigned: bool) -> Callable[[str], object]:
     """The function that parses a value of this type."""
     if kind is int:
         return parse_uint if unsigned else parse_int
@@ -119,5 +119,5 @@ def _encode(text: str) -> bytes:
 _PARSED: Mapping[type, Callable[[str], object]] = {bool: parse_bool, float: parse_float, str: str, bytes: _encode}
 
 
-def _byte(text: str) -> int:
+def _parse_byte(text: str) -> int:
     return parse_uint(text, 8)

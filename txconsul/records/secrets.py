@@ -9,14 +9,14 @@ from __future__ import annotations
 from hmac import compare_digest
 
 
-def same_secret(known: str, given: str) -> bool:
+def same_secret(secret: str, candidate: str) -> bool:
     """
     Compare secrets in constant time. An empty one never matches.
 
     >>> same_secret("sécret", "sécret"), same_secret("sécret", "secret"), same_secret("", "")
     (True, False, False)
     """
-    return bool(known) and compare_digest(_encode(known), _encode(given))
+    return bool(secret) and compare_digest(_encode(secret), _encode(candidate))
 
 
 def _encode(secret: str) -> bytes:

@@ -53,7 +53,7 @@ def from_mapping(record: type[R], raw: Mapping[str, object], weak: bool = True) 
 def mapping_steps(record: type[R], raw: Mapping[str, object]) -> Generator[None, None, tuple[R, list[str]]]:
     """Convert parsed JSON or HCL to a record in small steps: long lists are converted in parts."""
     reader, values = _Reader(weak=True), dict[str, object]()
-    for field, value in reader.chosen(record, raw, ""):
+    for field, value in reader.fields_with_values(record, raw, ""):
         if field.shape.kind is Kind.LIST and isinstance(value, list) and len(value) > STEP_ELEMENTS:
             read: list[object] = []
             for start in range(0, len(value), STEP_ELEMENTS):
@@ -67,7 +67,7 @@ def mapping_steps(record: type[R], raw: Mapping[str, object]) -> Generator[None,
 
 
 @cache
-def _names(record: type[Record]) -> dict[str, Field]:
+def _fields_by_name(record: type[Record]) -> dict[str, Field]:
     """The fields by both spellings of their names, in lower case, and by the original one."""
     fields = fields_of(record)
     by_name = {field.attribute: field for field in fields} | {field.wire.lower(): field for field in fields}
@@ -81,14 +81,17 @@ class _Reader:
         self.unknown: list[str] = []
 
     def record(self, record: type[R], raw: object, where: str) -> R:
-        raw = _single(raw)
+        raw = _unwrap_block(raw)
         if raw is None:
             return record()
         if not isinstance(raw, dict):
             self.errors.append(f"'{where}' expected a map, got '{go_kind(raw)}'")
             return record()
         return record(
-            **{field.attribute: self.field(field, value, where) for field, value in self.chosen(record, raw, where)}
+            **{
+                field.attribute: self.field(field, value, where)
+                for field, value in self.fields_with_values(record, raw, where)
+            }
         )
 
     def refuse(self) -> None:
@@ -97,13 +100,17 @@ class _Reader:
             errors = sorted(self.errors)
             raise BadValue(f"{len(errors)} error(s) decoding:\n\n" + "\n".join(f"* {error}" for error in errors))
 
-    def chosen(self, record: type[Record], raw: Mapping[str, object], where: str) -> list[tuple[Field, object]]:
+    def fields_with_values(
+        self, record: type[Record], raw: Mapping[str, object], where: str
+    ) -> list[tuple[Field, object]]:
         """The fields that are present, with their values."""
-        names = _names(record)
-        chosen = [(names.get(name) or names.get(name.lower()), value) for name, value in raw.items()]
-        if None in [field for field, _ in chosen] or len({field and field.attribute for field, _ in chosen}) < len(raw):
-            chosen = self._present_fields(names, raw, where)
-        return [(field, value) for field, value in chosen if field is not None and value is not None]
+        names = _fields_by_name(record)
+        present = [(names.get(name) or names.get(name.lower()), value) for name, value in raw.items()]
+        if None in [field for field, _ in present] or len({field and field.attribute for field, _ in present}) < len(
+            raw
+        ):
+            present = self._present_fields(names, raw, where)
+        return [(field, value) for field, value in present if field is not None and value is not None]
 
     def field(self, field: Field, raw: object, where: str) -> object:
         """Convert the value of a field."""
@@ -115,14 +122,14 @@ class _Reader:
         self, names: dict[str, Field], raw: Mapping[str, object], where: str
     ) -> list[tuple[Field | None, object]]:
         """The present fields, each once; the original spelling has priority. Unknown names are collected."""
-        chosen: dict[str, tuple[Field | None, object]] = {}
+        present: dict[str, tuple[Field | None, object]] = {}
         for name in sorted(raw, key=lambda name: (name.lower() in names and names[name.lower()].wire != name, name)):
             field = names.get(name.lower())
-            if field is None or field.attribute in chosen:
+            if field is None or field.attribute in present:
                 self.unknown.append(f"{where}.{name}" if where else name)
             else:
-                chosen[field.attribute] = (field, raw[name])
-        return list(chosen.values())
+                present[field.attribute] = (field, raw[name])
+        return list(present.values())
 
     def value(self, field: Field, shape: Shape, raw: object, where: str) -> object:
         """Convert a value that is not nil, for a field or an element of its lists and maps."""
@@ -135,8 +142,8 @@ class _Reader:
             return tuple(self.elements(field, shape, raw, where))
         if shape.kind is Kind.MAP:
             return self.map(field, shape.of, raw, where)
-        wanted = bytes if shape.kind is Kind.BYTES else shape.of
-        return self.scalar(field, wanted, _single(raw) if self._weak else raw, where)
+        expected = bytes if shape.kind is Kind.BYTES else shape.of
+        return self.scalar(field, expected, _unwrap_block(raw) if self._weak else raw, where)
 
     def elements(self, field: Field, shape: Shape, raw: list[object], where: str, start: int = 0) -> list[object]:
         """@param start: the position of the first element in its list."""
@@ -160,15 +167,15 @@ class _Reader:
                 decoded[name] = self.element(field, shape, value, f"{where}[{name}]")
         return decoded
 
-    def scalar(self, field: Field, wanted: type, raw: Any, where: str) -> object:
+    def scalar(self, field: Field, expected: type, raw: Any, where: str) -> object:
         if raw is None:
-            return wanted()
-        if isinstance(raw, dict | list) or not (self._weak or _is_of(wanted, raw)):
-            kind = _GO_TYPES[type(raw)]
+            return expected()
+        if isinstance(raw, dict | list) or not (self._weak or _has_type(expected, raw)):
+            go_type, kind = _GO_TYPES[expected], _GO_TYPES[type(raw)]
             self.errors.append(
-                f"'{where}' expected type '{_GO_TYPES[wanted]}', got unconvertible type '{kind}', value: '{brief(raw)}'"
+                f"'{where}' expected type '{go_type}', got unconvertible type '{kind}', value: '{brief(raw)}'"
             )
-            return wanted()
+            return expected()
         if field.duration_input and not isinstance(raw, bool):
             try:
                 if isinstance(raw, str):
@@ -179,17 +186,17 @@ class _Reader:
                 return 0
         if field.time:
             return self.time(raw, where)
-        if wanted in (str, bytes):
+        if expected in (str, bytes):
             text = raw if isinstance(raw, str) else str(int(raw)) if isinstance(raw, bool) else _plain_number(raw)
-            return text.encode("utf-8", "surrogateescape") if wanted is bytes else text
+            return text.encode("utf-8", "surrogateescape") if expected is bytes else text
         try:
-            return _number(wanted, raw, field.unsigned)
+            return _convert_number(expected, raw, field.unsigned)
         except (ValueError, OverflowError) as error:
-            kind = "uint" if field.unsigned and wanted is int else _GO_TYPES[wanted].removesuffix("64")
+            kind = "uint" if field.unsigned and expected is int else _GO_TYPES[expected].removesuffix("64")
             parser = {"bool": "ParseBool", "float": "ParseFloat", "uint": "ParseUint"}.get(kind, "ParseInt")
             is_range = isinstance(error, OverflowError) or (isinstance(error, NumError) and error.is_range)
             self.errors.append(f"cannot parse '{where}' as {kind}: {NumError(parser, brief(raw), is_range)}")
-            return wanted()
+            return expected()
 
     def time(self, raw: object, where: str) -> bytes | None:
         try:
@@ -205,7 +212,7 @@ class _Reader:
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
-def _number(wanted: type, raw: str | float, unsigned: bool) -> object:
+def _convert_number(expected: type, raw: str | float, unsigned: bool) -> object:
     """@raise ValueError: the text is not a number; C{OverflowError}: the number does not fit into 64 bits."""
     if isinstance(raw, str):
         parsers: dict[type, Callable[[str], object]] = {
@@ -213,9 +220,9 @@ def _number(wanted: type, raw: str | float, unsigned: bool) -> object:
             float: parse_float,
             int: parse_uint if unsigned else parse_int,
         }
-        return parsers[wanted](raw or "0")
-    if wanted is not int:
-        return wanted(raw)
+        return parsers[expected](raw or "0")
+    if expected is not int:
+        return expected(raw)
     number = int(raw)
     low, high = (0, 2**64) if unsigned else (-(2**63), 2**63)
     if not low <= number < high:
@@ -227,11 +234,11 @@ _GO_TYPES: dict[type, str] = {str: "string", bytes: "string", int: "int", float:
 _GO_TYPES |= {dict: "map[string]interface {}", list: "[]interface {}"}
 
 
-def _is_of(wanted: type, raw: object) -> bool:
+def _has_type(expected: type, raw: object) -> bool:
     """Whether a value has the wanted type; whole numbers and floats count as the same type."""
-    if wanted in (int, float):
+    if expected in (int, float):
         return type(raw) in (int, float)
-    return type(raw) is (str if wanted is bytes else wanted)
+    return type(raw) is (str if expected is bytes else expected)
 
 
 def _plain_number(value: float) -> str:
@@ -239,7 +246,7 @@ def _plain_number(value: float) -> str:
     return str(int(value)) if math.isfinite(value) and value == int(value) else format(value, "f").rstrip("0")
 
 
-def _single(raw: object) -> object:
+def _unwrap_block(raw: object) -> object:
     """Unwrap a list with one element: a block."""
     return raw[0] if isinstance(raw, list) and len(raw) == 1 else raw
 
@@ -252,14 +259,14 @@ def go_kind(value: object) -> str:
 
 def opaque(raw: object) -> object:
     """A value without a declared type: nested blocks, which are lists with one element, are unwrapped."""
-    return _plain(raw[0]) if isinstance(raw, list) and len(raw) == 1 else raw
+    return _unwrap_nested_blocks(raw[0]) if isinstance(raw, list) and len(raw) == 1 else raw
 
 
-def _plain(raw: object) -> object:
+def _unwrap_nested_blocks(raw: object) -> object:
     if isinstance(raw, dict):
-        return {key: _plain(_single(value)) for key, value in raw.items()}
+        return {key: _unwrap_nested_blocks(_unwrap_block(value)) for key, value in raw.items()}
     if isinstance(raw, list):
-        return [_plain(element) for element in raw]
+        return [_unwrap_nested_blocks(element) for element in raw]
     return raw
 
 
@@ -268,7 +275,7 @@ _BRIEF = 200
 
 
 def brief(value: object) -> str:
-    """As L{go_value}, shortened if it is long."""
+    """Format a value like Go's C{%v} for an error message, shortened if it is long."""
     formatted = go_value(value)
     return formatted if len(formatted) <= _BRIEF else f"{formatted[:_BRIEF]}... ({len(formatted)} characters)"
 

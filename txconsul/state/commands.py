@@ -55,7 +55,7 @@ from txconsul.records.peering import (
     SecretsWriteRequest,
 )
 from txconsul.records.txn import TxnRequest
-from txconsul.state.db.table import written
+from txconsul.state.db.table import with_indexes
 from txconsul.state.mesh.intentions import FORMAT, FORMAT_OF_ENTRIES
 from txconsul.state.store import Store
 from txconsul.state.txn import transact
@@ -75,7 +75,7 @@ class Row(NamedTuple):
     write: Callable[[Any], bytes] | None = None
 
 
-def _kvs(store: Store, index: int, request: KVSRequest) -> object:
+def _apply_kv(store: Store, index: int, request: KVSRequest) -> object:
     entry, kv = request.dir_ent, store.kv
     match request.op:
         case "set":
@@ -97,13 +97,13 @@ def _kvs(store: Store, index: int, request: KVSRequest) -> object:
     return None
 
 
-def _tombstone(store: Store, index: int, request: TombstoneRequest) -> None:
+def _apply_tombstone(store: Store, index: int, request: TombstoneRequest) -> None:
     if request.op != "reap":
         raise InvalidRequest(f"Invalid Tombstone operation '{request.op}'")
     store.kv.reap(request.reap_index)
 
 
-def _deregister(store: Store, index: int, request: DeregisterRequest) -> None:
+def _apply_deregister(store: Store, index: int, request: DeregisterRequest) -> None:
     registrations = store.of_peer(request.peer_name).registrations
     if request.service_id:
         registrations.delete_service(index, request.node, request.service_id)
@@ -113,7 +113,7 @@ def _deregister(store: Store, index: int, request: DeregisterRequest) -> None:
         registrations.delete_node(index, request.node)
 
 
-def _session(store: Store, index: int, request: SessionRequest) -> object:
+def _apply_session(store: Store, index: int, request: SessionRequest) -> object:
     if request.op == "create":
         return store.sessions.create(index, request.session)
     if request.op != "destroy":
@@ -122,7 +122,7 @@ def _session(store: Store, index: int, request: SessionRequest) -> object:
     return None
 
 
-def _prepared_query(store: Store, index: int, request: PreparedQueryRequest) -> None:
+def _apply_prepared_query(store: Store, index: int, request: PreparedQueryRequest) -> None:
     query = request.query or PreparedQuery()
     if request.op == "delete":
         store.prepared_queries.delete(index, query.id)
@@ -132,16 +132,16 @@ def _prepared_query(store: Store, index: int, request: PreparedQueryRequest) -> 
         raise InvalidRequest(f"Invalid PreparedQuery operation '{request.op}'")
 
 
-def _autopilot(store: Store, index: int, request: AutopilotSetConfigRequest) -> object:
+def _apply_autopilot(store: Store, index: int, request: AutopilotSetConfigRequest) -> object:
     table = store.tables.autopilot
     present = table.rows.get("")
     if request.cas and (present is None or request.config.modify_index != present.modify_index):
         return False
-    table.put("", written(request.config, index, present))
+    table.put("", with_indexes(request.config, index, present))
     return True if request.cas else None
 
 
-def _metadata(store: Store, index: int, request: SystemMetadataRequest) -> object:
+def _apply_system_metadata(store: Store, index: int, request: SystemMetadataRequest) -> object:
     entry, table = request.entry, store.tables.metadata
     if entry is None or request.op not in ("upsert", "delete"):
         raise InvalidRequest(f"invalid system metadata operation type: {request.op}")
@@ -161,11 +161,11 @@ class LegacyACL(Record, frozen=True):
     """A command of Consul's legacy ACL system; its content no longer matters."""
 
 
-def _legacy_acl(store: Store, index: int, request: LegacyACL) -> object:
+def _apply_legacy_acl(store: Store, index: int, request: LegacyACL) -> object:
     raise InvalidRequest("legacy ACL command has been removed with the legacy ACL system")
 
 
-def _intentions(store: Store, index: int, request: IntentionRequest) -> None:
+def _apply_intention(store: Store, index: int, request: IntentionRequest) -> None:
     """
     Change an intention, or delete all intentions in the format from before Consul 1.9, which is not supported here.
     """
@@ -183,10 +183,10 @@ def _intentions(store: Store, index: int, request: IntentionRequest) -> None:
     for name in ("connect-intentions", "config-entries"):
         tables.indexes.put(name, index)
     entry = SystemMetadataEntry(key=FORMAT, value=FORMAT_OF_ENTRIES)
-    _metadata(store, index, SystemMetadataRequest(op="upsert", entry=entry))
+    _apply_system_metadata(store, index, SystemMetadataRequest(op="upsert", entry=entry))
 
 
-def _federation_state(store: Store, index: int, request: FederationStateRequest) -> object:
+def _apply_federation_state(store: Store, index: int, request: FederationStateRequest) -> object:
     state, table = request.state or FederationState(), store.tables.federation_states
     name = state.datacenter.lower()
     present = table.rows.get(name)
@@ -204,7 +204,7 @@ def _federation_state(store: Store, index: int, request: FederationStateRequest)
     return None
 
 
-def _virtual_ip(store: Store, index: int, request: ServiceVirtualIP) -> object:
+def _apply_virtual_ip(store: Store, index: int, request: ServiceVirtualIP) -> object:
     service, ips = request.service, request.manual_ips or ()
     if store.virtual_ips.manual(service.service_name.name, service.peer) is None:
         return AssignServiceManualVIPsResponse()
@@ -212,7 +212,7 @@ def _virtual_ip(store: Store, index: int, request: ServiceVirtualIP) -> object:
     return AssignServiceManualVIPsResponse(found=True, unassigned_from=losers or None)
 
 
-def _of_peering(record: type[R], function: Callable[[Store, int, R], object]) -> Row:
+def _peering_command(record: type[R], function: Callable[[Store, int, R], object]) -> Row:
     """Commands about peerings are protobuf messages."""
     code = coder(record)
     return Row(record, function, code.decode, code.encode)
@@ -233,19 +233,19 @@ def _write_coordinates(batch: CoordinateBatch) -> bytes:
 #: Every supported command.
 COMMANDS: dict[int, Row] = {
     Command.REGISTER: Row(RegisterRequest, lambda s, i, r: s.of_peer(r.peer_name).registrations.register(i, r)),
-    Command.DEREGISTER: Row(DeregisterRequest, _deregister),
-    Command.KVS: Row(KVSRequest, _kvs),
-    Command.SESSION: Row(SessionRequest, _session),
-    Command.ACL_LEGACY: Row(LegacyACL, _legacy_acl),
-    Command.TOMBSTONE: Row(TombstoneRequest, _tombstone),
+    Command.DEREGISTER: Row(DeregisterRequest, _apply_deregister),
+    Command.KVS: Row(KVSRequest, _apply_kv),
+    Command.SESSION: Row(SessionRequest, _apply_session),
+    Command.ACL_LEGACY: Row(LegacyACL, _apply_legacy_acl),
+    Command.TOMBSTONE: Row(TombstoneRequest, _apply_tombstone),
     Command.COORDINATE_BATCH_UPDATE: Row(
         CoordinateBatch, lambda s, i, r: s.coordinates.update(i, r.updates), _read_coordinates, _write_coordinates
     ),
-    Command.PREPARED_QUERY: Row(PreparedQueryRequest, _prepared_query),
+    Command.PREPARED_QUERY: Row(PreparedQueryRequest, _apply_prepared_query),
     Command.TXN: Row(TxnRequest, lambda s, i, r: transact(s, i, r.ops or ())),
-    Command.AUTOPILOT: Row(AutopilotSetConfigRequest, _autopilot),
-    Command.SYSTEM_METADATA: Row(SystemMetadataRequest, _metadata),
-    Command.INTENTION: Row(IntentionRequest, _intentions),
+    Command.AUTOPILOT: Row(AutopilotSetConfigRequest, _apply_autopilot),
+    Command.SYSTEM_METADATA: Row(SystemMetadataRequest, _apply_system_metadata),
+    Command.INTENTION: Row(IntentionRequest, _apply_intention),
     Command.CONFIG_ENTRY: Row(
         ConfigEntryRequest,
         lambda s, i, r: s.config_entries.change(i, r),
@@ -253,9 +253,9 @@ COMMANDS: dict[int, Row] = {
         lambda request: pack(request_content(request)),
     ),
     Command.CONNECT_CA: Row(CARequest, lambda s, i, r: s.connect_ca.change(i, r)),
-    Command.CONNECT_CA_LEAF: Row(CALeafRequest, lambda s, i, r: s.connect_ca.leaf_signed(i, r)),
-    Command.FEDERATION_STATE: Row(FederationStateRequest, _federation_state),
-    Command.UPDATE_VIRTUAL_IP: Row(ServiceVirtualIP, _virtual_ip),
+    Command.CONNECT_CA_LEAF: Row(CALeafRequest, lambda s, i, r: s.connect_ca.apply_leaf_request(i, r)),
+    Command.FEDERATION_STATE: Row(FederationStateRequest, _apply_federation_state),
+    Command.UPDATE_VIRTUAL_IP: Row(ServiceVirtualIP, _apply_virtual_ip),
     Command.ACL_BOOTSTRAP: Row(ACLTokenBootstrapRequest, lambda s, i, r: s.acl_tokens.bootstrap(i, r)),
     Command.ACL_TOKEN_SET: Row(ACLTokenBatchSetRequest, lambda s, i, r: s.acl_tokens.set(i, r)),
     Command.ACL_TOKEN_DELETE: Row(ACLTokenBatchDeleteRequest, lambda s, i, r: s.acl_tokens.delete(i, r)),
@@ -271,21 +271,21 @@ COMMANDS: dict[int, Row] = {
     Command.ACL_AUTH_METHOD_DELETE: Row(
         ACLAuthMethodBatchDeleteRequest, lambda s, i, r: s.acl_logins.delete_methods(i, r)
     ),
-    Command.PEERING_WRITE: _of_peering(
+    Command.PEERING_WRITE: _peering_command(
         PeeringWriteRequest, lambda s, i, r: s.peerings.write(i, r.peering or Peering(), r.secrets_request)
     ),
-    Command.PEERING_DELETE: _of_peering(PeeringDeleteRequest, lambda s, i, r: s.peerings.delete(i, r.name)),
-    Command.PEERING_TERMINATE_BY_ID: _of_peering(
+    Command.PEERING_DELETE: _peering_command(PeeringDeleteRequest, lambda s, i, r: s.peerings.delete(i, r.name)),
+    Command.PEERING_TERMINATE_BY_ID: _peering_command(
         PeeringTerminateByIDRequest, lambda s, i, r: s.peerings.terminate(i, r.id)
     ),
-    Command.PEERING_TRUST_BUNDLE_WRITE: _of_peering(
+    Command.PEERING_TRUST_BUNDLE_WRITE: _peering_command(
         PeeringTrustBundleWriteRequest,
         lambda s, i, r: s.peerings.write_bundle(i, r.peering_trust_bundle or PeeringTrustBundle()),
     ),
-    Command.PEERING_TRUST_BUNDLE_DELETE: _of_peering(
+    Command.PEERING_TRUST_BUNDLE_DELETE: _peering_command(
         PeeringTrustBundleDeleteRequest, lambda s, i, r: s.peerings.delete_bundle(i, r.name)
     ),
-    Command.PEERING_SECRETS_WRITE: _of_peering(SecretsWriteRequest, lambda s, i, r: s.peerings.write_secrets(r)),
+    Command.PEERING_SECRETS_WRITE: _peering_command(SecretsWriteRequest, lambda s, i, r: s.peerings.write_secrets(r)),
 }
 
 
@@ -318,7 +318,7 @@ def decode_command(data: bytes) -> tuple[int, Record | None]:
         return type_, decode(row.record, memoryview(data)[1:])
     if data[0] & IGNORABLE:
         return type_, None
-    raise UnknownCommand(f"cannot apply a command of type {_name(type_)}: this program does not know it")
+    raise UnknownCommand(f"cannot apply a command of type {_command_name(type_)}: this program does not know it")
 
 
 def apply(store: Store, index: int, type_: int, record: object) -> object:
@@ -330,7 +330,7 @@ def apply(store: Store, index: int, type_: int, record: object) -> object:
     """
     row = COMMANDS.get(type_)
     if row is None:
-        raise UnknownCommand(f"cannot apply a command of type {_name(type_)}: this program does not know it")
+        raise UnknownCommand(f"cannot apply a command of type {_command_name(type_)}: this program does not know it")
     tables = store.tables
     mark = tables.mark()
     try:
@@ -345,7 +345,7 @@ def apply(store: Store, index: int, type_: int, record: object) -> object:
         raise
 
 
-def _name(type_: int) -> str:
+def _command_name(type_: int) -> str:
     try:
         return f"{type_} ({Command(type_).name})"
     except ValueError:

@@ -49,7 +49,7 @@ class StateMachine:
 
     def __init__(self, store: Store | None = None) -> None:
         self.store = Store() if store is None else store
-        self.later: Callable[[Iterator[object], float], object] = _at_once
+        self.later: Callable[[Iterator[object], float], object] = _run_all_steps
         self.wrote: Callable[[int], object] = lambda rows: None
         self.observer: Observer | None = None
 
@@ -133,5 +133,5 @@ class StateMachine:
             self.observer.replaced()
 
 
-def _at_once(steps: Iterator[object], seconds: float) -> None:
+def _run_all_steps(steps: Iterator[object], seconds: float) -> None:
     deque(steps, maxlen=0)

@@ -14,7 +14,7 @@ import re
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.prepared_queries import PreparedQuery
-from txconsul.state.db.table import written
+from txconsul.state.db.table import with_indexes
 from txconsul.state.db.uuid_keys import uuid_key
 from txconsul.state.query_template import QueryTemplate
 from txconsul.state.schema.tables import Tables
@@ -138,7 +138,7 @@ class PreparedQueries:
             raise InvalidRequest(f"name '{query.name}' aliases an existing query ID")
         if query.session and query.session.lower() not in tables.sessions.rows:
             raise InvalidRequest(f"invalid session {quote(query.session)}")
-        query = written(query, index, present)
+        query = with_indexes(query, index, present)
         if query.template.type:
             try:
                 self._template(key, query)

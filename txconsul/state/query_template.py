@@ -36,7 +36,8 @@ class QueryTemplate:
     """
     A compiled query template. It is checked by rendering it with its own name, the shortest possible one.
 
-    @raise InvalidRequest: the query's type is unknown, a text or the regular expression is invalid, or rendering fails.
+    @raise InvalidRequest: the query's type is unknown, a template string or the regular expression is invalid, or
+        rendering fails.
     """
 
     def __init__(self, query: PreparedQuery) -> None:
@@ -45,7 +46,7 @@ class QueryTemplate:
             raise InvalidRequest(f"Bad Template.Type '{options.type}'")
         self._query = query
         self._templates: dict[str, Template] = {}
-        _walk(query.service, self._parse)
+        _visit_service(query.service, self._parse)
         self._pattern: GroupPattern | None = None
         if options.regexp:
             try:
@@ -67,7 +68,7 @@ class QueryTemplate:
         Render the query for a name.
 
         @param segment: the network segment of the agent that received the request.
-        @raise InvalidRequest: a text cannot be rendered.
+        @raise InvalidRequest: a template string cannot be rendered.
         """
         return self._cache(name, segment)
 
@@ -82,46 +83,48 @@ class QueryTemplate:
             except BadEvaluation as error:
                 raise InvalidRequest(f"Bad evaluation for '{text}' in Service{path}: {error}") from None
 
-        service = _walk(query.service, fill_in)
+        service = _visit_service(query.service, fill_in)
         if query.template.remove_empty_tags:
             service = replace(service, tags=tuple([tag for tag in service.tags or () if tag]))
         return replace(query, service=service)
 
 
-def _walk(service: ServiceQuery, visit: _Visit) -> ServiceQuery:
-    """Copy the service query with every text replaced by C{visit}, in Consul's order."""
+def _visit_service(service: ServiceQuery, visit: _Visit) -> ServiceQuery:
+    """Copy the service query with every string replaced by C{visit}, in Consul's order."""
     name = visit(".Service", service.service)
     group = visit(".SamenessGroup", service.sameness_group)
     failover = service.failover
-    datacenters = _list(failover.datacenters, ".Failover.Datacenters", visit)
-    targets = _each(failover.targets, lambda number, target: _target(target, f".Failover.Targets[{number}]", visit))
+    datacenters = _visit_list(failover.datacenters, ".Failover.Datacenters", visit)
+    targets = _visit_each(
+        failover.targets, lambda number, target: _visit_target(target, f".Failover.Targets[{number}]", visit)
+    )
     return replace(
         service,
         service=name,
         sameness_group=group,
         failover=replace(failover, datacenters=datacenters, targets=targets),
-        ignore_check_ids=_list(service.ignore_check_ids, ".IgnoreCheckIDs", visit),
+        ignore_check_ids=_visit_list(service.ignore_check_ids, ".IgnoreCheckIDs", visit),
         near=visit(".Near", service.near),
-        tags=_list(service.tags, ".Tags", visit),
-        node_meta=_map(service.node_meta, ".NodeMeta", visit),
-        service_meta=_map(service.service_meta, ".ServiceMeta", visit),
+        tags=_visit_list(service.tags, ".Tags", visit),
+        node_meta=_visit_map(service.node_meta, ".NodeMeta", visit),
+        service_meta=_visit_map(service.service_meta, ".ServiceMeta", visit),
         peer=visit(".Peer", service.peer),
     )
 
 
-def _target(target: QueryFailoverTarget, path: str, visit: _Visit) -> QueryFailoverTarget:
+def _visit_target(target: QueryFailoverTarget, path: str, visit: _Visit) -> QueryFailoverTarget:
     peer = visit(f"{path}.Peer", target.peer)
     return QueryFailoverTarget(peer=peer, datacenter=visit(f"{path}.Datacenter", target.datacenter))
 
 
-def _each(values: tuple[V, ...] | None, visit: Callable[[int, V], V]) -> tuple[V, ...] | None:
+def _visit_each(values: tuple[V, ...] | None, visit: Callable[[int, V], V]) -> tuple[V, ...] | None:
     return None if values is None else tuple([visit(number, value) for number, value in enumerate(values)])
 
 
-def _list(values: tuple[str, ...] | None, path: str, visit: _Visit) -> tuple[str, ...] | None:
-    return _each(values, lambda number, value: visit(f"{path}[{number}]", value))
+def _visit_list(values: tuple[str, ...] | None, path: str, visit: _Visit) -> tuple[str, ...] | None:
+    return _visit_each(values, lambda number, value: visit(f"{path}[{number}]", value))
 
 
-def _map(values: dict[str, str] | None, path: str, visit: _Visit) -> dict[str, str] | None:
+def _visit_map(values: dict[str, str] | None, path: str, visit: _Visit) -> dict[str, str] | None:
     """Replace a map's values; its keys stay as they are."""
     return None if values is None else {key: visit(f"{path}[{key}]", values[key]) for key in sorted(values)}

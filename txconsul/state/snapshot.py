@@ -68,7 +68,7 @@ PIECE_BYTES = 128 * 1024
 PIECE_RECORDS = 500
 
 #: Records of other features of Consul, which are kept as they are.
-KEPT = frozenset({Command.INTENTION, Command.RESOURCE_OPERATION})
+PRESERVED = frozenset({Command.INTENTION, Command.RESOURCE_OPERATION})
 
 
 class Stored(NamedTuple):
@@ -88,21 +88,21 @@ class Stored(NamedTuple):
     is_message: bool = False
 
 
-def _only(row: Record) -> str:
+def _singleton_key(row: Record) -> str:
     """The key of a table's only row."""
     return ""
 
 
-def _uuid(row: ACLBindingRule | ACLPolicy | ACLRole) -> str:
+def _uuid_row_key(row: ACLBindingRule | ACLPolicy | ACLRole) -> str:
     return uuid_key(row.id)
 
 
-def _secret(token: ACLToken) -> str:
+def _token_key(token: ACLToken) -> str:
     uuid_key(token.accessor_id)
     return token.secret_id
 
 
-def _query(query: PreparedQuery) -> str:
+def _query_row_key(query: PreparedQuery) -> str:
     try:
         return query_key(query.id)
     except InvalidRequest:
@@ -117,17 +117,17 @@ STORED: dict[int, Stored] = {
     Command.SERVICE_VIRTUAL_IP: Stored("service-virtual-ips", ServiceVirtualIP, _virtual_ip_key),
     Command.FREE_VIRTUAL_IP: Stored("free-virtual-ips", FreeVirtualIP, attrgetter("is_counter"), has_index=False),
     Command.SESSION: Stored("sessions", Session, lambda session: session.id.lower(), has_index=False),
-    Command.ACL_TOKEN_SET: Stored("acl-tokens", ACLToken, _secret),
-    Command.ACL_POLICY_SET: Stored("acl-policies", ACLPolicy, _uuid),
-    Command.ACL_ROLE_SET: Stored("acl-roles", ACLRole, _uuid),
-    Command.ACL_BINDING_RULE_SET: Stored("acl-binding-rules", ACLBindingRule, _uuid),
+    Command.ACL_TOKEN_SET: Stored("acl-tokens", ACLToken, _token_key),
+    Command.ACL_POLICY_SET: Stored("acl-policies", ACLPolicy, _uuid_row_key),
+    Command.ACL_ROLE_SET: Stored("acl-roles", ACLRole, _uuid_row_key),
+    Command.ACL_BINDING_RULE_SET: Stored("acl-binding-rules", ACLBindingRule, _uuid_row_key),
     Command.ACL_AUTH_METHOD_SET: Stored("acl-auth-methods", ACLAuthMethod, lambda method: method.name.lower()),
-    Command.PREPARED_QUERY: Stored("prepared-queries", PreparedQuery, _query),
-    Command.AUTOPILOT: Stored("autopilot-config", AutopilotConfig, _only, has_index=False),
+    Command.PREPARED_QUERY: Stored("prepared-queries", PreparedQuery, _query_row_key),
+    Command.AUTOPILOT: Stored("autopilot-config", AutopilotConfig, _singleton_key, has_index=False),
     Command.SYSTEM_METADATA: Stored("system-metadata", SystemMetadataEntry, attrgetter("key"), has_index=False),
     Command.CONNECT_CA: Stored("connect-ca-roots", CARoot, attrgetter("id")),
     Command.CONNECT_CA_PROVIDER_STATE: Stored("connect-ca-builtin", CAConsulProviderState, attrgetter("id")),
-    Command.CONNECT_CA_CONFIG: Stored("connect-ca-config", CAConfiguration, _only, has_index=False),
+    Command.CONNECT_CA_CONFIG: Stored("connect-ca-config", CAConfiguration, _singleton_key, has_index=False),
     Command.PEERING_WRITE: Stored("peering", Peering, lambda peering: digits(peering.id), is_message=True),
     Command.PEERING_TRUST_BUNDLE_WRITE: Stored(
         "peering-trust-bundles", PeeringTrustBundle, lambda bundle: bundle.peer_name.lower(), is_message=True
@@ -149,7 +149,7 @@ def freeze(store: Store) -> Iterator[bytes]:
     """
     tables = store.tables
     copies = {table.name: dict(table.rows) for table in tables.all() if not isinstance(table, OrderedTable)}
-    entries, stones = tables.kv.ordered.range(), tables.tombstones.ordered.range()
+    entries, tombstones = tables.kv.ordered.range(), tables.tombstones.ordered.range()
     preserved = {type_: list(values) for type_, values in tables.kept.items()}
     imported = {
         peer: {
@@ -158,8 +158,11 @@ def freeze(store: Store) -> Iterator[bytes]:
         }
         for peer, peer_tables in sorted(tables.imported.items())
     }
-    return _pieces(
-        store.index, _kinds(copies, entries, stones, tables.reaped, tables.chunks.frozen(), preserved, imported)
+    return _encode_pieces(
+        store.index,
+        _values_by_type(
+            copies, entries, tombstones, tables.reaped, tables.chunks.snapshot_record(), preserved, imported
+        ),
     )
 
 
@@ -169,7 +172,7 @@ _Rows = dict[str, dict[Any, Any]]
 _Values = Iterator[tuple[object, int]]
 
 
-def _pieces(index: int, kinds: Iterable[tuple[int, _Values]]) -> Iterator[bytes]:
+def _encode_pieces(index: int, kinds: Iterable[tuple[int, _Values]]) -> Iterator[bytes]:
     packer = msgpack.Packer(use_bin_type=False, autoreset=False, unicode_errors="surrogateescape")
     pack = packer.pack
     pack({"LastIndex": index})
@@ -198,13 +201,13 @@ _PAUSE = -1
 _LOOKED_THROUGH = 5000
 
 
-def _kinds(
+def _values_by_type(
     rows: _Rows,
     entries: Range[DirEntry],
-    stones: Range[int],
+    tombstones: Range[int],
     reaped: int,
     chunks: object,
-    kept: dict[int, list[object]],
+    preserved: dict[int, list[object]],
     imported: dict[str, _Rows],
 ) -> Iterator[tuple[int, _Values]]:
     """The values of each type, in Consul's order, generated lazily."""
@@ -212,31 +215,31 @@ def _kinds(
         Command.REGISTER: lambda: chain.from_iterable(map(_registrations, (rows, *imported.values()))),
         Command.COORDINATE_BATCH_UPDATE: lambda: _coordinates(rows["coordinates"]),
         Command.KVS: lambda: _entries(entries),
-        Command.TOMBSTONE: lambda: _tombstones(stones, reaped),
+        Command.TOMBSTONE: lambda: _tombstones(tombstones, reaped),
         Command.INDEX: lambda: _indexes(
             rows["index"], {peer: peer_rows["index"] for peer, peer_rows in imported.items()}
         ),
-        Command.CONFIG_ENTRY: lambda: _config_entries(rows["config-entries"], kept.get(Command.CONFIG_ENTRY, [])),
+        Command.CONFIG_ENTRY: lambda: _config_entries(rows["config-entries"], preserved.get(Command.CONFIG_ENTRY, [])),
         Command.FEDERATION_STATE: lambda: _federation_states(rows["federation-states"]),
         Command.CHUNKING_STATE: lambda: iter([(chunks, _WEIGHT)]),
     }
     for type_ in map(int, ORDER):
         if type_ in STORED:
-            yield type_, _rows(rows[STORED[type_].table], STORED[type_])
+            yield type_, _table_values(rows[STORED[type_].table], STORED[type_])
         elif type_ in writers:
             yield type_, writers[type_]()
-        elif type_ in kept:
-            yield type_, ((value, _WEIGHT) for value in kept[type_])
+        elif type_ in preserved:
+            yield type_, ((value, _WEIGHT) for value in preserved[type_])
 
 
-def _rows(rows: dict[Any, Record], stored: Stored) -> _Values:
+def _table_values(rows: dict[Any, Record], stored: Stored) -> _Values:
     write: Callable[[Record], object] = coder(stored.record).encode if stored.is_message else to_wire(stored.record)
     for key in sorted(rows):
         yield write(rows[key]), _WEIGHT
 
 
 def _coordinates(rows: dict[tuple[str, str], Coordinate]) -> _Values:
-    """A list for each, as in the log."""
+    """The snapshot values of network coordinates: each in a list of its own, as in the log."""
     write = to_wire(Coordinate)
     for key in sorted(rows):
         yield [write(rows[key])], _WEIGHT
@@ -248,9 +251,9 @@ def _entries(entries: Range[DirEntry]) -> _Values:
         yield write(entry), len(entry.key) + len(entry.value or b"")
 
 
-def _tombstones(stones: Range[int], reaped: int) -> _Values:
+def _tombstones(tombstones: Range[int], reaped: int) -> _Values:
     write = to_wire(DirEntry)
-    for key, index in zip(stones.keys(), stones, strict=True):
+    for key, index in zip(tombstones.keys(), tombstones, strict=True):
         if index > reaped:
             yield write(DirEntry(key=key, modify_index=index)), len(key)
 
@@ -282,8 +285,8 @@ def _registrations(rows: _Rows) -> _Values:
     write = to_wire(RegisterRequest)
     services, checks = rows["services"], rows["checks"]
     service_ids, check_ids = dict[str, list[str]](), dict[str, list[str]]()
-    yield from _by_node(services, service_ids)
-    yield from _by_node(checks, check_ids)
+    yield from _group_by_node(services, service_ids)
+    yield from _group_by_node(checks, check_ids)
     for key, node in sorted(rows["nodes"].items()):
         yield write(_registration(node)), _WEIGHT
         for id in sorted(service_ids.get(key, ())):
@@ -292,7 +295,7 @@ def _registrations(rows: _Rows) -> _Values:
             yield write(_registration(node, check=checks[key, id])), _WEIGHT
 
 
-def _by_node(rows: dict[tuple[str, str], object], ids_by_node: dict[str, list[str]]) -> _Values:
+def _group_by_node(rows: dict[tuple[str, str], object], ids_by_node: dict[str, list[str]]) -> _Values:
     """The ids of each node's services or checks."""
     for count, (node, id) in enumerate(rows, 1):
         ids_by_node.setdefault(node, []).append(id)

@@ -29,7 +29,7 @@ from txconsul.state.catalog.registrations import kind_indexes, node_index, servi
 from txconsul.state.db.table import Table
 from txconsul.state.mesh.config_entries import INDEX
 from txconsul.state.schema.tables import PEER, Tables
-from txconsul.state.snapshot import KEPT, STORED, Stored
+from txconsul.state.snapshot import PRESERVED, STORED, Stored
 from txconsul.state.store import Store
 
 #: Records restored in one step: one or two milliseconds for services.
@@ -44,13 +44,13 @@ _STEP_CHAINS = 20
 
 def load(store: Store, source: BinaryIO) -> Iterator[float]:
     """
-    Fill an empty store.
+    Fill an empty store from a snapshot.
 
     @param source: the stream. The completed share is only known if its length is.
     @return: steps, each a limited amount of work; they yield the completed share.
     @raise Corrupt: (from a step) the stream is malformed or truncated, or has a record of an unknown type.
     """
-    total = _length(source)
+    total = _stream_length(source)
     values = stream(source.read)
     header = next(values, None)
     if type(header) is not dict or type(header.get(b"LastIndex")) is not int:
@@ -75,12 +75,12 @@ def load(store: Store, source: BinaryIO) -> Iterator[float]:
             yield 0.99 * source.tell() / total if total else 0.0
     journal.clear()
     # or else the first write of a config entry would compile all chains
-    for count, _ in enumerate(store.tables.chain_summaries.updating(), 1):
+    for count, _ in enumerate(store.tables.chain_summaries.update_in_steps(), 1):
         if count % _STEP_CHAINS == 0:
             yield 0.99 if total else 0.0
 
 
-def _length(source: BinaryIO) -> int:
+def _stream_length(source: BinaryIO) -> int:
     if not source.seekable():
         return 0
     here = source.tell()
@@ -90,11 +90,11 @@ def _length(source: BinaryIO) -> int:
 
 
 def _readers(store: Store, last: int) -> dict[int, Callable[[object], object]]:
-    """Type -> the function that stores a value of it."""
+    """For each type of snapshot record, the function that stores one."""
     tables = store.tables
     by_name = {table.name: table for table in tables.all()}
     entry, kv, kv_by_session = from_wire(DirEntry), tables.kv, tables.kv_by_session
-    indexes, stones, expiring = tables.indexes, tables.tombstones, tables.expiring_keys
+    indexes, tombstones, expiring = tables.indexes, tables.tombstones, tables.expiring_keys
     registration, coordinate = from_wire(RegisterRequest), from_wire(Coordinate)
     federation = from_wire(FederationStateRequest)
 
@@ -110,7 +110,7 @@ def _readers(store: Store, last: int) -> dict[int, Callable[[object], object]]:
 
     def read_tombstone(value: object) -> None:
         record = entry(value)
-        stones.fill(record.key, record.modify_index)
+        tombstones.fill(record.key, record.modify_index)
 
     def read_coordinates(value: object) -> None:
         if type(value) is not list:
@@ -144,9 +144,9 @@ def _readers(store: Store, last: int) -> dict[int, Callable[[object], object]]:
             store.of_peer(foreign[1]).tables.indexes.put(PEER + foreign[2], value[b"Value"])
 
     return {
-        **{int(type_): _keep(tables.kept, int(type_)) for type_ in KEPT},
-        **{int(type_): _into(tables, by_name[stored.table], stored) for type_, stored in STORED.items()},
-        int(Command.REGISTER): lambda value: _register(store, registration(value)),
+        **{int(type_): _preserving_reader(tables.kept, int(type_)) for type_ in PRESERVED},
+        **{int(type_): _table_reader(tables, by_name[stored.table], stored) for type_, stored in STORED.items()},
+        int(Command.REGISTER): lambda value: _restore_registration(store, registration(value)),
         int(Command.COORDINATE_BATCH_UPDATE): read_coordinates,
         int(Command.KVS): read_entry,
         int(Command.TOMBSTONE): read_tombstone,
@@ -157,7 +157,7 @@ def _readers(store: Store, last: int) -> dict[int, Callable[[object], object]]:
     }
 
 
-def _register(store: Store, request: RegisterRequest) -> None:
+def _restore_registration(store: Store, request: RegisterRequest) -> None:
     """Store a node, or one of its services or checks, unchanged."""
     tables, name = store.of_peer(request.peer_name).tables, request.node.lower()
     if name not in tables.nodes.rows:
@@ -189,9 +189,9 @@ def _register(store: Store, request: RegisterRequest) -> None:
         tables.raise_index(check.modify_index, "checks", PEER + "checks")
 
 
-def _into(tables: Tables, table: Table[object, Record], stored: Stored) -> Callable[[object], object]:
+def _table_reader(tables: Tables, table: Table[object, Record], stored: Stored) -> Callable[[object], object]:
     """Return the function that stores the values of an ordinary table."""
-    read = partial(_message, stored.record) if stored.is_message else from_wire(stored.record)
+    read = partial(_decode_message, stored.record) if stored.is_message else from_wire(stored.record)
 
     def take(value: object) -> None:
         row: Any = read(value)
@@ -205,12 +205,12 @@ def _into(tables: Tables, table: Table[object, Record], stored: Stored) -> Calla
     return take
 
 
-def _message(record: type[Record], value: object) -> Record:
+def _decode_message(record: type[Record], value: object) -> Record:
     """Decode a protobuf message in the stream."""
     if type(value) is not bytes:
         raise BadMessage("expected a protobuf message")
     return coder(record).decode(value)
 
 
-def _keep(kept: dict[int, list[object]], type_: int) -> Callable[[object], object]:
-    return lambda value: kept.setdefault(type_, []).append(value)
+def _preserving_reader(preserved: dict[int, list[object]], type_: int) -> Callable[[object], object]:
+    return lambda value: preserved.setdefault(type_, []).append(value)

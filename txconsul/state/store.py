@@ -18,8 +18,8 @@ from txconsul.state.catalog.list_cache import Listings
 from txconsul.state.catalog.reads import Catalog
 from txconsul.state.catalog.registrations import Registrations
 from txconsul.state.catalog.virtual_ips import VirtualIPs
-from txconsul.state.db.memory_release import clearing
-from txconsul.state.db.watches import Key, Watches, within
+from txconsul.state.db.memory_release import clear_in_steps
+from txconsul.state.db.watches import Key, Watches, keys_of_peer
 from txconsul.state.kv.keys import KV
 from txconsul.state.kv.sessions import Sessions
 from txconsul.state.mesh.ca import ConnectCA
@@ -63,7 +63,7 @@ class Store:
         self.watches = Watches()
         self.derived = Watches()
         self._leftovers: list[Iterator[None]] = []
-        self._take(Tables())
+        self._use_tables(Tables())
 
     def of_peer(self, name: str) -> Store:
         """The store of the data imported from a peer. Only its catalog is used."""
@@ -72,7 +72,7 @@ class Store:
             return self
         store = self._peers.get(key)
         if store is None:
-            store = self._peers[key] = self._with(self.tables.imported.setdefault(key, Tables(self.tables, key)))
+            store = self._peers[key] = self._with_tables(self.tables.imported.setdefault(key, Tables(self.tables, key)))
         return store
 
     def seen_of_peer(self, name: str) -> Store:
@@ -80,16 +80,16 @@ class Store:
         key = name.lower()
         if not key or key in self.tables.imported:
             return self.of_peer(name)
-        return self._with(Tables(self.tables, key))
+        return self._with_tables(Tables(self.tables, key))
 
-    def _with(self, tables: Tables) -> Store:
+    def _with_tables(self, tables: Tables) -> Store:
         """A store for imported data."""
         store = Store.__new__(Store)
         store.watches, store.derived = self.watches, self.derived
-        store._take(tables, self.virtual_ips)
+        store._use_tables(tables, self.virtual_ips)
         return store
 
-    def _take(self, tables: Tables, virtual_ips: VirtualIPs | None = None) -> None:
+    def _use_tables(self, tables: Tables, virtual_ips: VirtualIPs | None = None) -> None:
         self._peers: dict[str, Store] = {}
         self.tables = tables
         self.kv = KV(tables)
@@ -132,11 +132,11 @@ class Store:
                     touched.update(table.touches(key, before, after))
             journal.clear()
             if touched:
-                self._leftovers += self.listings.touched(touched)
+                self._leftovers += self.listings.invalidate(touched)
                 for name, part in self._peers.items():
-                    self._leftovers += part.listings.touched(within(name, touched))
+                    self._leftovers += part.listings.invalidate(keys_of_peer(name, touched))
                 self.derived.wake(touched)
-                waking = self.watches.waking(touched)
+                waking = self.watches.wake_in_steps(touched)
                 if waking is not None:
                     self._leftovers.append(waking)
         else:
@@ -170,6 +170,6 @@ class Store:
             freeing the old state. Unfinished responses from the old state have that time to end.
         """
         old = [*vars(self).values()]
-        self._take(other.tables)
+        self._use_tables(other.tables)
         self.derived.wake_all()
-        return [(self.watches.waking_all(), 0.0), (clearing(old), FREED_AFTER_SECONDS)]
+        return [(self.watches.wake_all_in_steps(), 0.0), (clear_in_steps(old), FREED_AFTER_SECONDS)]

@@ -45,9 +45,9 @@ class Results:
 
     __slots__ = ("_found", "_length")
 
-    def __init__(self, found: Found) -> None:
-        self._found = found
-        self._length = sum([len(item) if type(item) is Range else 1 for item in found])
+    def __init__(self, results: Found) -> None:
+        self._found = results
+        self._length = sum([len(item) if type(item) is Range else 1 for item in results])
 
     def __len__(self) -> int:
         return self._length
@@ -86,7 +86,7 @@ def transact(store: Store, index: int, operations: Iterable[TxnOp]) -> TxnRespon
     errors: list[TxnError] = []
     for place, operation in enumerate(operations):
         try:
-            results += _run(store, index, operation)
+            results += _run_operation(store, index, operation)
         except InvalidRequest as error:
             errors.append(TxnError(op_index=place, what=str(error)))
     if errors:
@@ -96,37 +96,39 @@ def transact(store: Store, index: int, operations: Iterable[TxnOp]) -> TxnRespon
     return TxnResponse(results=all_results)
 
 
-def _run(store: Store, index: int, operation: TxnOp) -> Found:
+def _run_operation(store: Store, index: int, operation: TxnOp) -> Found:
     if operation.kv is not None:
-        return _kv(store, index, operation.kv)
+        return _run_kv(store, index, operation.kv)
     if operation.node is not None:
-        return _node(store, index, operation.node)
+        return _run_node(store, index, operation.node)
     if operation.service is not None:
-        return _service(store, index, operation.service)
+        return _run_service(store, index, operation.service)
     if operation.check is not None:
-        return _check(store, index, operation.check)
+        return _run_check(store, index, operation.check)
     if operation.session is not None:
-        return _session(store, index, operation.session)
+        return _run_session(store, index, operation.session)
     raise UnknownVerb("a transaction without a known operation")
 
 
 # ---- keys ----
 
 
-def _kv(store: Store, index: int, operation: TxnKVOp) -> Found:
+def _run_kv(store: Store, index: int, operation: TxnKVOp) -> Found:
     kv, entry, verb = store.kv, operation.dir_ent, operation.verb
     key = entry.key
     match verb:
         case "set":
             return _without_value(kv.set(index, entry))
         case "cas":
-            return _without_value(_done(kv.cas(index, entry), f"failed to set key {quote(key)}, index is stale"))
+            return _without_value(
+                _entry_or_fail(kv.cas(index, entry), f"failed to set key {quote(key)}, index is stale")
+            )
         case "lock":
             failure = f"failed to lock key {quote(key)}, lock is already held"
-            return _without_value(_done(kv.lock(index, entry), failure))
+            return _without_value(_entry_or_fail(kv.lock(index, entry), failure))
         case "unlock":
             failure = f"failed to unlock key {quote(key)}, lock isn't held, or is held by another session"
-            return _without_value(_done(kv.unlock(index, entry), failure))
+            return _without_value(_entry_or_fail(kv.unlock(index, entry), failure))
         case "delete":
             kv.delete(index, key)
         case "delete-cas":
@@ -138,15 +140,15 @@ def _kv(store: Store, index: int, operation: TxnKVOp) -> Found:
             entries = kv.list(key)[1]
             return [entries] if isinstance(entries, Range) else [TxnResult(kv=row) for row in entries]
         case _:
-            return _kv_read(kv.get(key)[1], entry, verb)
+            return _run_kv_read(kv.get(key)[1], entry, verb)
     return []
 
 
-def _kv_read(present: DirEntry | None, entry: DirEntry, verb: str) -> Found:
+def _run_kv_read(present: DirEntry | None, entry: DirEntry, verb: str) -> Found:
     key = quote(entry.key)
     match verb:
         case "get":
-            return [TxnResult(kv=_done(present, f"key {key} doesn't exist"))]
+            return [TxnResult(kv=_entry_or_fail(present, f"key {key} doesn't exist"))]
         case "get-or-empty":
             return [TxnResult(kv=replace(entry, value=None) if present is None else present)]
         case "check-not-exists":
@@ -154,13 +156,13 @@ def _kv_read(present: DirEntry | None, entry: DirEntry, verb: str) -> Found:
                 raise InvalidRequest(f"key {key} exists")
             return []
         case "check-session":
-            present = _done(present, f"failed to check session, key {key} doesn't exist")
+            present = _entry_or_fail(present, f"failed to check session, key {key} doesn't exist")
             if present.session != entry.session:
                 both = f"{quote(present.session)} != {quote(entry.session)}"
                 raise InvalidRequest(f"failed session check for key {key}, current session {both}")
             return _without_value(present)
         case "check-index":
-            present = _done(present, f"failed to check index, key {key} doesn't exist")
+            present = _entry_or_fail(present, f"failed to check index, key {key} doesn't exist")
             if present.modify_index != entry.modify_index:
                 both = f"{present.modify_index} != {entry.modify_index}"
                 raise InvalidRequest(f"failed index check for key {key}, current modify index {both}")
@@ -168,7 +170,7 @@ def _kv_read(present: DirEntry | None, entry: DirEntry, verb: str) -> Found:
     raise UnknownVerb(f"unknown KV verb {quote(verb)}")
 
 
-def _done(entry: DirEntry | None, failure: str) -> DirEntry:
+def _entry_or_fail(entry: DirEntry | None, failure: str) -> DirEntry:
     if entry is None:
         raise InvalidRequest(failure)
     return entry
@@ -191,7 +193,7 @@ def _store_of(store: Store, peer: str, verb: str) -> Store:
     return store.seen_of_peer(peer) if verb == "get" else store.of_peer(peer)
 
 
-def _node(store: Store, index: int, operation: TxnNodeOp) -> Found:
+def _run_node(store: Store, index: int, operation: TxnNodeOp) -> Found:
     store = _store_of(store, operation.node.peer_name, operation.verb)
     node, verb, tables = operation.node, operation.verb, store.tables
     what = f"node {quote(node.node)}"
@@ -202,10 +204,10 @@ def _node(store: Store, index: int, operation: TxnNodeOp) -> Found:
     if verb != "get":
         _write(verb, store.registrations.ensure_node, index, node)
     stored = tables.node_by_id(node.id) if node.id else tables.nodes.rows.get(node.node.lower())
-    return _missing(verb, what) if stored is None else [TxnResult(node=stored)]
+    return _on_missing_row(verb, what) if stored is None else [TxnResult(node=stored)]
 
 
-def _service(store: Store, index: int, operation: TxnServiceOp) -> Found:
+def _run_service(store: Store, index: int, operation: TxnServiceOp) -> Found:
     store = _store_of(store, operation.service.peer_name, operation.verb)
     node, service, verb = operation.node, operation.service, operation.verb
     what = f"service {quote(service.id)} on node {quote(node)}"
@@ -216,10 +218,10 @@ def _service(store: Store, index: int, operation: TxnServiceOp) -> Found:
     if verb != "get":
         store.registrations.ensure_service(index, node, service)
     stored = store.catalog.service(node, service.id)
-    return _missing(verb, what) if stored is None else [TxnResult(service=stored)]
+    return _on_missing_row(verb, what) if stored is None else [TxnResult(service=stored)]
 
 
-def _check(store: Store, index: int, operation: TxnCheckOp) -> Found:
+def _run_check(store: Store, index: int, operation: TxnCheckOp) -> Found:
     store = _store_of(store, operation.check.peer_name, operation.verb)
     check, verb = operation.check, operation.verb
     what = f"check {quote(check.check_id)} on node {quote(check.node)}"
@@ -233,17 +235,17 @@ def _check(store: Store, index: int, operation: TxnCheckOp) -> Found:
         _write(verb, store.registrations.ensure_check, index, check)
     _require_check_name(check, "failed check lookup")
     stored = store.catalog.check(check.node, check.check_id)
-    return _missing(verb, what) if stored is None else [TxnResult(check=stored)]
+    return _on_missing_row(verb, what) if stored is None else [TxnResult(check=stored)]
 
 
-def _compare(verb: str, kind: str, what: str, given: Row, present: Row | None) -> None:
+def _compare(verb: str, kind: str, what: str, row: Row, present: Row | None) -> None:
     """
     @raise InvalidRequest: the operation depends on the index of the present row, which is another one.
     @raise UnknownVerb: there is no such operation.
     """
-    if verb == "cas" and not _comparison_holds(given.modify_index, present):
+    if verb == "cas" and not _comparison_holds(row.modify_index, present):
         raise InvalidRequest(f"failed to set {what}, index is stale")
-    if verb == "delete-cas" and (present is None or present.modify_index != given.modify_index):
+    if verb == "delete-cas" and (present is None or present.modify_index != row.modify_index):
         raise InvalidRequest(f"failed to delete {what}, index is stale")
     if verb not in _VERBS:
         raise UnknownVerb(f"unknown {kind} verb {quote(verb)}")
@@ -254,20 +256,20 @@ def _comparison_holds(compared: int, present: Row | None) -> bool:
     return compared == 0 if present is None else compared != 0 and compared == present.modify_index
 
 
-def _write(verb: str, ensure: Callable[[int, N], None], index: int, given: N) -> None:
+def _write(verb: str, ensure: Callable[[int, N], None], index: int, row: N) -> None:
     """
     Write a node or a check. If a comparison has succeeded but the catalog refuses the write (the name is taken, or the
     node or service does not exist), this is not an error in Consul: the transaction succeeds, and the operation has
     changed nothing.
     """
     try:
-        ensure(index, given)
+        ensure(index, row)
     except InvalidRequest:
         if verb == "set":
             raise
 
 
-def _missing(verb: str, what: str) -> Found:
+def _on_missing_row(verb: str, what: str) -> Found:
     """There is no row: the one to read does not exist, or the catalog refused it (L{_write})."""
     if verb == "get":
         raise InvalidRequest(f"{what} doesn't exist")
@@ -280,7 +282,7 @@ def _require_check_name(check: HealthCheck, looking: str) -> None:
         raise InvalidRequest(f"{looking}: {NAMELESS_CHECK}")
 
 
-def _session(store: Store, index: int, operation: TxnSessionOp) -> Found:
+def _run_session(store: Store, index: int, operation: TxnSessionOp) -> Found:
     if operation.verb != "delete":
         raise UnknownVerb(f"unknown session verb {quote(operation.verb)}")
     store.sessions.forget(index, operation.session)

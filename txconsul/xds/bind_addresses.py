@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from txconsul.records.catalog.services import NodeService, Upstream
 from txconsul.xds.endpoints import Address, address
-from txconsul.xds.omitted import Omitted, omitted_on_error
+from txconsul.xds.omitted import Omitted, omit_on_error
 from txconsul.xds.proxy_config import read_block, read_boolean, read_integer, read_map, settings
 
 T = TypeVar("T")
@@ -60,7 +60,7 @@ def gateway_addresses(service: NodeService) -> dict[str, HostPort | Omitted]:
     if read("bind_tagged_addresses", read_boolean, False):
         addresses |= {name: (tagged.address, tagged.port) for name, tagged in (service.tagged_addresses or {}).items()}
     for name, value in (read("bind_addresses", read_map, None) or {}).items():
-        host_port = _host_port(value)
+        host_port = _read_host_port(value)
         if isinstance(host_port, Omitted):
             addresses.pop(name, None)
             omitted[name] = host_port
@@ -70,13 +70,13 @@ def gateway_addresses(service: NodeService) -> dict[str, HostPort | Omitted]:
     return {name: addresses[name] for name in sorted(first_names.values())} | omitted
 
 
-@omitted_on_error
-def _host_port(value: object) -> HostPort:
+@omit_on_error
+def _read_host_port(value: object) -> HostPort:
     fields = read_block(value)
     return str(fields.get("address", "")), read_integer(fields.get("port", 0))
 
 
-def shown_address(upstream: Upstream) -> str:
+def format_bind_address(upstream: Upstream) -> str:
     """The address of an upstream's listener, for its name."""
     return upstream.local_bind_socket_path or f"{upstream.local_bind_address or '127.0.0.1'}:{upstream.local_bind_port}"
 

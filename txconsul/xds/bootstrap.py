@@ -25,7 +25,7 @@ class SocketAddress(NamedTuple):
     host: str
     port: int | None = None
 
-    def shown(self) -> dict[str, object]:
+    def to_envoy(self) -> dict[str, object]:
         """Envoy's C{Address}."""
         if self.port is None:
             return {"pipe": {"path": self.host}}
@@ -54,18 +54,22 @@ def bootstrap(
     @param addresses: for metrics and readiness, by their settings in L{PAGES} and L{SINKS}.
     @param own_labels: for all metrics of this Envoy, as C{name=value}.
     """
-    known = {"local_cluster": service, "consul.source.service": service, "consul.source.datacenter": datacenter}
-    listeners = [page_listener(page, addresses[name].shown()) for name, page in PAGES.items() if name in addresses]
+    default_labels = {
+        "local_cluster": service,
+        "consul.source.service": service,
+        "consul.source.datacenter": datacenter,
+    }
+    listeners = [page_listener(page, addresses[name].to_envoy()) for name, page in PAGES.items() if name in addresses]
     options = {"@type": f"type.googleapis.com/{_HTTP2}", "explicit_http_config": {"http2_protocol_options": {}}}
-    ends = [{"lb_endpoints": [{"endpoint": {"address": agent.shown()}}]}]
+    endpoints = [{"lb_endpoints": [{"endpoint": {"address": agent.to_envoy()}}]}]
     return {
-        "admin": {"address": admin.shown()},
+        "admin": {"address": admin.to_envoy()},
         "node": {"id": id, "cluster": service},
         "layered_runtime": {
             "layers": [{"name": "base", "static_layer": {"re2.max_program_size.error_level": _PROGRAM_SIZE_MAX}}]
         },
-        "stats_config": {"stats_tags": labels(own_labels, known)},
-        "stats_sinks": [sink(name, addresses[name].shown()) for name in SINKS if name in addresses],
+        "stats_config": {"stats_tags": labels(own_labels, default_labels)},
+        "stats_sinks": [sink(name, addresses[name].to_envoy()) for name in SINKS if name in addresses],
         "static_resources": {
             "clusters": [
                 {
@@ -73,10 +77,10 @@ def bootstrap(
                     "type": "STATIC",
                     "connect_timeout": "1s",
                     "typed_extension_protocol_options": {_HTTP2: options},
-                    **({"transport_socket": _tls(authority)} if authority else {}),
-                    "load_assignment": {"cluster_name": _AGENT, "endpoints": ends},
+                    **({"transport_socket": _agent_tls(authority)} if authority else {}),
+                    "load_assignment": {"cluster_name": _AGENT, "endpoints": endpoints},
                 },
-                *([admin_cluster(admin.shown())] if listeners else ()),
+                *([admin_cluster(admin.to_envoy())] if listeners else ()),
             ],
             "listeners": listeners,
         },
@@ -97,7 +101,7 @@ def bootstrap(
     }
 
 
-def _tls(authority: str) -> dict[str, object]:
+def _agent_tls(authority: str) -> dict[str, object]:
     """TLS to an agent with a certificate of this authority."""
     context = {"validation_context": {"trusted_ca": {"inline_string": authority}}}
     return {"name": "tls", "typed_config": {"@type": f"type.googleapis.com/{_TLS}", "common_tls_context": context}}

@@ -15,11 +15,19 @@ from txconsul.records.catalog.services import ConnectProxyConfig, ExposePath, Pe
 from txconsul.records.config_entry.balancing import LoadBalancer
 from txconsul.records.mesh.discovery_chain import DiscoveryGraphNode, DiscoveryResolver, DiscoveryTarget
 from txconsul.xds.config_snapshot import ConfigSnapshot, PeeredService, UpstreamTarget
-from txconsul.xds.endpoints import Address, address, instances, is_ip, nanoseconds, waits, where
-from txconsul.xds.envoy_protobuf import encoded, typed
-from txconsul.xds.omitted import Omitted, Resource, ResourceSteps, omitted_on_error
+from txconsul.xds.endpoints import (
+    Address,
+    address,
+    connect_timeout_fields,
+    discovery_fields,
+    duration_fields,
+    is_ip,
+    load_assignment,
+)
+from txconsul.xds.envoy_protobuf import encode_message, typed_message
+from txconsul.xds.omitted import Omitted, Resource, ResourceSteps, omit_on_error
 from txconsul.xds.proxy_config import UpstreamSettings, proxy_settings, upstream_settings
-from txconsul.xds.tls import common_tls, trust_in
+from txconsul.xds.tls import common_tls, validation_context
 
 #: The cluster of the proxy's local program.
 LOCAL = "local_app"
@@ -28,175 +36,190 @@ _THIS_HOST = "127.0.0.1"
 _HTTP2 = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 
 
-def end_of(reached: UpstreamTarget, target: str) -> str:
+def target_cluster_name(upstream_target: UpstreamTarget, target: str) -> str:
     """The name of the cluster for a target. A customized chain has its own clusters."""
-    peered = reached.peered.get(target)
-    name = reached.targets[target].name if peered is None else peered_name(peered)
-    return name if not reached.chain.customization_hash else f"{reached.chain.customization_hash}~{name}"
+    peer_service = upstream_target.peered.get(target)
+    name = upstream_target.targets[target].name if peer_service is None else peer_cluster_name(peer_service)
+    return (
+        name if not upstream_target.chain.customization_hash else f"{upstream_target.chain.customization_hash}~{name}"
+    )
 
 
-def _tls_to(inputs: ConfigSnapshot, target: DiscoveryTarget) -> dict[str, object]:
+def _tls_to_target(inputs: ConfigSnapshot, target: DiscoveryTarget) -> dict[str, object]:
     uri = str(ServiceID(inputs.roots.trust_domain, target.datacenter, target.service))
-    roots = trust_in([root.root_cert for root in inputs.roots.roots])
+    roots = validation_context([root.root_cert for root in inputs.roots.roots])
     context = common_tls(roots, inputs.leaf, uri, limits=inputs.tls_outgoing)
-    return {"name": _TLS, "typed_config": typed("UpstreamTlsContext", common_tls_context=context, sni=target.sni)}
+    return {
+        "name": _TLS,
+        "typed_config": typed_message("UpstreamTlsContext", common_tls_context=context, sni=target.sni),
+    }
 
 
-def _tls_to_peer(inputs: ConfigSnapshot, peered: PeeredService, meta: PeeringServiceMeta) -> dict[str, object]:
-    trust = trust_in(peered.trust.root_pems)
+def _tls_to_peer(inputs: ConfigSnapshot, peer_service: PeeredService, meta: PeeringServiceMeta) -> dict[str, object]:
+    trust = validation_context(peer_service.trust.root_pems)
     context = common_tls(trust, inputs.leaf, *(meta.spiffe_id or ()), limits=inputs.tls_outgoing)
     sni = next(iter(meta.sni or ()), "")
-    return {"name": _TLS, "typed_config": typed("UpstreamTlsContext", common_tls_context=context, sni=sni)}
+    return {"name": _TLS, "typed_config": typed_message("UpstreamTlsContext", common_tls_context=context, sni=sni)}
 
 
 # ---- clusters ----
 
 
-def own_clusters(proxy: ConnectProxyConfig) -> Iterator[Resource]:
-    """The clusters for the program of a sidecar proxy, by name."""
-    yield LOCAL, _local(proxy)
+def local_clusters(proxy: ConnectProxyConfig) -> Iterator[Resource]:
+    """The clusters for the local application of a sidecar proxy, by name."""
+    yield LOCAL, _local_app_cluster(proxy)
     for path in proxy.expose.paths or ():
-        name = behind(path, proxy)
+        name = exposed_cluster_name(path, proxy)
         if name != LOCAL:
-            yield name, _program(name, address(_THIS_HOST, path.local_path_port), path.protocol, proxy)
+            yield name, _local_cluster(name, address(_THIS_HOST, path.local_path_port), path.protocol, proxy)
 
 
 def clusters(inputs: ConfigSnapshot) -> Iterator[Resource]:
     """The clusters for upstreams, by name."""
-    for reached in inputs.reached:
-        for node in (reached.chain.nodes or {}).values():
+    for upstream_target in inputs.reached:
+        for node in (upstream_target.chain.nodes or {}).values():
             if node.resolver is not None:
-                yield from _of_node(inputs, reached, node)
-    for peered in inputs.peered:
-        meta = peered.meta
+                yield from _resolver_clusters(inputs, upstream_target, node)
+    for peer_service in inputs.peered:
+        meta = peer_service.meta
         if meta is not None:
-            yield peered_name(peered), _of_peer(inputs, peered, meta)
+            yield peer_cluster_name(peer_service), _peer_cluster(inputs, peer_service, meta)
 
 
-def peered_name(peered: PeeredService) -> str:
+def peer_cluster_name(peer_service: PeeredService) -> str:
     """The name of the cluster for an imported service."""
-    upstream = peered.upstream
-    return f"{upstream.destination_name}.default.{upstream.destination_peer}.external.{peered.trust.trust_domain}"
+    upstream = peer_service.upstream
+    return f"{upstream.destination_name}.default.{upstream.destination_peer}.external.{peer_service.trust.trust_domain}"
 
 
-@omitted_on_error
-def _of_peer(inputs: ConfigSnapshot, peered: PeeredService, meta: PeeringServiceMeta) -> bytes:
-    config, name = upstream_settings(peered.upstream.config), peered_name(peered)
+@omit_on_error
+def _peer_cluster(inputs: ConfigSnapshot, peer_service: PeeredService, meta: PeeringServiceMeta) -> bytes:
+    config, name = upstream_settings(peer_service.upstream.config), peer_cluster_name(peer_service)
     config.ejection_counts.setdefault("max_ejection_percent", 100)  # all gateways may be ejected
-    return encoded(
+    return encode_message(
         "Cluster",
         name=name,
-        connect_timeout=waits(config.connect_timeout),
+        connect_timeout=connect_timeout_fields(config.connect_timeout),
         common_lb_config={"healthy_panic_threshold": {}},
-        transport_socket=_tls_to_peer(inputs, peered, meta),
-        **where(name, peered.instances, is_far=True),
-        **_limits(config),
-        **_spoken(meta.protocol),
+        transport_socket=_tls_to_peer(inputs, peer_service, meta),
+        **discovery_fields(name, peer_service.instances, is_far=True),
+        **_limit_fields(config),
+        **_protocol_options(meta.protocol),
     )
 
 
-def behind(path: ExposePath, proxy: ConnectProxyConfig) -> str:
-    """The cluster for requests to an exposed path."""
+def exposed_cluster_name(path: ExposePath, proxy: ConnectProxyConfig) -> str:
+    """The name of the cluster for requests to an exposed path."""
     return LOCAL if path.local_path_port == proxy.local_service_port else f"exposed_cluster_{path.local_path_port}"
 
 
-def _local(proxy: ConnectProxyConfig) -> bytes | Omitted:
+def _local_app_cluster(proxy: ConnectProxyConfig) -> bytes | Omitted:
     if proxy.local_service_socket_path:
-        place: Address = {"pipe": {"path": proxy.local_service_socket_path}}
+        local_address: Address = {"pipe": {"path": proxy.local_service_socket_path}}
     else:
-        place = address(proxy.local_service_address or _THIS_HOST, proxy.local_service_port)
-    return _program(LOCAL, place, proxy_settings(proxy.config).protocol, proxy)
+        local_address = address(proxy.local_service_address or _THIS_HOST, proxy.local_service_port)
+    return _local_cluster(LOCAL, local_address, proxy_settings(proxy.config).protocol, proxy)
 
 
-@omitted_on_error
-def _program(name: str, place: Address, protocol: str, proxy: ConnectProxyConfig) -> bytes:
-    """The cluster for a program on the proxy's machine."""
+@omit_on_error
+def _local_cluster(name: str, local_address: Address, protocol: str, proxy: ConnectProxyConfig) -> bytes:
+    """The cluster for an application on the proxy's machine."""
     config = proxy_settings(proxy.config)
-    most = config.max_inbound_connections
-    socket = place.get("socket_address")
+    max_connections = config.max_inbound_connections
+    socket = local_address.get("socket_address")
     if socket and not 0 <= socket["port_value"] <= PORT_MAX:
         raise ValueError(f"there is no port {socket['port_value']}")
-    return encoded(
+    return encode_message(
         "Cluster",
         name=name,
         type="STATIC" if socket is None or is_ip(socket["address"]) else "STRICT_DNS",
-        connect_timeout=waits(config.local_connect_timeout),
-        load_assignment={"cluster_name": name, "endpoints": [{"lb_endpoints": [{"endpoint": {"address": place}}]}]},
-        circuit_breakers={"thresholds": [{"max_connections": {"value": most}}]} if most else None,
-        **_spoken(protocol),
+        connect_timeout=connect_timeout_fields(config.local_connect_timeout),
+        load_assignment={
+            "cluster_name": name,
+            "endpoints": [{"lb_endpoints": [{"endpoint": {"address": local_address}}]}],
+        },
+        circuit_breakers={"thresholds": [{"max_connections": {"value": max_connections}}]} if max_connections else None,
+        **_protocol_options(protocol),
     )
 
 
-def _spoken(protocol: str) -> dict[str, object]:
+def _protocol_options(protocol: str) -> dict[str, object]:
     if protocol not in ("http2", "grpc"):
         return {}
-    options = typed("HttpProtocolOptions", explicit_http_config={"http2_protocol_options": {}})
+    options = typed_message("HttpProtocolOptions", explicit_http_config={"http2_protocol_options": {}})
     return {"typed_extension_protocol_options": {_HTTP2: options}}
 
 
-def _parts(reached: UpstreamTarget, resolver: DiscoveryResolver) -> list[tuple[str, str]]:
+def _cluster_targets(upstream_target: UpstreamTarget, resolver: DiscoveryResolver) -> list[tuple[str, str]]:
     """The clusters of a resolver and their targets: one or, with failover targets, several."""
-    name = end_of(reached, resolver.target)
-    others = (resolver.failover and resolver.failover.targets) or ()
-    if not others:
+    name = target_cluster_name(upstream_target, resolver.target)
+    failover_targets = (resolver.failover and resolver.failover.targets) or ()
+    if not failover_targets:
         return [(name, resolver.target)]
-    targets = (resolver.target, *others)
+    targets = (resolver.target, *failover_targets)
     return [(f"failover-target~{number}~{name}", target) for number, target in enumerate(targets)]
 
 
-def _of_node(inputs: ConfigSnapshot, reached: UpstreamTarget, node: DiscoveryGraphNode) -> Iterator[Resource]:
+def _resolver_clusters(
+    inputs: ConfigSnapshot, upstream_target: UpstreamTarget, node: DiscoveryGraphNode
+) -> Iterator[Resource]:
     """One cluster, or with failover targets an aggregate cluster and its parts."""
     resolver = node.resolver
     assert resolver is not None
-    parts = _parts(reached, resolver)
+    parts = _cluster_targets(upstream_target, resolver)
     if len(parts) > 1:
-        name = end_of(reached, resolver.target)
-        yield name, _aggregate(name, [cluster for cluster, _ in parts], resolver.connect_timeout)
+        name = target_cluster_name(upstream_target, resolver.target)
+        yield name, _aggregate_cluster(name, [cluster for cluster, _ in parts], resolver.connect_timeout)
     for cluster, target in parts:
-        yield cluster, _of_target(inputs, reached, node, cluster, target)
+        yield cluster, _target_cluster(inputs, upstream_target, node, cluster, target)
 
 
-@omitted_on_error
-def _aggregate(name: str, clusters: list[str], connect_timeout: int) -> bytes:
-    together = {"name": "envoy.clusters.aggregate", "typed_config": typed("AggregateCluster", clusters=clusters)}
-    return encoded(
+@omit_on_error
+def _aggregate_cluster(name: str, clusters: list[str], connect_timeout: int) -> bytes:
+    cluster_type = {
+        "name": "envoy.clusters.aggregate",
+        "typed_config": typed_message("AggregateCluster", clusters=clusters),
+    }
+    return encode_message(
         "Cluster",
         name=name,
         alt_stat_name=name,
-        connect_timeout=waits(connect_timeout),
+        connect_timeout=connect_timeout_fields(connect_timeout),
         lb_policy="CLUSTER_PROVIDED",
-        cluster_type=together,
+        cluster_type=cluster_type,
     )
 
 
-@omitted_on_error
-def _of_target(
-    inputs: ConfigSnapshot, reached: UpstreamTarget, node: DiscoveryGraphNode, name: str, target: str
+@omit_on_error
+def _target_cluster(
+    inputs: ConfigSnapshot, upstream_target: UpstreamTarget, node: DiscoveryGraphNode, name: str, target: str
 ) -> bytes:
     assert node.resolver is not None
-    peered = reached.peered.get(target)
-    meta = None if peered is None else peered.meta
-    return encoded(
+    peer_service = upstream_target.peered.get(target)
+    meta = None if peer_service is None else peer_service.meta
+    return encode_message(
         "Cluster",
         name=name,
         alt_stat_name=name,
-        connect_timeout=waits(node.resolver.connect_timeout),
+        connect_timeout=connect_timeout_fields(node.resolver.connect_timeout),
         common_lb_config={"healthy_panic_threshold": {}},
-        transport_socket=_tls_to(inputs, reached.targets[target])
-        if peered is None or meta is None
-        else _tls_to_peer(inputs, peered, meta),
-        **where(name, reached.instances.get(target, ()), is_far=_is_far(inputs, reached, target)),
-        **_limits(upstream_settings(reached.upstream.config)),
-        **balanced(node.load_balancer),
-        **_spoken(reached.chain.protocol),
+        transport_socket=_tls_to_target(inputs, upstream_target.targets[target])
+        if peer_service is None or meta is None
+        else _tls_to_peer(inputs, peer_service, meta),
+        **discovery_fields(
+            name, upstream_target.instances.get(target, ()), is_far=_uses_wan(inputs, upstream_target, target)
+        ),
+        **_limit_fields(upstream_settings(upstream_target.upstream.config)),
+        **load_balancing_fields(node.load_balancer),
+        **_protocol_options(upstream_target.chain.protocol),
     )
 
 
-def _limits(config: UpstreamSettings) -> dict[str, object]:
-    """Circuit breakers and outlier detection."""
+def _limit_fields(config: UpstreamSettings) -> dict[str, object]:
+    """The fields of Envoy's C{Cluster} for circuit breakers and outlier detection."""
     threshold = {name: {"value": value} for name, value in config.limits.items()}
     ejection = {name: {"value": value} for name, value in config.ejection_counts.items()}
-    ejection |= {name: nanoseconds(time) for name, time in config.ejection_times.items()}
+    ejection |= {name: duration_fields(time) for name, time in config.ejection_times.items()}
     return {"outlier_detection": ejection, "circuit_breakers": {"thresholds": [threshold]} if threshold else None}
 
 
@@ -213,8 +236,8 @@ _POLICIES = {
 }
 
 
-def balanced(balancer: LoadBalancer | None) -> dict[str, object]:
-    """The load balancing policy."""
+def load_balancing_fields(balancer: LoadBalancer | None) -> dict[str, object]:
+    """The fields of Envoy's C{Cluster} for a resolver's load balancing policy."""
     if balancer is None or balancer.policy not in _POLICIES:
         return {}
     fields: dict[str, object] = {"lb_policy": _POLICIES[balancer.policy]}
@@ -236,19 +259,21 @@ def balanced(balancer: LoadBalancer | None) -> dict[str, object]:
 
 def endpoints(inputs: ConfigSnapshot) -> ResourceSteps:
     """The instances of each cluster that does not contain them itself, by its name."""
-    for reached in inputs.reached:
-        for node in (reached.chain.nodes or {}).values():
+    for upstream_target in inputs.reached:
+        for node in (upstream_target.chain.nodes or {}).values():
             if node.resolver is None:
                 continue
-            for cluster, target in _parts(reached, node.resolver):
-                is_far = _is_far(inputs, reached, target)
-                yield from instances(cluster, reached.instances.get(target, ()), is_far=is_far)
-    for peered in inputs.peered:
-        if peered.meta is not None:
-            yield from instances(peered_name(peered), peered.instances, is_far=True)
+            for cluster, target in _cluster_targets(upstream_target, node.resolver):
+                is_far = _uses_wan(inputs, upstream_target, target)
+                yield from load_assignment(cluster, upstream_target.instances.get(target, ()), is_far=is_far)
+    for peer_service in inputs.peered:
+        if peer_service.meta is not None:
+            yield from load_assignment(peer_cluster_name(peer_service), peer_service.instances, is_far=True)
 
 
-def _is_far(inputs: ConfigSnapshot, reached: UpstreamTarget, target: str) -> bool:
+def _uses_wan(inputs: ConfigSnapshot, upstream_target: UpstreamTarget, target: str) -> bool:
     """Whether to use the instances' WAN addresses."""
-    end = reached.targets[target]
-    return target in reached.peered or (end.datacenter != inputs.datacenter and end.mesh_gateway.mode != "local")
+    end = upstream_target.targets[target]
+    return target in upstream_target.peered or (
+        end.datacenter != inputs.datacenter and end.mesh_gateway.mode != "local"
+    )

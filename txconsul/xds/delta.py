@@ -21,7 +21,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Any, NamedTuple
 
 from txconsul.errors import BadRequest
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, encoded
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, encode_message
 
 #: By type and name.
 Resources = Mapping[str, Mapping[str, bytes]]
@@ -70,17 +70,17 @@ class _Kind:
         self.is_answered = False
 
     def subscribe(self, names: Iterable[str]) -> None:
-        """Each of them must be sent, even if Envoy has it already."""
+        """Subscribe to resources. Each must be sent, even if Envoy has it already."""
         self.names.update(names)
         self.forget(names)
 
     def unsubscribe(self, names: Iterable[str]) -> None:
-        """Envoy drops these resources."""
+        """Stop sending these resources; Envoy drops them."""
         self.names.difference_update(names)
         self.forget(names)
 
     def forget(self, names: Iterable[str]) -> None:
-        """Envoy no longer has these resources."""
+        """Record that Envoy no longer has these resources."""
         for name in names:
             self.known.pop(name, None)
             self.refused.discard(name)
@@ -105,7 +105,7 @@ class Deltas:
 
     def change(self, resources: Resources, authorizing: Collection[str] = ()) -> None:
         """
-        Set its present configuration.
+        Set the resources that Envoy should have.
 
         @param authorizing: the names of the listeners that apply intentions.
         """
@@ -130,27 +130,27 @@ class Deltas:
         @return: why Envoy refused the last response; empty if it did not.
         @raise BadRequest: too many subscriptions.
         """
-        url, wanted = request.type_url, [*request.resource_names_subscribe]
+        url, subscriptions = request.type_url, [*request.resource_names_subscribe]
         if url not in _ORDER:
             return ""
         kind = self._kinds.get(url)
         if kind is None:
             had = dict(request.initial_resource_versions)
-            if url in _WITHIN and not wanted:
-                wanted = [_ALL]
-            kind = self._kinds[url] = _Kind(set() if _ALL in wanted else set(had), had)
+            if url in _WITHIN and not subscriptions:
+                subscriptions = [_ALL]
+            kind = self._kinds[url] = _Kind(set() if _ALL in subscriptions else set(had), had)
         is_refusal = request.HasField("error_detail")
         if kind.pending and request.response_nonce == kind.pending:
             kind.pending = ""
             if is_refusal:
-                self._rejected(url, kind)
+                self._on_rejection(url, kind)
         kind.unsubscribe(request.resource_names_unsubscribe)
-        kind.subscribe(wanted)
+        kind.subscribe(subscriptions)
         if len(kind.names) + len(kind.known) > 2 * NAMES_MAX:
             raise BadRequest(f"more than {NAMES_MAX} resources")
         return str(request.error_detail.message) or "no reason given" if is_refusal else ""
 
-    def _rejected(self, url: str, kind: _Kind) -> None:
+    def _on_rejection(self, url: str, kind: _Kind) -> None:
         """Envoy rejected the latest response."""
         versions = {name: kind.known.get(name) for name in kind.sent}
         kind.known |= dict.fromkeys(kind.sent, _UNKNOWN)
@@ -170,14 +170,14 @@ class Deltas:
     def next(self) -> bytes | None:
         """The next C{DeltaDiscoveryResponse}; None if Envoy is up to date, or has to respond first."""
         for url in _ORDER if self._there else ():
-            if url == LISTENER and (self._awaits(CLUSTER) or self._awaits(ENDPOINT)):
+            if url == LISTENER and (self._awaits_ack(CLUSTER) or self._awaits_ack(ENDPOINT)):
                 return self._changes(LISTENER, removing=True, urgent=True)
             message = self._changes(url, removing=url == LISTENER)
             if message is not None:
                 return message
         return self._changes(CLUSTER, removing=True) if self._there else None
 
-    def _awaits(self, url: str) -> bool:
+    def _awaits_ack(self, url: str) -> bool:
         """Whether there is an unanswered response. Envoy accepts a cluster only when it has its endpoints as well."""
         return url in self._kinds and bool(self._kinds[url].pending)
 
@@ -219,7 +219,7 @@ class Deltas:
         self._forget_within(url, changed)
         self._nonce += 1
         kind.pending = f"{self._nonce:08x}"
-        return encoded(
+        return encode_message(
             "DeltaDiscoveryResponse",
             type_url=url,
             nonce=kind.pending,

@@ -18,8 +18,8 @@ from txconsul.language.duration import SECOND
 from txconsul.language.host_port import PORT_MAX
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.health import CRITICAL, WARNING
-from txconsul.xds.envoy_protobuf import encoded
-from txconsul.xds.omitted import Omitted, ResourceSteps, omitted_on_error
+from txconsul.xds.envoy_protobuf import encode_message
+from txconsul.xds.omitted import Omitted, ResourceSteps, omit_on_error
 from txconsul.xds.proxy_config import DURATION_MAX
 
 _CONNECT_SECONDS = 5
@@ -44,9 +44,9 @@ class Address(TypedDict, total=False):
     pipe: dict[str, object]
 
 
-def nanoseconds(time: int) -> dict[str, int]:
+def duration_fields(time: int) -> dict[str, int]:
     """
-    Convert a duration.
+    Convert a duration to the fields of protobuf's C{Duration}.
 
     @param time: in ns; negative values become 0.
     """
@@ -54,16 +54,16 @@ def nanoseconds(time: int) -> dict[str, int]:
     return {"seconds": seconds, "nanos": nanos}
 
 
-def waits(time: int = 0) -> dict[str, int]:
+def connect_timeout_fields(time: int = 0) -> dict[str, int]:
     """
-    The connect timeout.
+    A cluster's connect timeout, as the fields of protobuf's C{Duration}.
 
     @param time: in ns; 0 or less for Consul's default.
     """
-    return nanoseconds(time if time > 0 else _CONNECT_SECONDS * SECOND)
+    return duration_fields(time if time > 0 else _CONNECT_SECONDS * SECOND)
 
 
-def where(
+def discovery_fields(
     name: str, nodes: Sequence[CheckServiceNode], *, is_far: bool = False, all_names: bool = False
 ) -> dict[str, object]:
     """
@@ -72,55 +72,57 @@ def where(
     @param is_far: whether they are in another datacenter.
     @param all_names: whether Envoy resolves all host names, not only that of one healthy instance.
     """
-    named = _named(nodes, is_far=is_far)
-    if not named:
+    dns_instances = _instances_with_host_names(nodes, is_far=is_far)
+    if not dns_instances:
         return {"type": "EDS", "eds_cluster_config": {"eds_config": ADS}}
     if not all_names:
-        healthy = [instance for instance in named if CRITICAL not in {check.status for check in instance.checks or ()}]
-        named = (healthy or named)[:1]
+        healthy = [
+            instance for instance in dns_instances if CRITICAL not in {check.status for check in instance.checks or ()}
+        ]
+        dns_instances = (healthy or dns_instances)[:1]
     return {
         "type": "STRICT_DNS" if all_names else "LOGICAL_DNS",
-        "dns_refresh_rate": nanoseconds(_LOOKUP_SECONDS * SECOND),
+        "dns_refresh_rate": duration_fields(_LOOKUP_SECONDS * SECOND),
         "dns_lookup_family": "V4_ONLY",
-        "load_assignment": {"cluster_name": name, "endpoints": [_endpoints(named, is_far=is_far)]},
+        "load_assignment": {"cluster_name": name, "endpoints": [_endpoints(dns_instances, is_far=is_far)]},
     }
 
 
-def instances(name: str, nodes: Sequence[CheckServiceNode], *, is_far: bool = False) -> ResourceSteps:
+def load_assignment(name: str, nodes: Sequence[CheckServiceNode], *, is_far: bool = False) -> ResourceSteps:
     """Envoy's C{ClusterLoadAssignment} of a cluster; nothing if the cluster itself contains its instances."""
-    if _named(nodes, is_far=is_far):
+    if _instances_with_host_names(nodes, is_far=is_far):
         return
     pieces = []
     for start in range(0, len(nodes), _INSTANCES_PER_STEP):
         yield None
-        piece = _encoded_endpoints(nodes[start : start + _INSTANCES_PER_STEP], is_far=is_far)
+        piece = _encode_endpoints(nodes[start : start + _INSTANCES_PER_STEP], is_far=is_far)
         if isinstance(piece, Omitted):
             yield name, piece
             return
         pieces.append(piece)
     # Protobuf reads concatenated messages as one, with the items of their lists.
-    yield name, encoded("EncodedAssignment", cluster_name=name, endpoints=[b"".join(pieces)])
+    yield name, encode_message("EncodedAssignment", cluster_name=name, endpoints=[b"".join(pieces)])
 
 
-@omitted_on_error
-def _encoded_endpoints(nodes: Sequence[CheckServiceNode], *, is_far: bool) -> bytes:
-    return encoded("LocalityLbEndpoints", **_endpoints(nodes, is_far=is_far))
+@omit_on_error
+def _encode_endpoints(nodes: Sequence[CheckServiceNode], *, is_far: bool) -> bytes:
+    return encode_message("LocalityLbEndpoints", **_endpoints(nodes, is_far=is_far))
 
 
 def _endpoints(nodes: Sequence[CheckServiceNode], *, is_far: bool) -> dict[str, object]:
-    """Instances without a valid address are left out, because Envoy would refuse the others with them."""
-    usable = [instance for instance in nodes if _is_usable(*_place(instance, is_far=is_far))]
+    """Envoy's C{LocalityLbEndpoints}. Instances without a valid address are left out, or Envoy would refuse all."""
+    usable = [instance for instance in nodes if _is_usable(*_host_and_port(instance, is_far=is_far))]
     return {"lb_endpoints": [endpoint(instance, is_far=is_far) for instance in usable]}
 
 
-def _named(nodes: Sequence[CheckServiceNode], *, is_far: bool) -> list[CheckServiceNode]:
-    """Those with a host name as address."""
-    named = []
+def _instances_with_host_names(nodes: Sequence[CheckServiceNode], *, is_far: bool) -> list[CheckServiceNode]:
+    """The instances whose address is a host name."""
+    dns_instances = []
     for instance in nodes:
-        host, port = _place(instance, is_far=is_far)
+        host, port = _host_and_port(instance, is_far=is_far)
         if not is_ip(host) and _is_usable(host, port):
-            named.append(instance)
-    return named
+            dns_instances.append(instance)
+    return dns_instances
 
 
 def _is_usable(host: str, port: int) -> bool:
@@ -143,7 +145,7 @@ def address(host: str, port: int) -> Address:
     return {"socket_address": {"address": host, "port_value": port}}
 
 
-def _place(instance: CheckServiceNode, *, is_far: bool) -> tuple[str, int]:
+def _host_and_port(instance: CheckServiceNode, *, is_far: bool) -> tuple[str, int]:
     node, service = instance.node, instance.service
     assert node is not None
     assert service is not None
@@ -168,7 +170,7 @@ def endpoint(instance: CheckServiceNode, *, is_far: bool) -> dict[str, object]:
     weights = instance.service.weights
     weight = 1 if weights is None else weights.warning if WARNING in statuses else weights.passing
     return {
-        "endpoint": {"address": address(*_place(instance, is_far=is_far))},
+        "endpoint": {"address": address(*_host_and_port(instance, is_far=is_far))},
         "health_status": "UNHEALTHY" if CRITICAL in statuses or weight < 1 else "HEALTHY",
         "load_balancing_weight": {"value": min(max(1, weight), _WEIGHT_MAX)},
     }

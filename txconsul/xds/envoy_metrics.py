@@ -44,7 +44,7 @@ SINKS = {
 }
 
 
-def _typed(type: str, **fields: object) -> dict[str, object]:
+def _typed_config(type: str, **fields: object) -> dict[str, object]:
     return {"@type": f"type.googleapis.com/{type}", **fields}
 
 
@@ -58,14 +58,14 @@ def page_listener(page: AdminPage, address: Mapping[str, object]) -> dict[str, o
         {"match": page.match, "route": {"cluster": _ADMIN, "prefix_rewrite": page.path}},
         {"match": {"prefix": "/"}, "direct_response": {"status": 404}},
     ]
-    manager = _typed(
+    manager = _typed_config(
         _MANAGER,
         stat_prefix=page.name,
         route_config={"virtual_hosts": [{"name": _ADMIN, "domains": ["*"], "routes": routes}]},
-        http_filters=[{"name": "envoy.filters.http.router", "typed_config": _typed(_ROUTER)}],
+        http_filters=[{"name": "envoy.filters.http.router", "typed_config": _typed_config(_ROUTER)}],
     )
-    served = {"name": "envoy.filters.network.http_connection_manager", "typed_config": manager}
-    return {"name": f"{page.name}_listener", "address": address, "filter_chains": [{"filters": [served]}]}
+    network_filter = {"name": "envoy.filters.network.http_connection_manager", "typed_config": manager}
+    return {"name": f"{page.name}_listener", "address": address, "filter_chains": [{"filters": [network_filter]}]}
 
 
 def admin_cluster(address: Mapping[str, object]) -> dict[str, object]:
@@ -74,12 +74,12 @@ def admin_cluster(address: Mapping[str, object]) -> dict[str, object]:
 
     @param address: of the admin interface.
     """
-    ends = [{"lb_endpoints": [{"endpoint": {"address": address}}]}]
+    endpoints = [{"lb_endpoints": [{"endpoint": {"address": address}}]}]
     return {
         "name": _ADMIN,
         "type": "STATIC",
         "connect_timeout": "5s",
-        "load_assignment": {"cluster_name": _ADMIN, "endpoints": ends},
+        "load_assignment": {"cluster_name": _ADMIN, "endpoints": endpoints},
     }
 
 
@@ -90,7 +90,7 @@ def sink(setting: str, address: Mapping[str, object]) -> dict[str, object]:
     @param setting: its name in L{SINKS}.
     """
     name, type = SINKS[setting]
-    return {"name": name, "typed_config": _typed(type, address=address)}
+    return {"name": name, "typed_config": _typed_config(type, address=address)}
 
 
 # ---- labels ----
@@ -132,24 +132,24 @@ def labels(own: Iterable[str], known: Mapping[str, str]) -> list[dict[str, str]]
         name, separator, value = label.partition("=")
         fixed[name.lower()] = value if separator else "1"
     tags = [{"tag_name": name, "fixed_value": value} for name, value in fixed.items()]
-    return tags + [{"tag_name": f"consul.{name}", "regex": regex} for name, regex in _in_names()]
+    return tags + [{"tag_name": f"consul.{name}", "regex": regex} for name, regex in _label_patterns()]
 
 
-def _in_names() -> Iterator[tuple[str, str]]:
+def _label_patterns() -> Iterator[tuple[str, str]]:
     """
     Labels with the expressions that find them. Envoy removes the outer group from the name; the inner one is the value.
     """
     plain = {part: form.format(_WORD) for part, form in _CLUSTER.items()}
     for part, form in _CLUSTER.items():
-        yield f"destination.{part}", _cluster({**plain, part: form.format(f"({_WORD})")}.values())
+        yield f"destination.{part}", _cluster_pattern({**plain, part: form.format(f"({_WORD})")}.values())
     for label, last in _TOGETHER.items():
         count = [*plain].index(last) + 1
         pieces = [*plain.values()]
         together = "".join(pieces[:count]).removesuffix(r"\.")
-        yield f"destination.{label}", _cluster((rf"({together})\.", *pieces[count:]))
+        yield f"destination.{label}", _cluster_pattern((rf"({together})\.", *pieces[count:]))
     for part, form in _LISTENER.items():
         yield f"upstream.{part}", rf"^(?:tcp|http)\.upstream{form.replace('W', _WORD)}"
 
 
-def _cluster(pieces: Iterable[str]) -> str:
+def _cluster_pattern(pieces: Iterable[str]) -> str:
     return rf"^cluster\.({''.join(pieces)}consul\.)"

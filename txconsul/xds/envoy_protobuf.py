@@ -3,7 +3,7 @@ The part of Envoy's configuration API that proxies of the mesh need, as protobuf
 
 They are built from plain values with Envoy's field names, like the JSON in its documentation:
 
->>> encoded("Cluster", name="local_app", type="STATIC")[:11]
+>>> encode_message("Cluster", name="local_app", type="STATIC")[:11]
 b'\\n\\tlocal_app'
 
 Source: Envoy's API reference, v3.
@@ -171,17 +171,19 @@ _TYPES = {
 }
 
 
-def _url(name: str) -> str:
+def _type_url(name: str) -> str:
     return f"type.googleapis.com/envoy.{_TYPES[name]}"
 
 
 #: The type URLs of the resources.
-CLUSTER, ENDPOINT, LISTENER, ROUTE = map(_url, ("Cluster", "ClusterLoadAssignment", "Listener", "RouteConfiguration"))
+CLUSTER, ENDPOINT, LISTENER, ROUTE = map(
+    _type_url, ("Cluster", "ClusterLoadAssignment", "Listener", "RouteConfiguration")
+)
 
 
-def encoded(message: str, **fields: object) -> bytes:
+def encode_message(message: str, **fields: object) -> bytes:
     """
-    Encode a message.
+    Encode one of Envoy's protobuf messages, by its name and fields.
 
     @raise ValueError: an unknown field, or a value of the wrong type.
     """
@@ -189,14 +191,14 @@ def encoded(message: str, **fields: object) -> bytes:
     return data
 
 
-def typed(message: str, **fields: object) -> dict[str, object]:
+def typed_message(message: str, **fields: object) -> dict[str, object]:
     """A message as C{google.protobuf.Any}."""
-    return {"type_url": _url(message), "value": encoded(message, **fields)}
+    return {"type_url": _type_url(message), "value": encode_message(message, **fields)}
 
 
 def read(message: str, data: bytes) -> Any:
     """
-    Decode a message.
+    Decode one of Envoy's protobuf messages, by its name.
 
     @raise BadRequest: it is malformed.
     """

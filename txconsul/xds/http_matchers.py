@@ -13,39 +13,41 @@ from txconsul.records.config_entry.router import (
     ServiceRouteHTTPMatchHeader,
 )
 
-_WAYS = ("exact", "regex", "prefix", "suffix", "contains")
+_MATCH_TYPES = ("exact", "regex", "prefix", "suffix", "contains")
 
 
-def matched_text(wanted: object) -> dict[str, object] | None:
+def string_matcher(condition: object) -> dict[str, object] | None:
     """The matcher for a string, from a record with alternative conditions; None if it has none."""
-    for way in _WAYS:
-        value = getattr(wanted, way, "")
+    for match_type in _MATCH_TYPES:
+        value = getattr(condition, match_type, "")
         if value:
-            fields: dict[str, object] = {"safe_regex": {"regex": value}} if way == "regex" else {way: value}
-            if way != "regex" and getattr(wanted, "ignore_case", False):
+            fields: dict[str, object] = (
+                {"safe_regex": {"regex": value}} if match_type == "regex" else {match_type: value}
+            )
+            if match_type != "regex" and getattr(condition, "ignore_case", False):
                 fields["ignore_case"] = True
             return fields
     return None
 
 
-def matched_path(wanted: IntentionHTTPPermission) -> dict[str, object] | None:
-    """The matcher for a path, likewise."""
-    if wanted.path_exact:
-        return {"exact": wanted.path_exact}
-    if wanted.path_prefix:
-        return {"prefix": wanted.path_prefix}
-    return {"safe_regex": {"regex": wanted.path_regex}} if wanted.path_regex else None
+def path_matcher(condition: IntentionHTTPPermission) -> dict[str, object] | None:
+    """Envoy's C{StringMatcher} for the path of an L7 permission; None if it has no condition on the path."""
+    if condition.path_exact:
+        return {"exact": condition.path_exact}
+    if condition.path_prefix:
+        return {"prefix": condition.path_prefix}
+    return {"safe_regex": {"regex": condition.path_regex}} if condition.path_regex else None
 
 
-def matched_header(wanted: IntentionHTTPHeaderPermission | ServiceRouteHTTPMatchHeader) -> dict[str, object]:
+def header_matcher(condition: IntentionHTTPHeaderPermission | ServiceRouteHTTPMatchHeader) -> dict[str, object]:
     """Envoy's C{HeaderMatcher}."""
-    text = matched_text(wanted)
-    fields: dict[str, object] = {"name": wanted.name}
-    fields |= {"present_match": True} if text is None else {"string_match": text}
-    return {**fields, "invert_match": True} if wanted.invert else fields
+    matcher = string_matcher(condition)
+    fields: dict[str, object] = {"name": condition.name}
+    fields |= {"present_match": True} if matcher is None else {"string_match": matcher}
+    return {**fields, "invert_match": True} if condition.invert else fields
 
 
-def matched_methods(methods: Sequence[str] | None) -> list[dict[str, object]]:
+def method_matchers(methods: Sequence[str] | None) -> list[dict[str, object]]:
     """A C{HeaderMatcher} for the method; none if any method matches."""
     if not methods:
         return []

@@ -10,15 +10,15 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from txconsul.connect.envoy_validation import header_text_problem
+from txconsul.connect.envoy_validation import header_string_problem
 from txconsul.xds.bind_addresses import gateway_addresses
 from txconsul.xds.config_snapshot import ConfigSnapshot, IngressPort
 from txconsul.xds.endpoints import address
-from txconsul.xds.envoy_protobuf import encoded
+from txconsul.xds.envoy_protobuf import encode_message
 from txconsul.xds.listeners import http_proxy_filter, listener, upstream_listener
-from txconsul.xds.omitted import Omitted, Resource, omitted_on_error
-from txconsul.xds.routes import changed_headers, routes_to, upstream_routes
-from txconsul.xds.unsupported_listeners import OUTBOUND, why_entrance_closed
+from txconsul.xds.omitted import Omitted, Resource, omit_on_error
+from txconsul.xds.routes import header_fields, routes_to, upstream_routes
+from txconsul.xds.unsupported_listeners import OUTBOUND, ingress_closed_reason
 
 
 def listeners(inputs: ConfigSnapshot) -> Iterator[Resource]:
@@ -30,7 +30,7 @@ def listeners(inputs: ConfigSnapshot) -> Iterator[Resource]:
         else:
             hosts[host_port[0]] = None
     for entrance in inputs.entrances:
-        why = why_entrance_closed(entrance)
+        why = ingress_closed_reason(entrance)
         if why:
             yield f"port {entrance.listener.port}", Omitted(why)
         else:
@@ -44,8 +44,10 @@ def _listeners_at(host: str, entrance: IngressPort) -> Iterator[Resource]:
     if not host:  # an upstream would take this for the default address
         yield name, Omitted("the address is empty")
     elif protocol == "tcp":
-        for _, reached in entrance.services:
-            yield upstream_listener(replace(reached, upstream=replace(reached.upstream, local_bind_address=host)))
+        for _, upstream_target in entrance.services:
+            yield upstream_listener(
+                replace(upstream_target, upstream=replace(upstream_target.upstream, local_bind_address=host))
+            )
     else:
         proxy_filter = http_proxy_filter(str(port), f"ingress_upstream_{port}", protocol)
         yield name, listener(name, address(host, port), [{"filters": [proxy_filter]}], OUTBOUND)
@@ -57,27 +59,29 @@ def routes(inputs: ConfigSnapshot) -> Iterator[Resource]:
         if entrance.listener.protocol != "tcp":
             yield str(entrance.listener.port), _route_configuration(entrance)
         else:
-            for _, reached in entrance.services:
-                yield from upstream_routes(reached)
+            for _, upstream_target in entrance.services:
+                yield from upstream_routes(upstream_target)
 
 
-@omitted_on_error
+@omit_on_error
 def _route_configuration(entrance: IngressPort) -> bytes:
-    return encoded("RouteConfiguration", name=str(entrance.listener.port), virtual_hosts=[*_hosts(entrance)])
+    return encode_message(
+        "RouteConfiguration", name=str(entrance.listener.port), virtual_hosts=[*_virtual_hosts(entrance)]
+    )
 
 
-def _hosts(entrance: IngressPort) -> Iterator[dict[str, object]]:
+def _virtual_hosts(entrance: IngressPort) -> Iterator[dict[str, object]]:
     """
     Envoy's C{VirtualHost}s. Clients may include the port in the host name.
 
     Envoy refuses all routes if a domain occurs twice, in any letter case. It is assigned to the first service.
     """
     taken: set[str] = set()
-    for service, reached in entrance.services:
+    for service, upstream_target in entrance.services:
         names = [name.lower() for name in service.hosts or (f"{service.name}.ingress.*",)]
         all_names = [*names, *(f"{name}:{entrance.listener.port}" for name in names if name != "*")]
         domains = [name for name in dict.fromkeys(all_names) if name not in taken]
         taken.update(domains)
-        if domains and not header_text_problem(service.name):
-            changed = changed_headers(service.request_headers, service.response_headers)
-            yield {"name": service.name, "domains": domains, "routes": routes_to(reached), **changed}
+        if domains and not header_string_problem(service.name):
+            changed = header_fields(service.request_headers, service.response_headers)
+            yield {"name": service.name, "domains": domains, "routes": routes_to(upstream_target), **changed}

@@ -16,18 +16,18 @@ from txconsul.records.config_entry.mesh import MeshHTTPConfig, RequestNormalizat
 from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
-from txconsul.xds.bind_addresses import default_host, public_address, shown_address, upstream_address
-from txconsul.xds.clusters import LOCAL, behind, end_of, peered_name
+from txconsul.xds.bind_addresses import default_host, format_bind_address, public_address, upstream_address
+from txconsul.xds.clusters import LOCAL, exposed_cluster_name, peer_cluster_name, target_cluster_name
 from txconsul.xds.config_snapshot import HTTP_LIKE, ConfigSnapshot, PeeredService, UpstreamTarget, upstream_name
-from txconsul.xds.endpoints import ADS, Address, address, is_ip, nanoseconds
-from txconsul.xds.envoy_protobuf import encoded, typed
-from txconsul.xds.omitted import Omitted, Resource, omitted_on_error
+from txconsul.xds.endpoints import ADS, Address, address, duration_fields, is_ip
+from txconsul.xds.envoy_protobuf import encode_message, typed_message
+from txconsul.xds.omitted import Omitted, Resource, omit_on_error
 from txconsul.xds.proxy_config import proxy_settings
-from txconsul.xds.rbac import rules
-from txconsul.xds.tls import bundle, common_tls, trust_in
+from txconsul.xds.rbac import rbac_rules
+from txconsul.xds.tls import common_tls, join_certificates, validation_context
 from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INBOUND, OUTBOUND, why_closed
 
-#: The beginning of the name of a sidecar's listener for the mesh.
+#: The prefix of the name of a sidecar's listener for the mesh.
 PUBLIC = "public_listener"
 _NOT_ALPHANUMERIC = re.compile("[^a-zA-Z0-9]+")
 #: A cluster that never exists.
@@ -54,7 +54,7 @@ _CLIENT_CERT_HEADERS = {
 
 def _filter(name: str, message: str, **fields: object) -> dict[str, object]:
     """One of Envoy's filters."""
-    return {"name": f"envoy.filters.{name}", "typed_config": typed(message, **fields)}
+    return {"name": f"envoy.filters.{name}", "typed_config": typed_message(message, **fields)}
 
 
 _ROUTER = _filter("http.router", "Router")
@@ -69,27 +69,27 @@ def listeners(inputs: ConfigSnapshot) -> Iterator[Resource]:
     """The listeners of a sidecar proxy, by name."""
     proxy = inputs.service.proxy
     if inputs.service.port:
-        yield (PUBLIC, Omitted(DEFAULTS_UNKNOWN)) if inputs.lacks_defaults else _public(inputs)
+        yield (PUBLIC, Omitted(DEFAULTS_UNKNOWN)) if inputs.lacks_defaults else _public_resource(inputs)
     for path in proxy.expose.paths or ():
         name = (
             f"exposed_path_{_NOT_ALPHANUMERIC.sub('', path.path)}:{default_host(inputs.service)}:{path.listener_port}"
         )
         yield name, Omitted(DEFAULTS_UNKNOWN) if inputs.lacks_defaults else _exposed_path_listener(inputs, name, path)
-    for reached in inputs.reached:
-        name, message = upstream_listener(reached)
-        why = why_closed(proxy, OUTBOUND, reached.chain.protocol)
+    for upstream_target in inputs.reached:
+        name, message = upstream_listener(upstream_target)
+        why = why_closed(proxy, OUTBOUND, upstream_target.chain.protocol)
         yield name, Omitted(why) if why else message
-    for peered in inputs.peered:
-        if peered.meta is not None:
-            name = f"{upstream_name(peered.upstream)}:{shown_address(peered.upstream)}"
-            why = why_closed(proxy, OUTBOUND, peered.meta.protocol)
-            yield name, Omitted(why) if why else _peer_listener(name, peered, peered.meta.protocol)
+    for peer_service in inputs.peered:
+        if peer_service.meta is not None:
+            name = f"{upstream_name(peer_service.upstream)}:{format_bind_address(peer_service.upstream)}"
+            why = why_closed(proxy, OUTBOUND, peer_service.meta.protocol)
+            yield name, Omitted(why) if why else _peer_listener(name, peer_service, peer_service.meta.protocol)
 
 
 # ---- inbound ----
 
 
-def _public(inputs: ConfigSnapshot) -> Resource:
+def _public_resource(inputs: ConfigSnapshot) -> Resource:
     host_port = public_address(inputs.service)
     if isinstance(host_port, Omitted):
         return PUBLIC, host_port
@@ -98,14 +98,14 @@ def _public(inputs: ConfigSnapshot) -> Resource:
     return name, _public_listener(inputs, name, address(host, port))
 
 
-@omitted_on_error
-def _public_listener(inputs: ConfigSnapshot, name: str, where: Address) -> bytes | Omitted:
+@omit_on_error
+def _public_listener(inputs: ConfigSnapshot, name: str, bind_address: Address) -> bytes | Omitted:
     config = proxy_settings(inputs.service.proxy.config)
     why = why_closed(inputs.service.proxy, INBOUND, config.protocol)
     if why:
         return Omitted(why)
     timeouts = {"timeout": config.local_request_timeout, "idle_timeout": config.local_idle_timeout}
-    action = {"cluster": LOCAL, **{key: nanoseconds(time) for key, time in timeouts.items() if time is not None}}
+    action = {"cluster": LOCAL, **{key: duration_fields(time) for key, time in timeouts.items() if time is not None}}
     first = []
     if config.max_inbound_connections:
         limit = {
@@ -114,7 +114,7 @@ def _public_listener(inputs: ConfigSnapshot, name: str, where: Address) -> bytes
         }
         first.append(_filter("network.connection_limit", "ConnectionLimit", **limit))
     chain = inbound_filter_chain(inputs, inputs.leaf, inputs.intentions, config.protocol, action, PUBLIC, *first)
-    return listener(name, where, [chain], INBOUND)
+    return listener(name, bind_address, [chain], INBOUND)
 
 
 def inbound_filter_chain(
@@ -136,7 +136,7 @@ def inbound_filter_chain(
     """
     is_http = protocol in HTTP_LIKE
     peers = [peer for peer in trusted_peers(inputs) if leaf.service in peer.services]
-    allowed = rules(
+    rbac = rbac_rules(
         intentions,
         inputs.roots.trust_domain,
         default_allow=inputs.default_allow,
@@ -144,16 +144,16 @@ def inbound_filter_chain(
         peers={peer.name: peer.trust_domain for peer in peers},
     )
     if is_http:
-        filters = [_inbound_http_filter(inputs.mesh.http or MeshHTTPConfig(), allowed, protocol, action, prefix)]
+        filters = [_inbound_http_filter(inputs.mesh.http or MeshHTTPConfig(), rbac, protocol, action, prefix)]
         protocols: tuple[str, ...] = ("h2", "http/1.1") if protocol != "http" else ("http/1.1",)
     else:
-        filters = [_filter("network.rbac", "NetworkRBAC", rules=allowed, stat_prefix="connect_authz")]
+        filters = [_filter("network.rbac", "NetworkRBAC", rules=rbac, stat_prefix="connect_authz")]
         filters.append(tcp_proxy_filter(prefix, str(action["cluster"])))
         protocols = ()
-    context = typed(
+    context = typed_message(
         "DownstreamTlsContext",
         common_tls_context=common_tls(
-            _trust(inputs.roots, peers), leaf, protocols=protocols, limits=inputs.tls_incoming
+            _validation_context(inputs.roots, peers), leaf, protocols=protocols, limits=inputs.tls_incoming
         ),
         require_client_certificate={"value": True},
     )
@@ -169,21 +169,23 @@ def trusted_peers(inputs: ConfigSnapshot) -> list[PeerTrust]:
     return [peer for peer in inputs.peers if claims[peer.trust_domain] == 1 and peer.trust_domain and peer.root_pems]
 
 
-def _trust(roots: IndexedCARoots, peers: Sequence[PeerTrust]) -> dict[str, object]:
+def _validation_context(roots: IndexedCARoots, peers: Sequence[PeerTrust]) -> dict[str, object]:
     """Envoy's C{ValidationContext}. Each trust domain is only verified with its own roots."""
     own = [root.root_cert for root in roots.roots]
     if not peers:
-        return trust_in(own)
+        return validation_context(own)
     bundles = {roots.trust_domain: own, **{peer.trust_domain: peer.root_pems for peer in peers}}
-    domains = [{"name": name, "trust_bundle": {"inline_string": bundle(pems)}} for name, pems in bundles.items()]
-    validator = typed("SpiffeValidator", trust_domains=domains)
+    domains = [
+        {"name": name, "trust_bundle": {"inline_string": join_certificates(pems)}} for name, pems in bundles.items()
+    ]
+    validator = typed_message("SpiffeValidator", trust_domains=domains)
     return {"custom_validator_config": {"name": "envoy.tls.cert_validator.spiffe", "typed_config": validator}}
 
 
-@omitted_on_error
+@omit_on_error
 def _exposed_path_listener(inputs: ConfigSnapshot, name: str, path: ExposePath) -> bytes | Omitted:
     """A listener for one path of the program that any client may request, such as a health check."""
-    route = {"match": {"path": path.path}, "route": {"cluster": behind(path, inputs.service.proxy)}}
+    route = {"match": {"path": path.path}, "route": {"cluster": exposed_cluster_name(path, inputs.service.proxy)}}
     http_filter = _filter(
         "network.http_connection_manager",
         "HttpConnectionManager",
@@ -207,7 +209,7 @@ def _single_route(name: str, route: Mapping[str, object]) -> dict[str, object]:
 
 def listener(
     name: str,
-    where: Address,
+    bind_address: Address,
     chains: Sequence[Mapping[str, object]],
     direction: str = "UNSPECIFIED",
     *,
@@ -218,16 +220,16 @@ def listener(
 
     @param by_name: whether the filter chain depends on the server name (SNI).
     """
-    socket = where.get("socket_address")
+    socket = bind_address.get("socket_address")
     if socket and not is_ip(socket["address"]):
         return Omitted(f"{socket['address']} is no IP address")
     if socket and not 0 < socket["port_value"] <= PORT_MAX:
         return Omitted(f"there is no port {socket['port_value']}")
-    inspector = {"name": "envoy.filters.listener.tls_inspector", "typed_config": typed("TlsInspector")}
-    return encoded(
+    inspector = {"name": "envoy.filters.listener.tls_inspector", "typed_config": typed_message("TlsInspector")}
+    return encode_message(
         "Listener",
         name=name,
-        address=where,
+        address=bind_address,
         filter_chains=chains,
         listener_filters=[inspector] if by_name else (),
         traffic_direction=direction,
@@ -243,7 +245,7 @@ def usable_server_names(names: Iterable[str]) -> list[str]:
 
 
 def _inbound_http_filter(
-    mesh: MeshHTTPConfig, allowed: dict[str, object], protocol: str, action: Mapping[str, object], prefix: str
+    mesh: MeshHTTPConfig, rbac: dict[str, object], protocol: str, action: Mapping[str, object], prefix: str
 ) -> dict[str, object]:
     """The HTTP filters for a program, with the client's certificate in a header; as in Consul, not for gRPC."""
     rules = (mesh.incoming and mesh.incoming.request_normalization) or RequestNormalizationMeshConfig()
@@ -252,7 +254,7 @@ def _inbound_http_filter(
         "HttpConnectionManager",
         stat_prefix=prefix,
         route_config=_single_route(prefix, {"match": {"prefix": "/"}, "route": action}),
-        http_filters=_http_filters(protocol, _filter("http.rbac", "HttpRBAC", rules=allowed)),
+        http_filters=_http_filters(protocol, _filter("http.rbac", "HttpRBAC", rules=rbac)),
         **({} if protocol == "grpc" or mesh.sanitize_x_forwarded_client_cert else _CLIENT_CERT_HEADERS),
         upgrade_configs=_UPGRADES,
         normalize_path={"value": not rules.insecure_disable_path_normalization},
@@ -269,29 +271,29 @@ def _http_filters(protocol: str, *first: dict[str, object]) -> list[dict[str, ob
 # ---- outbound ----
 
 
-def upstream_listener(reached: UpstreamTarget) -> Resource:
+def upstream_listener(upstream_target: UpstreamTarget) -> Resource:
     """The listener for an upstream, with its name."""
-    name = f"{reached.name}:{shown_address(reached.upstream)}"
-    return name, _encode_upstream_listener(name, reached)
+    name = f"{upstream_target.name}:{format_bind_address(upstream_target.upstream)}"
+    return name, _encode_upstream_listener(name, upstream_target)
 
 
-@omitted_on_error
-def _encode_upstream_listener(name: str, reached: UpstreamTarget) -> bytes | Omitted:
-    chain = reached.chain
+@omit_on_error
+def _encode_upstream_listener(name: str, upstream_target: UpstreamTarget) -> bytes | Omitted:
+    chain = upstream_target.chain
     prefix = f"upstream.{chain.service_name}.{chain.namespace}.{chain.partition}.{chain.datacenter}"
     if chain.protocol in HTTP_LIKE:
-        proxy_filter = http_proxy_filter(reached.name, prefix, chain.protocol)
+        proxy_filter = http_proxy_filter(upstream_target.name, prefix, chain.protocol)
     else:
         resolver = (chain.nodes or {})[chain.start_node].resolver
         if resolver is None:
             return Omitted(f"the protocol {chain.protocol} cannot be routed or split")
-        proxy_filter = tcp_proxy_filter(prefix, end_of(reached, resolver.target))
-    return listener(name, upstream_address(reached.upstream), [{"filters": [proxy_filter]}], OUTBOUND)
+        proxy_filter = tcp_proxy_filter(prefix, target_cluster_name(upstream_target, resolver.target))
+    return listener(name, upstream_address(upstream_target.upstream), [{"filters": [proxy_filter]}], OUTBOUND)
 
 
-@omitted_on_error
-def _peer_listener(name: str, peered: PeeredService, protocol: str) -> bytes | Omitted:
-    upstream, cluster = peered.upstream, peered_name(peered)
+@omit_on_error
+def _peer_listener(name: str, peer_service: PeeredService, protocol: str) -> bytes | Omitted:
+    upstream, cluster = peer_service.upstream, peer_cluster_name(peer_service)
     prefix = f"upstream_peered.{upstream.destination_name}.default.{upstream.destination_peer}"
     if protocol in HTTP_LIKE:
         route = {"match": {"prefix": "/"}, "route": {"cluster": cluster}}

@@ -13,42 +13,44 @@ from txconsul.connect.sni import exported_name, name_within
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.xds.bind_addresses import HostPort, gateway_addresses
 from txconsul.xds.config_snapshot import ConfigSnapshot
-from txconsul.xds.endpoints import address, instances, waits, where
-from txconsul.xds.envoy_protobuf import encoded
+from txconsul.xds.endpoints import address, connect_timeout_fields, discovery_fields, load_assignment
+from txconsul.xds.envoy_protobuf import encode_message
 from txconsul.xds.listeners import listener, sni_proxy_filters, tcp_proxy_filter, usable_server_names
-from txconsul.xds.omitted import Omitted, Resource, ResourceSteps, omitted_on_error
+from txconsul.xds.omitted import Omitted, Resource, ResourceSteps, omit_on_error
 
 
-def _far(inputs: ConfigSnapshot) -> dict[str, str]:
+def _remote_cluster_names(inputs: ConfigSnapshot) -> dict[str, str]:
     """The names of the clusters for other datacenters' gateways, by datacenter."""
     others = sorted(inputs.gateways.keys() - {inputs.datacenter})
     return {datacenter: f"{datacenter}.internal.{inputs.roots.trust_domain}" for datacenter in others}
 
 
-def _reached(inputs: ConfigSnapshot) -> Iterator[tuple[str, Sequence[CheckServiceNode], bool]]:
+def _cluster_instances(inputs: ConfigSnapshot) -> Iterator[tuple[str, Sequence[CheckServiceNode], bool]]:
     """The names of clusters, their instances, and whether these are in another datacenter."""
     for name, some in inputs.behind.items():
         yield name, some, False
-    for datacenter, name in _far(inputs).items():
+    for datacenter, name in _remote_cluster_names(inputs).items():
         yield name, inputs.gateways[datacenter], True
 
 
 def clusters(inputs: ConfigSnapshot) -> Iterator[Resource]:
     """The clusters for the datacenter's own services and for other datacenters' gateways."""
-    for name, some, is_far in _reached(inputs):
+    for name, some, is_far in _cluster_instances(inputs):
         yield name, _cluster(name, some, is_far, inputs.looks_up_all_names)
 
 
-@omitted_on_error
+@omit_on_error
 def _cluster(name: str, nodes: Sequence[CheckServiceNode], is_far: bool, all_names: bool) -> bytes:
-    discovery = where(name, nodes, is_far=is_far, all_names=all_names)
-    return encoded("Cluster", name=name, connect_timeout=waits(), outlier_detection={}, **discovery)
+    discovery = discovery_fields(name, nodes, is_far=is_far, all_names=all_names)
+    return encode_message(
+        "Cluster", name=name, connect_timeout=connect_timeout_fields(), outlier_detection={}, **discovery
+    )
 
 
 def endpoints(inputs: ConfigSnapshot) -> ResourceSteps:
     """The instances of each cluster, except those that Envoy resolves by DNS."""
-    for name, some, is_far in _reached(inputs):
-        yield from instances(name, some, is_far=is_far)
+    for name, some, is_far in _cluster_instances(inputs):
+        yield from load_assignment(name, some, is_far=is_far)
 
 
 def listeners(inputs: ConfigSnapshot) -> Iterator[Resource]:
@@ -61,16 +63,16 @@ def listeners(inputs: ConfigSnapshot) -> Iterator[Resource]:
             yield name, _listener(inputs, name, what, host_port)
 
 
-@omitted_on_error
+@omit_on_error
 def _listener(inputs: ConfigSnapshot, name: str, what: str, host_port: HostPort) -> bytes | Omitted:
-    """Exported services have their own server names."""
+    """The listener at one address of a mesh gateway. Exported services have their own server names."""
     trust = inputs.roots.trust_domain
     chains: list[dict[str, object]] = [
         {
             "filter_chain_match": {"server_names": [f"*.{cluster}"]},
             "filters": [tcp_proxy_filter(f"mesh_gateway_remote.{what}.{datacenter}", cluster)],
         }
-        for datacenter, cluster in _far(inputs).items()
+        for datacenter, cluster in _remote_cluster_names(inputs).items()
     ]
     exported = {exported_name(trust, peer.name, service): service for peer in inputs.peers for service in peer.services}
     for server_name in usable_server_names(exported):

@@ -26,7 +26,7 @@ Resource = tuple[str, bytes | Omitted]
 ResourceSteps = Iterator[Resource | None]
 
 
-def omitted_on_error(build: Callable[P, T]) -> Callable[P, T | Omitted]:
+def omit_on_error(build: Callable[P, T]) -> Callable[P, T | Omitted]:
     """
     Decorate a function that builds a resource from configured values, which may be invalid.
 

@@ -64,12 +64,12 @@ def proxy_settings(config: Mapping[str, object] | None) -> ProxySettings:
     """Read the C{Config} of a sidecar proxy."""
     reader = _Reader(settings(config), [])
     return ProxySettings(
-        reader.read("protocol", _protocol) or "tcp",
-        reader.read("local_connect_timeout_ms", _milliseconds) or 0,
-        reader.read("local_request_timeout_ms", _milliseconds),
-        reader.read("local_idle_timeout_ms", _milliseconds),
-        reader.read("handshake_timeout_ms", _milliseconds) or 0,
-        reader.read("max_inbound_connections", _count) or 0,
+        reader.read("protocol", _read_protocol) or "tcp",
+        reader.read("local_connect_timeout_ms", _read_milliseconds) or 0,
+        reader.read("local_request_timeout_ms", _read_milliseconds),
+        reader.read("local_idle_timeout_ms", _read_milliseconds),
+        reader.read("handshake_timeout_ms", _read_milliseconds) or 0,
+        reader.read("max_inbound_connections", _read_count) or 0,
         reader.problems,
     )
 
@@ -79,27 +79,27 @@ def upstream_settings(config: Mapping[str, object] | None) -> UpstreamSettings:
     reader = _Reader(settings(config), [])
     limits, health = reader.block("limits"), reader.block("passive_health_check")
     thresholds = {
-        "max_connections": limits.read("max_connections", _count),
-        "max_pending_requests": limits.read("max_pending_requests", _count),
-        "max_requests": limits.read("max_concurrent_requests", _count),
+        "max_connections": limits.read("max_connections", _read_count),
+        "max_pending_requests": limits.read("max_pending_requests", _read_count),
+        "max_requests": limits.read("max_concurrent_requests", _read_count),
     }
     counts = {
-        "consecutive_5xx": health.read("max_failures", _count) or None,
-        "enforcing_consecutive_5xx": health.read("enforcing_consecutive_5xx", _percent),
-        "max_ejection_percent": health.read("max_ejection_percent", _percent),
+        "consecutive_5xx": health.read("max_failures", _read_count) or None,
+        "enforcing_consecutive_5xx": health.read("enforcing_consecutive_5xx", _read_percent),
+        "max_ejection_percent": health.read("max_ejection_percent", _read_percent),
     }
-    times = {name: health.read(name, _duration) or None for name in ("interval", "base_ejection_time")}
+    times = {name: health.read(name, _read_duration) or None for name in ("interval", "base_ejection_time")}
     return UpstreamSettings(
-        reader.read("protocol", _protocol) or "",
-        reader.read("connect_timeout_ms", _milliseconds) or 0,
-        _given(thresholds),
-        _given(counts),
-        _given(times),
+        reader.read("protocol", _read_protocol) or "",
+        reader.read("connect_timeout_ms", _read_milliseconds) or 0,
+        _without_none(thresholds),
+        _without_none(counts),
+        _without_none(times),
         reader.problems,
     )
 
 
-def _given(values: Mapping[str, int | None]) -> dict[str, int]:
+def _without_none(values: Mapping[str, int | None]) -> dict[str, int]:
     return {name: value for name, value in values.items() if value is not None}
 
 
@@ -166,28 +166,28 @@ def read_integer(value: Any) -> int:
         raise ValueError(f"{value!r:.60} is not a number") from None
 
 
-def _count(value: object) -> int:
+def _read_count(value: object) -> int:
     number = read_integer(value)
     if not 0 <= number <= UINT32_MAX:
         raise ValueError(f"{value!r:.60} is out of range")
     return number
 
 
-def _percent(value: object) -> int:
-    return min(_count(value), 100)
+def _read_percent(value: object) -> int:
+    return min(_read_count(value), 100)
 
 
-def _milliseconds(value: object) -> int:
-    return _duration(read_integer(value) * _MILLISECOND)
+def _read_milliseconds(value: object) -> int:
+    return _read_duration(read_integer(value) * _MILLISECOND)
 
 
-def _duration(value: object) -> int:
+def _read_duration(value: object) -> int:
     """Return ns, from a number of them or a string such as C{10s}. Negative values become 0."""
     time = parse_duration(value) if isinstance(value, str) else read_integer(value)
     return min(max(time, 0), DURATION_MAX)
 
 
-def _protocol(value: object) -> str:
+def _read_protocol(value: object) -> str:
     if not isinstance(value, str) or value.lower() not in _PROTOCOLS:
         raise ValueError(f"{value!r:.60} is not one of {', '.join(_PROTOCOLS)}")
     return value.lower()

@@ -5,12 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterator
 from typing import NamedTuple
 
-from txconsul.connect.envoy_validation import hash_policy_problem, header_text_problem, modifiers_problem, route_problem
+from txconsul.connect.envoy_validation import (
+    hash_policy_problem,
+    header_string_problem,
+    modifiers_problem,
+    route_problem,
+)
 from txconsul.records.catalog.services import Upstream
 from txconsul.records.config_entry.balancing import LoadBalancer
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain
 from txconsul.xds import ingress_gateway, mesh_gateway, terminating_gateway
-from txconsul.xds.clusters import clusters, endpoints, own_clusters
+from txconsul.xds.clusters import clusters, endpoints, local_clusters
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.delta import Resources
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
@@ -18,7 +23,7 @@ from txconsul.xds.listeners import PUBLIC
 from txconsul.xds.listeners import listeners as sidecar_listeners
 from txconsul.xds.omitted import Omitted, Resource, ResourceSteps
 from txconsul.xds.proxy_config import proxy_settings, settings, upstream_settings
-from txconsul.xds.rbac import why_denied
+from txconsul.xds.rbac import denial_reason
 from txconsul.xds.routes import routes
 from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN
 
@@ -41,7 +46,7 @@ class Configuration(NamedTuple):
 
 
 def configuring(inputs: ConfigSnapshot) -> Generator[None, None, Configuration]:
-    """Compute the resources in steps. An invalid value costs the setting or resource that has it."""
+    """Compute a proxy's resources in steps. An invalid value only removes the setting or resource that has it."""
     kind = inputs.service.kind
     resources: dict[str, dict[str, bytes]] = {url: {} for url in _PARTS[kind]}
     closed, problems = [], []
@@ -66,11 +71,11 @@ def configuring(inputs: ConfigSnapshot) -> Generator[None, None, Configuration]:
     authorizing = [
         name for name in resources[LISTENER] if kind == "terminating-gateway" or name.startswith(f"{PUBLIC}:")
     ]
-    return Configuration(resources, frozenset(authorizing), closed, _missing(inputs), problems)
+    return Configuration(resources, frozenset(authorizing), closed, _unsupported_features(inputs), problems)
 
 
 def _sidecar_clusters(inputs: ConfigSnapshot) -> Iterator[Resource]:
-    yield from own_clusters(inputs.service.proxy)
+    yield from local_clusters(inputs.service.proxy)
     yield from clusters(inputs)
 
 
@@ -101,27 +106,27 @@ def is_served(upstream: Upstream) -> bool:
     return upstream.destination_type in ("", "service")
 
 
-def _missing(inputs: ConfigSnapshot) -> list[str]:
+def _unsupported_features(inputs: ConfigSnapshot) -> list[str]:
     proxy = inputs.service.proxy
-    asked = {
+    features = {
         "Mode": proxy.mode not in ("", "direct"),
         "Expose.Checks": proxy.expose.checks,
         "EnvoyExtensions": bool(proxy.envoy_extensions),
         "AccessLogs": proxy.access_logs.enabled,
     }
-    unsupported = [name for name, is_asked in asked.items() if is_asked]
-    unsupported += [f"Config.{name}" for name in settings(proxy.config) if _is_piece(name)]
+    unsupported = [name for name, is_used in features.items() if is_used]
+    unsupported += [f"Config.{name}" for name in settings(proxy.config) if _is_escape_hatch(name)]
     for upstream in proxy.upstreams or ():
         if not is_served(upstream):
             unsupported.append(f"upstream {upstream.destination_name}")
         else:
-            names = [name for name in settings(upstream.config) if _is_piece(name)]
+            names = [name for name in settings(upstream.config) if _is_escape_hatch(name)]
             unsupported += [f"upstream {upstream.destination_name}: {name}" for name in names]
     return unsupported + [f"service {name}, for which the token needs service:write" for name in inputs.refused]
 
 
 def _invalid_values(inputs: ConfigSnapshot) -> Iterator[str]:
-    """The values that the resources leave out, and an empty text for each step between them."""
+    """Yield the values that the resources leave out, and an empty string for each step between them."""
     if inputs.service.kind == "connect-proxy":
         yield from (f"Config.{problem}" for problem in proxy_settings(inputs.service.proxy.config).problems)
     for upstream in [target.upstream for target in inputs.reached] + [peered.upstream for peered in inputs.peered]:
@@ -132,7 +137,7 @@ def _invalid_values(inputs: ConfigSnapshot) -> Iterator[str]:
         yield ""
         yield from (f"upstream {target.name}: {problem}" for problem in _chain_problems(target.chain))
     for service in [service for port in inputs.entrances for service, _ in port.services]:
-        if problem := header_text_problem(service.name):
+        if problem := header_string_problem(service.name):
             yield f"service {service.name!r} is left out: its name {problem}"
         if problem := modifiers_problem(service):
             yield f"service {service.name}: a header is not changed: {problem}"
@@ -141,7 +146,7 @@ def _invalid_values(inputs: ConfigSnapshot) -> Iterator[str]:
             yield f"service {linked.link.service.name}: {problem}"
     for intention in [*inputs.intentions, *(intention for linked in inputs.linked for intention in linked.intentions)]:
         yield ""
-        if problem := why_denied(intention):
+        if problem := denial_reason(intention):
             yield f"the intention {intention.source_name} => {intention.destination_name} denies everything: {problem}"
 
 
@@ -163,6 +168,6 @@ def _balancer_problems(balancer: LoadBalancer | None) -> Iterator[str]:
             yield f"a hash policy is left out: {problem}"
 
 
-def _is_piece(name: str) -> bool:
+def _is_escape_hatch(name: str) -> bool:
     """Whether a setting replaces a part of Envoy's configuration (an escape hatch)."""
     return name.startswith("envoy_") and name.endswith("_json")

@@ -13,12 +13,12 @@ from txconsul.records.config_entry.balancing import HashPolicy, LoadBalancer
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
 from txconsul.records.config_entry.router import ServiceRouteDestination, ServiceRouteMatch
 from txconsul.records.mesh.discovery_chain import DiscoveryGraphNode, DiscoveryRoute
-from txconsul.xds.clusters import end_of
+from txconsul.xds.clusters import target_cluster_name
 from txconsul.xds.config_snapshot import HTTP_LIKE, ConfigSnapshot, UpstreamTarget
-from txconsul.xds.endpoints import nanoseconds
-from txconsul.xds.envoy_protobuf import encoded
-from txconsul.xds.http_matchers import matched_header, matched_methods, matched_text
-from txconsul.xds.omitted import Resource, omitted_on_error
+from txconsul.xds.endpoints import duration_fields
+from txconsul.xds.envoy_protobuf import encode_message
+from txconsul.xds.http_matchers import header_matcher, method_matchers, string_matcher
+from txconsul.xds.omitted import Resource, omit_on_error
 
 #: The total weight, in hundredths of a percent.
 _WHOLE = 10_000
@@ -27,73 +27,73 @@ _ANYTHING: dict[str, object] = {"prefix": "/"}
 
 def routes(inputs: ConfigSnapshot) -> Iterator[Resource]:
     """The routes to each HTTP upstream, by its name."""
-    for reached in inputs.reached:
-        yield from upstream_routes(reached)
+    for upstream_target in inputs.reached:
+        yield from upstream_routes(upstream_target)
 
 
-def upstream_routes(reached: UpstreamTarget) -> Iterator[Resource]:
+def upstream_routes(upstream_target: UpstreamTarget) -> Iterator[Resource]:
     """The routes to one upstream, if it has an HTTP protocol."""
-    if reached.chain.protocol in HTTP_LIKE:
-        yield reached.name, _route_configuration(reached)
+    if upstream_target.chain.protocol in HTTP_LIKE:
+        yield upstream_target.name, _route_configuration(upstream_target)
 
 
-@omitted_on_error
-def _route_configuration(reached: UpstreamTarget) -> bytes:
-    host = {"name": reached.name, "domains": ["*"], "routes": routes_to(reached)}
-    return encoded("RouteConfiguration", name=reached.name, virtual_hosts=[host])
+@omit_on_error
+def _route_configuration(upstream_target: UpstreamTarget) -> bytes:
+    host = {"name": upstream_target.name, "domains": ["*"], "routes": routes_to(upstream_target)}
+    return encode_message("RouteConfiguration", name=upstream_target.name, virtual_hosts=[host])
 
 
-def routes_to(reached: UpstreamTarget) -> list[dict[str, object]]:
+def routes_to(upstream_target: UpstreamTarget) -> list[dict[str, object]]:
     """Envoy's C{Route}s to an HTTP service, without those that Envoy would reject."""
-    nodes = reached.chain.nodes or {}
-    start = nodes[reached.chain.start_node]
+    nodes = upstream_target.chain.nodes or {}
+    start = nodes[upstream_target.chain.start_node]
     if start.routes is not None:
         valid = [route for route in start.routes if route.definition is None or not route_problem(route.definition)]
-        return [_route(reached, route, nodes[route.next_node]) for route in valid]
-    action = _action(reached, start)
+        return [_route(upstream_target, route, nodes[route.next_node]) for route in valid]
+    action = _route_action(upstream_target, start)
     if start.resolver is not None and start.resolver.request_timeout:
-        action["timeout"] = nanoseconds(start.resolver.request_timeout)
+        action["timeout"] = duration_fields(start.resolver.request_timeout)
     return [{"match": _ANYTHING, "route": action}]
 
 
-def _route(reached: UpstreamTarget, route: DiscoveryRoute, goes_to: DiscoveryGraphNode) -> dict[str, object]:
+def _route(upstream_target: UpstreamTarget, route: DiscoveryRoute, next_node: DiscoveryGraphNode) -> dict[str, object]:
     definition = route.definition
-    match, action = _match(definition.match if definition else None), _action(reached, goes_to)
+    match, action = _route_match(definition.match if definition else None), _route_action(upstream_target, next_node)
     fields: dict[str, object] = {"match": match, "route": action}
     destination = definition and definition.destination
     if destination:
-        action |= _treated(destination)
-        fields |= changed_headers(destination.request_headers, destination.response_headers)
+        action |= _destination_options(destination)
+        fields |= header_fields(destination.request_headers, destination.response_headers)
     return fields
 
 
-def _action(reached: UpstreamTarget, node: DiscoveryGraphNode) -> dict[str, object]:
-    """The destination of requests at a splitter or resolver node."""
-    by_hash = hashed(node.load_balancer)
+def _route_action(upstream_target: UpstreamTarget, node: DiscoveryGraphNode) -> dict[str, object]:
+    """Envoy's C{RouteAction}: the destination of requests at a splitter or resolver node."""
+    by_hash = hash_policy_fields(node.load_balancer)
     if node.resolver is not None:
-        return {"cluster": end_of(reached, node.resolver.target), **by_hash}
-    nodes, shares = reached.chain.nodes or {}, []
+        return {"cluster": target_cluster_name(upstream_target, node.resolver.target), **by_hash}
+    nodes, shares = upstream_target.chain.nodes or {}, []
     for split in node.splits or ():
         resolver = nodes[split.next_node].resolver
         weight = round(split.weight * _WHOLE / 100)
         if resolver is not None and weight:
-            share = {"name": end_of(reached, resolver.target), "weight": {"value": weight}}
+            share = {"name": target_cluster_name(upstream_target, resolver.target), "weight": {"value": weight}}
             definition = split.definition
             shares.append(
-                share | (changed_headers(definition.request_headers, definition.response_headers) if definition else {})
+                share | (header_fields(definition.request_headers, definition.response_headers) if definition else {})
             )
     return {"weighted_clusters": {"clusters": shares}, **by_hash}
 
 
-def _treated(destination: ServiceRouteDestination) -> dict[str, object]:
+def _destination_options(destination: ServiceRouteDestination) -> dict[str, object]:
     """Timeouts, retries and the rewriting of the path."""
     fields: dict[str, object] = {}
     if destination.prefix_rewrite:
         fields["prefix_rewrite"] = destination.prefix_rewrite
     if destination.request_timeout:
-        fields["timeout"] = nanoseconds(destination.request_timeout)
+        fields["timeout"] = duration_fields(destination.request_timeout)
     if destination.idle_timeout:
-        fields["idle_timeout"] = nanoseconds(destination.idle_timeout)
+        fields["idle_timeout"] = duration_fields(destination.idle_timeout)
     when = [*(destination.retry_on or ())]
     if destination.retry_on_connect_failure and "connect-failure" not in when:
         when.append("connect-failure")
@@ -108,16 +108,16 @@ def _treated(destination: ServiceRouteDestination) -> dict[str, object]:
     return fields
 
 
-def changed_headers(request: HTTPHeaderModifiers | None, response: HTTPHeaderModifiers | None) -> dict[str, object]:
+def header_fields(request: HTTPHeaderModifiers | None, response: HTTPHeaderModifiers | None) -> dict[str, object]:
     """Header modifications, for the messages of Envoy that have them, without those that Envoy would reject."""
     fields: dict[str, object] = {}
     for what, changes in (("request", request), ("response", response)):
         if changes is None:
             continue
-        given = {"APPEND_IF_EXISTS_OR_ADD": changes.add, "OVERWRITE_IF_EXISTS_OR_ADD": changes.set}
+        candidates = {"APPEND_IF_EXISTS_OR_ADD": changes.add, "OVERWRITE_IF_EXISTS_OR_ADD": changes.set}
         fields[f"{what}_headers_to_add"] = [
             {"header": {"key": key, "value": value}, "append_action": action}
-            for action, headers in given.items()
+            for action, headers in candidates.items()
             for key, value in (headers or {}).items()
             if not changed_header_problem(key, value)
         ]
@@ -127,8 +127,8 @@ def changed_headers(request: HTTPHeaderModifiers | None, response: HTTPHeaderMod
     return fields
 
 
-def _match(wanted: ServiceRouteMatch | None) -> dict[str, object]:
-    http = wanted and wanted.http
+def _route_match(route_match: ServiceRouteMatch | None) -> dict[str, object]:
+    http = route_match and route_match.http
     if not http:
         return _ANYTHING
     fields: dict[str, object] = (
@@ -140,27 +140,27 @@ def _match(wanted: ServiceRouteMatch | None) -> dict[str, object]:
     )
     if http.case_insensitive:
         fields["case_sensitive"] = {"value": False}
-    fields["headers"] = [*map(matched_header, http.header or ()), *matched_methods(http.methods)]
+    fields["headers"] = [*map(header_matcher, http.header or ()), *method_matchers(http.methods)]
     fields["query_parameters"] = [
         {"name": parameter.name, "present_match": True}
-        if text is None
-        else {"name": parameter.name, "string_match": text}
+        if matcher is None
+        else {"name": parameter.name, "string_match": matcher}
         for parameter in http.query_param or ()
-        for text in (matched_text(parameter),)
+        for matcher in (string_matcher(parameter),)
     ]
     return fields
 
 
-def hashed(balancer: LoadBalancer | None) -> dict[str, object]:
+def hash_policy_fields(balancer: LoadBalancer | None) -> dict[str, object]:
     """The hash policies, which send equal requests to the same instance."""
     if balancer is None or not balancer.is_by_hash:
         return {}
-    given = [policy for policy in balancer.hash_policies or () if policy.source_ip or policy.field_value]
-    policies = [policy for policy in given if not hash_policy_problem(policy)]
-    return {"hash_policy": [{**_hash(policy), "terminal": policy.terminal} for policy in policies]}
+    candidates = [policy for policy in balancer.hash_policies or () if policy.source_ip or policy.field_value]
+    policies = [policy for policy in candidates if not hash_policy_problem(policy)]
+    return {"hash_policy": [{**_hash_policy(policy), "terminal": policy.terminal} for policy in policies]}
 
 
-def _hash(policy: HashPolicy) -> dict[str, object]:
+def _hash_policy(policy: HashPolicy) -> dict[str, object]:
     if policy.source_ip:
         return {"connection_properties": {"source_ip": True}}
     if policy.field == "header":
@@ -168,9 +168,9 @@ def _hash(policy: HashPolicy) -> dict[str, object]:
     if policy.field == "query_parameter":
         return {"query_parameter": {"name": policy.field_value}}
     cookie: dict[str, object] = {"name": policy.field_value}
-    made = policy.cookie_config
-    if made is not None:
-        cookie["path"] = made.path
-        if made.ttl or made.session:
-            cookie["ttl"] = nanoseconds(made.ttl)
+    cookie_config = policy.cookie_config
+    if cookie_config is not None:
+        cookie["path"] = cookie_config.path
+        if cookie_config.ttl or cookie_config.session:
+            cookie["ttl"] = duration_fields(cookie_config.ttl)
     return {"cookie": cookie}

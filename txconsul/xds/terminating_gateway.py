@@ -11,16 +11,16 @@ from collections.abc import Iterator
 
 from txconsul.connect.sni import name_within
 from txconsul.xds.bind_addresses import HostPort, gateway_addresses
-from txconsul.xds.clusters import balanced
+from txconsul.xds.clusters import load_balancing_fields
 from txconsul.xds.config_snapshot import ConfigSnapshot, LinkedService
-from txconsul.xds.endpoints import address, instances, waits, where
-from txconsul.xds.envoy_protobuf import encoded, typed
+from txconsul.xds.endpoints import address, connect_timeout_fields, discovery_fields, load_assignment
+from txconsul.xds.envoy_protobuf import encode_message, typed_message
 from txconsul.xds.listeners import inbound_filter_chain, listener, tcp_proxy_filter, usable_server_names
-from txconsul.xds.omitted import Omitted, Resource, ResourceSteps, omitted_on_error
-from txconsul.xds.routes import hashed
+from txconsul.xds.omitted import Omitted, Resource, ResourceSteps, omit_on_error
+from txconsul.xds.routes import hash_policy_fields
 
 
-def _name(inputs: ConfigSnapshot, linked: LinkedService, subset: str) -> str:
+def _server_name(inputs: ConfigSnapshot, linked: LinkedService, subset: str) -> str:
     return name_within(inputs.roots.trust_domain, inputs.datacenter, linked.link.service.name, subset)
 
 
@@ -28,24 +28,24 @@ def clusters(inputs: ConfigSnapshot) -> Iterator[Resource]:
     """The clusters for each service and its subsets, by server name (SNI)."""
     for linked in inputs.linked:
         for subset in linked.instances:
-            yield _name(inputs, linked, subset), _cluster(inputs, linked, subset)
+            yield _server_name(inputs, linked, subset), _cluster(inputs, linked, subset)
 
 
-@omitted_on_error
+@omit_on_error
 def _cluster(inputs: ConfigSnapshot, linked: LinkedService, subset: str) -> bytes:
-    name = _name(inputs, linked, subset)
-    return encoded(
+    name = _server_name(inputs, linked, subset)
+    return encode_message(
         "Cluster",
         name=name,
-        connect_timeout=waits(linked.resolver.connect_timeout),
+        connect_timeout=connect_timeout_fields(linked.resolver.connect_timeout),
         outlier_detection={},
-        transport_socket=_tls(linked),
-        **balanced(linked.resolver.load_balancer),
-        **where(name, linked.instances[subset], all_names=inputs.looks_up_all_names),
+        transport_socket=_upstream_tls(linked),
+        **load_balancing_fields(linked.resolver.load_balancer),
+        **discovery_fields(name, linked.instances[subset], all_names=inputs.looks_up_all_names),
     )
 
 
-def _tls(linked: LinkedService) -> dict[str, object] | None:
+def _upstream_tls(linked: LinkedService) -> dict[str, object] | None:
     """TLS to the service itself, if the gateway's entry has a CA file."""
     link = linked.link
     if not link.ca_file:
@@ -54,16 +54,19 @@ def _tls(linked: LinkedService) -> dict[str, object] | None:
     if link.sni:
         kinds = ("URI", "DNS", "EMAIL", "IP_ADDRESS")
         trust["match_typed_subject_alt_names"] = [{"san_type": kind, "matcher": {"exact": link.sni}} for kind in kinds]
-    shown = [{"certificate_chain": {"filename": link.cert_file}, "private_key": {"filename": link.key_file}}]
-    context = {"tls_certificates": shown if link.cert_file else [], "validation_context": trust}
-    return {"name": "tls", "typed_config": typed("UpstreamTlsContext", common_tls_context=context, sni=link.sni)}
+    certificates = [{"certificate_chain": {"filename": link.cert_file}, "private_key": {"filename": link.key_file}}]
+    context = {"tls_certificates": certificates if link.cert_file else [], "validation_context": trust}
+    return {
+        "name": "tls",
+        "typed_config": typed_message("UpstreamTlsContext", common_tls_context=context, sni=link.sni),
+    }
 
 
 def endpoints(inputs: ConfigSnapshot) -> ResourceSteps:
     """The instances of each cluster, except those that Envoy resolves by DNS."""
     for linked in inputs.linked:
         for subset, nodes in linked.instances.items():
-            yield from instances(_name(inputs, linked, subset), nodes)
+            yield from load_assignment(_server_name(inputs, linked, subset), nodes)
 
 
 def listeners(inputs: ConfigSnapshot) -> ResourceSteps:
@@ -74,7 +77,7 @@ def listeners(inputs: ConfigSnapshot) -> ResourceSteps:
     by_name = {}
     for linked in inputs.linked:
         for subset in linked.instances:
-            by_name[_name(inputs, linked, subset)] = _chain(inputs, linked, subset)
+            by_name[_server_name(inputs, linked, subset)] = _filter_chain(inputs, linked, subset)
             yield None
     usable, chains = {*usable_server_names(by_name)}, []
     for name in sorted(by_name):
@@ -83,24 +86,24 @@ def listeners(inputs: ConfigSnapshot) -> ResourceSteps:
             yield name, chain
         else:
             chains.append(chain)
-    for what, host_port in gateway_addresses(inputs.service).items():
+    for address_name, host_port in gateway_addresses(inputs.service).items():
         if isinstance(host_port, Omitted):
-            yield what, host_port
+            yield address_name, host_port
         else:
-            name = f"{what}:{host_port[0]}:{host_port[1]}"
-            yield name, _listener(name, what, host_port, chains)
+            name = f"{address_name}:{host_port[0]}:{host_port[1]}"
+            yield name, _listener(name, address_name, host_port, chains)
 
 
-@omitted_on_error
-def _listener(name: str, what: str, host_port: HostPort, chains: list[dict[str, object]]) -> bytes | Omitted:
-    unknown = {"filters": [tcp_proxy_filter(f"terminating_gateway.{what}")]}
+@omit_on_error
+def _listener(name: str, address_name: str, host_port: HostPort, chains: list[dict[str, object]]) -> bytes | Omitted:
+    unknown = {"filters": [tcp_proxy_filter(f"terminating_gateway.{address_name}")]}
     return listener(name, address(*host_port), [*chains, unknown], "INBOUND", by_name=True)
 
 
-@omitted_on_error
-def _chain(inputs: ConfigSnapshot, linked: LinkedService, subset: str) -> dict[str, object]:
-    name, service = _name(inputs, linked, subset), linked.link.service.name
-    action = {"cluster": name, **hashed(linked.resolver.load_balancer)}
+@omit_on_error
+def _filter_chain(inputs: ConfigSnapshot, linked: LinkedService, subset: str) -> dict[str, object]:
+    name, service = _server_name(inputs, linked, subset), linked.link.service.name
+    action = {"cluster": name, **hash_policy_fields(linked.resolver.load_balancer)}
     if linked.link.auto_host_rewrite:
         action["auto_host_rewrite"] = {"value": True}
     prefix = f"upstream.{service}.default.default.{inputs.datacenter}"

@@ -37,19 +37,19 @@ def common_tls(
     @param limits: the allowed versions and cipher suites.
     """
     names = [{"san_type": "URI", "matcher": {"exact": identity}} for identity in others]
-    shown = {
+    certificate = {
         "certificate_chain": {"inline_string": leaf.cert_pem},
         "private_key": {"inline_string": leaf.private_key_pem},
     }
     return {
-        "tls_params": _parameters(limits),
-        "tls_certificates": [shown],
+        "tls_params": _tls_parameters(limits),
+        "tls_certificates": [certificate],
         "validation_context": {**trust, "match_typed_subject_alt_names": names},
         "alpn_protocols": protocols,
     }
 
 
-def _parameters(limits: MeshDirectionalTLSConfig | None) -> dict[str, object] | None:
+def _tls_parameters(limits: MeshDirectionalTLSConfig | None) -> dict[str, object] | None:
     if limits is None:
         return None
     return {
@@ -69,11 +69,11 @@ def cipher_name(suite: str) -> str:
     return _EXCHANGES[exchange] + _CIPHERS[cipher]
 
 
-def trust_in(roots: Iterable[str]) -> dict[str, object]:
+def validation_context(roots: Iterable[str]) -> dict[str, object]:
     """Envoy's C{ValidationContext} for all certificates signed by these roots."""
-    return {"trusted_ca": {"inline_string": bundle(roots)}}
+    return {"trusted_ca": {"inline_string": join_certificates(roots)}}
 
 
-def bundle(roots: Iterable[str]) -> str:
+def join_certificates(roots: Iterable[str]) -> str:
     """Concatenate certificates."""
     return "".join([f"{root.rstrip()}\n" for root in roots])

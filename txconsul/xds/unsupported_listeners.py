@@ -54,6 +54,6 @@ def asks_for_tls(gateway: GatewayTLSConfig, listener: IngressListener) -> bool:
     )
 
 
-def why_entrance_closed(entrance: IngressPort) -> str:
-    """The same for a port of an ingress gateway."""
+def ingress_closed_reason(entrance: IngressPort) -> str:
+    """Why an ingress gateway opens no listener on a port; empty if it does."""
     return "TLS at ingress gateways is not supported" if entrance.is_secure else ""

@@ -123,7 +123,7 @@ class ListingsTests(SynchronousTestCase):
         self.assertGreater(steps, 300)
         rows = {row.name: row for row in listing.rows()}
         self.assertEqual((len(rows), rows["big"].record.instance_count, "s0" in rows), (300, 301, False))
-        self.assertTrue(all(row.is_made for row in rows.values()))
+        self.assertTrue(all(row.is_built for row in rows.values()))
         self.assertEqual(len([*listing.making()]), 0)
 
     def test_manyChecksInSteps(self) -> None:

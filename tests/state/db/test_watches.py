@@ -98,11 +98,11 @@ class WatchesTests(SynchronousTestCase):
         """Of many watches on one key, the first are called immediately, and each of the others once after them."""
         for n in range(2 * WOKEN_AT_ONCE + 1):
             self.wait(str(n), kv_key(b"a"))
-        steps = self.watches.waking({kv_key(b"a")})
+        steps = self.watches.wake_in_steps({kv_key(b"a")})
         assert steps is not None
         self.assertEqual(self.woken, [str(n) for n in range(WOKEN_AT_ONCE)])
         self.wait("later", kv_key(b"a"))
-        self.assertIsNone(self.watches.waking({kv_key(b"b")}))
+        self.assertIsNone(self.watches.wake_in_steps({kv_key(b"b")}))
         self.assertEqual(len([*steps]), 2)
         self.assertEqual(self.woken, [str(n) for n in range(2 * WOKEN_AT_ONCE + 1)])
         self.assertEqual(len(self.watches), 1)
@@ -110,7 +110,7 @@ class WatchesTests(SynchronousTestCase):
     def test_wakeAllInSteps(self) -> None:
         """The same in steps; watches that are woken by a write or cancelled in the meantime are not called again."""
         waits = [self.wait(str(n), kv_key(b"%d" % n)) for n in range(3 * WOKEN_AT_ONCE)]
-        steps = self.watches.waking_all()
+        steps = self.watches.wake_all_in_steps()
         next(steps)
         self.assertEqual(len(self.woken), WOKEN_AT_ONCE)
         self.watches.wake({kv_key(b"%d" % (len(waits) - 1))})

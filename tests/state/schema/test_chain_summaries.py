@@ -76,7 +76,7 @@ def is_accepted(change: Change) -> bool:
     elif change.kind == "proxy-defaults":
         services, gateways = chained, change.present(KINDS["ingress-gateway"])
     else:
-        sources = change.leading_to(change.name)
+        sources = change.entries_routing_to(change.name)
         services = {change.name, *(entry.name for entry in sources if entry.KIND in CHAIN_KINDS)}
         gateways = [entry for entry in sources if entry.KIND == "ingress-gateway"]
     services |= {entry.name for entry in intentions}

@@ -95,7 +95,7 @@ class PiecesTests(SynchronousTestCase):
             self.piece(commands[number][place], number, place, 4)
         for number in commands:
             self.assertEqual((self.value(b"k%d" % number) or (None,))[0], b"v%d" % number * 30)
-        self.assertEqual(self.machine.store.tables.chunks.frozen(), {"ChunkMap": {}})
+        self.assertEqual(self.machine.store.tables.chunks.snapshot_record(), {"ChunkMap": {}})
 
     def test_onePiece(self) -> None:
         """A command may have a single part."""

@@ -23,16 +23,16 @@ MANAGEMENT = "00000000-0000-0000-0000-000000000001"
 READ_ONLY = "00000000-0000-0000-0000-000000000002"
 
 
-def _rules(*rules: tuple[str, str], begin: str = "\n", indent: str = "\t") -> str:
+def _format_rules(*rules: tuple[str, str], prefix: str = "\n", indent: str = "\t") -> str:
     """
     Format rules as text.
 
     @param rules: for each rule its resource, such as C{acl} or C{key_prefix ""}, and its policy.
     """
-    written = [
+    blocks = [
         f'{about} {{\n{indent}policy = "{verb}"\n}}' if '"' in about else f'{about} = "{verb}"' for about, verb in rules
     ]
-    return begin + "\n".join(written)
+    return prefix + "\n".join(blocks)
 
 
 _EVERYTHING = (
@@ -41,10 +41,10 @@ _EVERYTHING = (
 )
 
 
-def _everything(verb: str) -> str:
+def _rules_for_all_resources(verb: str) -> str:
     """Rules for all resources."""
     services = f'service_prefix "" {{\n\tpolicy = "{verb}"\n'
-    text = _rules(*[(about, verb) for about in _EVERYTHING])
+    text = _format_rules(*[(about, verb) for about in _EVERYTHING])
     return text.replace(services, f'{services}\tintentions = "{verb}"\n')
 
 
@@ -54,13 +54,13 @@ BUILTIN_POLICIES = {
         id=MANAGEMENT,
         name="global-management",
         description="A built-in policy that grants read and write access to all Consul features",
-        rules=_everything("write"),
+        rules=_rules_for_all_resources("write"),
     ),
     READ_ONLY: ACLPolicy(
         id=READ_ONLY,
         name="builtin/global-read-only",
         description="A built-in policy that grants read-only access to all Consul features",
-        rules=_everything("read"),
+        rules=_rules_for_all_resources("read"),
     ),
 }
 
@@ -95,7 +95,7 @@ def schema(template: Template) -> str:
     return msgspec.json.encode(_SCHEMA).decode() if template.named else ""
 
 
-def _id(last: int) -> str:
+def _builtin_id(last: int) -> str:
     return f"00000000-0000-0000-0000-{last:012}"
 
 
@@ -109,30 +109,34 @@ NODE_TEMPLATE = "builtin/node"
 #: By name.
 TEMPLATES = {
     SERVICE_TEMPLATE: Template(
-        _id(3),
-        _rules(_NAMED, _SIDECAR, _SERVICES, _NODES),
+        _builtin_id(3),
+        _format_rules(_NAMED, _SIDECAR, _SERVICES, _NODES),
         "A service registers itself and its sidecar proxy, and finds others",
         named=True,
     ),
     NODE_TEMPLATE: Template(
-        _id(4),
-        _rules(('node "{{.Name}}"', "write"), _SERVICES),
+        _builtin_id(4),
+        _format_rules(('node "{{.Name}}"', "write"), _SERVICES),
         "An agent registers its node, and finds services",
         named=True,
     ),
     "builtin/dns": Template(
-        _id(5), _rules(_NODES, _SERVICES, ('query_prefix ""', "read")), "DNS answers for all nodes and services"
+        _builtin_id(5),
+        _format_rules(_NODES, _SERVICES, ('query_prefix ""', "read")),
+        "DNS answers for all nodes and services",
     ),
     "builtin/nomad-server": Template(
-        _id(6), _rules(("acl", "write"), *_NOMAD, indent="  "), "What servers of Nomad need"
+        _builtin_id(6), _format_rules(("acl", "write"), *_NOMAD, indent="  "), "What servers of Nomad need"
     ),
     "builtin/api-gateway": Template(
-        _id(8),
-        _rules(("mesh", "read"), _NODES, _SERVICES, _NAMED, begin=""),
+        _builtin_id(8),
+        _format_rules(("mesh", "read"), _NODES, _SERVICES, _NAMED, prefix=""),
         "An API gateway registers itself, and finds services",
         named=True,
     ),
     "builtin/nomad-client": Template(
-        _id(9), _rules(*_NOMAD, ('key_prefix ""', "read"), begin="", indent="  "), "What clients of Nomad need"
+        _builtin_id(9),
+        _format_rules(*_NOMAD, ('key_prefix ""', "read"), prefix="", indent="  "),
+        "What clients of Nomad need",
     ),
 }

@@ -146,8 +146,8 @@ class HTTPRouteConfigEntry(ConfigEntry, frozen=True):
         Set defaults: parents are gateways, the path matches everything, and weights are at least 1. Convert methods to
         upper case.
         """
-        rules = self.rules and tuple([_normalized_rule(rule) for rule in self.rules])
-        return replace(self, kind=self.KIND, parents=_normalized_parents(self.parents), rules=rules)
+        rules = self.rules and tuple([_normalize_rule(rule) for rule in self.rules])
+        return replace(self, kind=self.KIND, parents=_normalize_parents(self.parents), rules=rules)
 
     def validate(self) -> None:
         """@raise InvalidRequest: the entry is invalid."""
@@ -188,7 +188,7 @@ class TCPRouteConfigEntry(ConfigEntry, frozen=True):
 
     def normalized(self) -> TCPRouteConfigEntry:
         """Parents without a kind are gateways."""
-        return replace(self, kind=self.KIND, parents=_normalized_parents(self.parents))
+        return replace(self, kind=self.KIND, parents=_normalize_parents(self.parents))
 
     def validate(self) -> None:
         """@raise InvalidRequest: the entry is invalid."""
@@ -198,19 +198,19 @@ class TCPRouteConfigEntry(ConfigEntry, frozen=True):
         super().validate()
 
 
-def _normalized_parents(parents: tuple[ResourceReference, ...] | None) -> tuple[ResourceReference, ...] | None:
+def _normalize_parents(parents: tuple[ResourceReference, ...] | None) -> tuple[ResourceReference, ...] | None:
     return parents and tuple([parent if parent.kind else replace(parent, kind="api-gateway") for parent in parents])
 
 
-def _normalized_rule(rule: HTTPRouteRule) -> HTTPRouteRule:
-    matches = rule.matches and tuple([_normalized_match(match) for match in rule.matches])
+def _normalize_rule(rule: HTTPRouteRule) -> HTTPRouteRule:
+    matches = rule.matches and tuple([_normalize_match(match) for match in rule.matches])
     services = rule.services and tuple(
         [service if service.weight > 0 else replace(service, weight=1) for service in rule.services]
     )
     return replace(rule, matches=matches, services=services)
 
 
-def _normalized_match(match: HTTPMatch) -> HTTPMatch:
+def _normalize_match(match: HTTPMatch) -> HTTPMatch:
     path = match.path if match.path.match else HTTPPathMatch(match="prefix", value="/")
     return replace(match, method=match.method.upper(), path=path)
 

@@ -67,11 +67,11 @@ def check_balancer(balancer: LoadBalancer) -> None:
     policy = balancer.policy
     if policy not in _POLICIES:
         raise InvalidRequest(f"Bad LoadBalancer policy: {quote(policy)} is not supported")
-    for name, given, wanted in (
+    for name, settings, required_policy in (
         ("RingHashConfig", balancer.ring_hash_config, "ring_hash"),
         ("LeastRequestConfig", balancer.least_request_config, "least_request"),
     ):
-        if given is not None and policy != wanted:
+        if settings is not None and policy != required_policy:
             raise InvalidRequest(
                 f"Bad LoadBalancer configuration. {name} specified for incompatible load balancing policy"
                 f" {quote(policy)}"
@@ -80,26 +80,26 @@ def check_balancer(balancer: LoadBalancer) -> None:
         raise InvalidRequest(
             f"Bad LoadBalancer configuration: HashPolicies specified for non-hash-based Policy: {quote(policy)}"
         )
-    for at, hashed in enumerate(balancer.hash_policies or ()):
-        problem = _problem(hashed)
+    for at, hash_policy in enumerate(balancer.hash_policies or ()):
+        problem = _hash_policy_problem(hash_policy)
         if problem:
             raise InvalidRequest(f"Bad LoadBalancer HashPolicy[{at}]: {problem}")
 
 
-def _problem(hashed: HashPolicy) -> str:
-    field = quote(hashed.field)
-    if hashed.field not in _HASHED:
+def _hash_policy_problem(hash_policy: HashPolicy) -> str:
+    field = quote(hash_policy.field)
+    if hash_policy.field not in _HASHED:
         return f"{field} is not a supported field"
-    if hashed.source_ip and hashed.field:
+    if hash_policy.source_ip and hash_policy.field:
         return f"A single hash policy cannot hash both a source address and a {field}"
-    if hashed.source_ip and hashed.field_value:
+    if hash_policy.source_ip and hash_policy.field_value:
         return "A FieldValue cannot be specified when hashing SourceIP"
-    if hashed.field and not hashed.field_value:
+    if hash_policy.field and not hash_policy.field_value:
         return f"Field {field} was specified without a FieldValue"
-    if hashed.field_value and not hashed.field:
+    if hash_policy.field_value and not hash_policy.field:
         return "FieldValue requires a Field to apply to"
-    cookie = hashed.cookie_config
-    if cookie is not None and hashed.field != "cookie":
+    cookie = hash_policy.cookie_config
+    if cookie is not None and hash_policy.field != "cookie":
         return f"cookie_config provided for {field}"
     if cookie is not None and cookie.session and cookie.ttl:
         return "a session cookie cannot have an associated TTL"

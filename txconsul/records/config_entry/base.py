@@ -74,7 +74,7 @@ class ConfigEntry(Record, frozen=True):
         refuse(check_meta(self.meta))
 
     def validating(self) -> Iterator[None]:
-        """L{validate} in steps, for kinds whose entries may be large."""
+        """Validate the entry in steps, for kinds whose entries may be large."""
         self.validate()
         yield
 
@@ -95,7 +95,7 @@ def refuse(problems: list[str]) -> None:
 
 def refuse_if(*rules: tuple[object, str]) -> None:
     """
-    Check rules in their order.
+    Raise an error for the first of these conditions that is true.
 
     @param rules: for each one, a condition that must not be true, and the text of the problem.
     @raise InvalidRequest: with the first problem.

@@ -55,7 +55,7 @@ class ExportedServicesConfigEntry(ConfigEntry, frozen=True):
     services: Annotated[tuple[ExportedService, ...] | None, OMIT_JSON] = None
 
     def normalized(self) -> ExportedServicesConfigEntry:
-        """The only namespace is removed."""
+        """Return the entry as it is stored, without namespaces."""
         services = self.services and tuple([replace(service, namespace="") for service in self.services])
         return replace(self, kind=self.KIND, services=services)
 
@@ -76,12 +76,12 @@ class ExportedServicesConfigEntry(ConfigEntry, frozen=True):
             if not service.consumers:
                 raise InvalidRequest(f"Services[{at}]: must have at least one consumer")
             for j, consumer in enumerate(service.consumers):
-                problem = _problem(consumer)
+                problem = _consumer_problem(consumer)
                 if problem:
                     raise InvalidRequest(f"Services[{at}].Consumers[{j}]: {problem}")
 
 
-def _problem(consumer: ServiceConsumer) -> str:
+def _consumer_problem(consumer: ServiceConsumer) -> str:
     if consumer.peer_name and consumer.partition:
         return "must define at most one of Peer, Partition, or SamenessGroup"
     if consumer.partition == "*":

@@ -141,7 +141,7 @@ class ServiceIntentionsConfigEntry(ConfigEntry, frozen=True):
         )
 
     def written_over(self, previous: ServiceIntentionsConfigEntry) -> ServiceIntentionsConfigEntry:
-        """Sources with an id keep it, and their time of creation."""
+        """Return the entry as it replaces the previous one: sources keep their ids and their times of creation."""
         if not any(source.legacy_id for source in self.sources or () if source is not None):
             return self
         before = [source for source in previous.sources or () if source is not None]
@@ -171,7 +171,7 @@ class ServiceIntentionsConfigEntry(ConfigEntry, frozen=True):
             pass
 
     def validating(self, legacy: bool = False) -> Iterator[None]:
-        """L{validate} in steps."""
+        """Validate the entry in steps, because it may have many sources."""
         if not self.name:
             raise InvalidRequest("Name is required")
         if self.name != "*" and "*" in self.name:
@@ -211,12 +211,12 @@ def _legacy_problem(source: SourceIntention) -> str:
     problems = check_meta(source.legacy_meta)
     if problems:
         return f".{problems[0]}"
-    for name, given in (
+    for name, field_value in (
         ("LegacyCreateTime", source.legacy_create_time),
         ("LegacyUpdateTime", source.legacy_update_time),
         ("LegacyID", source.legacy_id),
     ):
-        if not given:
+        if not field_value:
             return f".{name} must be set"
     return "" if source.action in _DECISIONS else ".Action must be set to 'allow' or 'deny'"
 

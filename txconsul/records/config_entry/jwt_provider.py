@@ -202,10 +202,10 @@ class JWTProviderConfigEntry(ConfigEntry, frozen=True):
 
 def _location_problem(location: JWTLocation) -> str:
     places = {"header": location.header, "query param": location.query_param, "cookie": location.cookie}
-    given = [(what, place) for what, place in places.items() if place is not None]
-    if len(given) != 1:
+    locations = [(what, place) for what, place in places.items() if place is not None]
+    if len(locations) != 1:
         return "must set exactly one of: JWT location header, query param or cookie"
-    what, place = given[0]
+    what, place = locations[0]
     return "" if place.name else f"JWT location {what} name must be specified"
 
 
@@ -241,12 +241,10 @@ def _check_cluster(cluster: JWKSCluster) -> None:
         raise InvalidRequest(
             "must specify exactly one of: CaCertificateProviderInstance or TrustedCA for JKWS' TLSCertificates"
         )
-    given = trust.trusted_ca
-    if given is None:
+    ca = trust.trusted_ca
+    if ca is None:
         return
-    if [*map(bool, (given.filename, given.environment_variable, given.inline_string, given.inline_bytes))].count(
-        True
-    ) != 1:
+    if [*map(bool, (ca.filename, ca.environment_variable, ca.inline_string, ca.inline_bytes))].count(True) != 1:
         raise InvalidRequest(
             "must specify exactly one of: Filename, EnvironmentVariable, InlineString or InlineBytes "
             "for JWKS' TrustedCA"

@@ -26,6 +26,6 @@ class ServiceResolverPrioritizeByLocality(Record, frozen=True):
 
 
 def check_locality(priority: ServiceResolverPrioritizeByLocality | None) -> None:
-    """@raise InvalidRequest: it is set."""
+    """@raise InvalidRequest: C{PrioritizeByLocality} is set, which is a feature of Consul Enterprise."""
     if priority is not None and priority.mode:
         raise InvalidRequest("Prioritize-by-locality requires Consul Enterprise ")

@@ -97,7 +97,7 @@ class MeshConfigEntry(ConfigEntry, frozen=True):
 
     @property
     def entry_name(self) -> str:
-        """There is only one entry."""
+        """The fixed name of the only C{mesh} entry."""
         return "mesh"
 
     def validate(self) -> None:

@@ -62,7 +62,7 @@ class ProxyConfigEntry(ConfigEntry, frozen=True):
     transparent_proxy: TransparentProxyConfig = TransparentProxyConfig()
 
     def normalized(self) -> ProxyConfigEntry:
-        """The name may be empty."""
+        """Return the entry as it is stored. An empty name becomes C{global}."""
         if self.name not in ("", _NAME):
             raise InvalidRequest(f"invalid name ({quote(self.name)}), only {quote(_NAME)} is supported")
         return replace(self, kind=self.KIND, name=_NAME, protocol=_protocol(self.config or {}))

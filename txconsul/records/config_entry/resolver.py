@@ -159,7 +159,7 @@ class ServiceResolverConfigEntry(ConfigEntry, frozen=True):
             ),
             (to.policy and to.policy.mode, f"{where}: Setting failover policies requires Consul Enterprise"),
             (
-                self._lacks(to),
+                self._lacks_subset(to),
                 f"{where}: ServiceSubset {quote(to.service_subset)} is not a valid subset of {quote(to.service)}",
             ),
             (to.targets and to.datacenters, f"{where}: Targets cannot be set with Datacenters"),
@@ -177,12 +177,12 @@ class ServiceResolverConfigEntry(ConfigEntry, frozen=True):
             (target.peer and target.service_subset, f"{where}Peer cannot be set with ServiceSubset"),
             (target.peer and target.datacenter, f"{where}Peer cannot be set with Datacenter"),
             (
-                self._lacks(target),
+                self._lacks_subset(target),
                 f"{where}ServiceSubset {quote(target.service_subset)} is not a valid subset of {quote(self.name)}",
             ),
         )
 
-    def _lacks(self, to: ServiceResolverFailover | ServiceResolverFailoverTarget) -> bool:
+    def _lacks_subset(self, to: ServiceResolverFailover | ServiceResolverFailoverTarget) -> bool:
         """Whether requests would go to a subset of this service that does not exist."""
         return bool(to.service_subset) and to.service in ("", self.name) and not self.has_subset(to.service_subset)
 

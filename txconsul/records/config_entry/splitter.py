@@ -37,7 +37,7 @@ class ServiceSplit(Record, frozen=True):
 
     def __post_init__(self) -> None:
         """Round to 32 bits, so that followers, which may receive 32 bits, have the same value as the leader."""
-        force_setattr(self, "weight", _single(self.weight))
+        force_setattr(self, "weight", _round_to_float32(self.weight))
 
 
 _FLOAT = struct.Struct("<f")
@@ -45,7 +45,7 @@ _FLOAT = struct.Struct("<f")
 _DIGITS_MAX = 9
 
 
-def _single(value: float) -> float:
+def _round_to_float32(value: float) -> float:
     """The shortest decimal number with the same 32 bits; infinity if the value is too large."""
     try:
         bits = _FLOAT.pack(value)
@@ -122,10 +122,10 @@ def _scale_weight(weight: float) -> int:
     """Hundredths of a percent, with halves rounded away from zero."""
     if not isfinite(weight) or abs(weight) * 100 > _SCALED_MAX:
         return -_SCALED_MAX
-    hundredths = _single(weight * 100)
+    hundredths = _round_to_float32(weight * 100)
     return floor(abs(hundredths) + 0.5) * (1 if hundredths >= 0 else -1)
 
 
-def share(outer: float, inner: float) -> float:
+def combine_weights(outer: float, inner: float) -> float:
     """Combine the weights of two nested splits, in percent, with Consul's rounding."""
-    return _single(_scale_weight(_single(_single(outer * inner) / 100)) / 100)
+    return _round_to_float32(_scale_weight(_round_to_float32(_round_to_float32(outer * inner) / 100)) / 100)

@@ -29,12 +29,12 @@ def check_tls(low: str, high: str, suites: Sequence[str] | None, where: str = ""
     @param where: the start of the error.
     @raise InvalidRequest: Envoy does not support them.
     """
-    problem = _problem(low, high, suites)
+    problem = _tls_problem(low, high, suites)
     if problem:
         raise InvalidRequest(where + problem)
 
 
-def _problem(low: str, high: str, suites: Sequence[str] | None) -> str:
+def _tls_problem(low: str, high: str, suites: Sequence[str] | None) -> str:
     for version in (low, high):
         if version and version != _AUTO and version not in _VERSIONS:
             choices = ", ".join([_AUTO, *_VERSIONS])

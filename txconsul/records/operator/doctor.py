@@ -108,7 +108,7 @@ class Finding(Record, frozen=True):
     One trouble.
 
     @ivar problem: its kind, for programs, such as C{slow-disk}.
-    @ivar cause: in words, with the figures that prove it.
+    @ivar cause: in words, with the figures that show it.
     @ivar action: what to do.
     """
 

@@ -18,12 +18,12 @@ _HASH_BYTES = 32
 def token_hash(token: ACLToken) -> bytes:
     """A token's hash; its links must have their ids."""
     links = [link.id for link in (*(token.policies or ()), *(token.roles or ()))]
-    return _hash([token.description, "local" if token.local else "global", *links, *_identities(token)])
+    return _hash([token.description, "local" if token.local else "global", *links, *_identity_parts(token)])
 
 
 def role_hash(role: ACLRole) -> bytes:
     """A role's hash; its links must have their ids."""
-    return _hash([role.name, role.description, *[link.id for link in role.policies or ()], *_identities(role)])
+    return _hash([role.name, role.description, *[link.id for link in role.policies or ()], *_identity_parts(role)])
 
 
 def policy_hash(policy: ACLPolicy) -> bytes:
@@ -31,7 +31,7 @@ def policy_hash(policy: ACLPolicy) -> bytes:
     return _hash([policy.name, policy.description, policy.rules, *(policy.datacenters or ())])
 
 
-def _identities(of: ACLToken | ACLRole) -> list[str]:
+def _identity_parts(of: ACLToken | ACLRole) -> list[str]:
     parts: list[str] = []
     for service in of.service_identities or ():
         parts += [service.service_name, *(service.datacenters or ())]

@@ -26,17 +26,17 @@ _IDENTITY_CHARACTERS_MAX = 256
 _IDENTITY = re.compile(r"[a-z0-9]([a-z0-9\-_]*[a-z0-9])?")
 
 
-def current(links: Links, rows: Rows) -> Links:
-    """The links with present names; the same object if nothing changed."""
+def refresh_links(links: Links, rows: Rows) -> Links:
+    """The links to policies or roles with their current names; the same object if nothing changed."""
     linked_rows = [(link, rows.get(digits(link.id))) for link in links or ()]
     if all(row is not None and row.name == link.name for link, row in linked_rows):
         return links
     return tuple([ACLLink(id=link.id, name=row.name) for link, row in linked_rows if row is not None])
 
 
-def resolved(holder: str, links: Links, kind: str, rows: Rows, *, allow_missing: bool) -> tuple[Links, int]:
+def resolve_links(holder: str, links: Links, kind: str, rows: Rows, *, allow_missing: bool) -> tuple[Links, int]:
     """
-    Check and complete links before they are written.
+    Validate links to policies or roles before they are written, and add their names.
 
     @param holder: C{Token} or C{Role}, and C{kind}, the type of the links: C{policy} or C{role}; for errors.
     @return: the links with present names, and how many lead to an existing object.
@@ -44,7 +44,7 @@ def resolved(holder: str, links: Links, kind: str, rows: Rows, *, allow_missing:
     """
     if links is None:
         return None, 0
-    written, known = [], 0
+    result, existing_count = [], 0
     for link in links:
         if not link.id:
             kinds = "policies" if kind == "policy" else "roles"
@@ -52,25 +52,25 @@ def resolved(holder: str, links: Links, kind: str, rows: Rows, *, allow_missing:
         row = rows.get(uuid_key(link.id, f"failed acl {kind} lookup"))
         if row is None and not allow_missing:
             raise InvalidRequest(f"No such {kind} with ID: {link.id}")
-        known += row is not None
-        written.append(link if row is None else ACLLink(id=link.id, name=row.name))
-    return tuple(written), known
+        existing_count += row is not None
+        result.append(link if row is None else ACLLink(id=link.id, name=row.name))
+    return tuple(result), existing_count
 
 
 def check_identities(holder: str, of: ACLToken | ACLRole) -> None:
     """@raise InvalidRequest: a service or node identity has no name or no datacenter."""
-    beginning, end = f"Encountered a {holder} with an empty", "in the state store"
+    prefix, end = f"Encountered a {holder} with an empty", "in the state store"
     for service in of.service_identities or ():
         if not service.service_name:
-            raise InvalidRequest(f"{beginning} service identity name {end}")
+            raise InvalidRequest(f"{prefix} service identity name {end}")
     for node in of.node_identities or ():
         if not node.node_name:
-            raise InvalidRequest(f"{beginning} node identity name {end}")
+            raise InvalidRequest(f"{prefix} node identity name {end}")
         if not node.datacenter:
-            raise InvalidRequest(f"{beginning} node identity datacenter {end}")
+            raise InvalidRequest(f"{prefix} node identity datacenter {end}")
 
 
-def completed(role: ACLRole) -> tuple[ACLTemplatedPolicy, ...] | None:
+def with_template_ids(role: ACLRole) -> tuple[ACLTemplatedPolicy, ...] | None:
     """
     A role's templated policies, each with the id of its template.
 
@@ -78,17 +78,17 @@ def completed(role: ACLRole) -> tuple[ACLTemplatedPolicy, ...] | None:
     """
     if role.templated_policies is None:
         return None
-    beginning = f"encountered a Role {role.name} ({role.id}) with an"
+    prefix = f"encountered a Role {role.name} ({role.id}) with an"
     whole = []
     for policy in role.templated_policies:
         if not policy.template_name:
-            raise InvalidRequest(f"{beginning} empty templated policy name in the state store")
+            raise InvalidRequest(f"{prefix} empty templated policy name in the state store")
         template = TEMPLATES.get(policy.template_name)
         if template is None:
-            raise InvalidRequest(f"{beginning} invalid templated policy name {quote(policy.template_name)}")
+            raise InvalidRequest(f"{prefix} invalid templated policy name {quote(policy.template_name)}")
         problem = variable_problem(policy)
         if problem:
-            raise InvalidRequest(f"{beginning} invalid templated policy: {problem}")
+            raise InvalidRequest(f"{prefix} invalid templated policy: {problem}")
         whole.append(policy if policy.template_id else replace(policy, template_id=template.id))
     return tuple(whole)
 

@@ -21,7 +21,7 @@ from txconsul.records.acl.objects import (
     ACLRoleBatchDeleteRequest,
     ACLRoleBatchSetRequest,
 )
-from txconsul.state.acl.links import check_identities, completed, current, resolved
+from txconsul.state.acl.links import check_identities, refresh_links, resolve_links, with_template_ids
 from txconsul.state.db.uuid_keys import uuid_key
 from txconsul.state.schema.tables import Tables
 
@@ -144,9 +144,11 @@ class ACLPolicies:
             namesake = self.role_by_name(role.name)[1]
             if namesake is not None and namesake.id != role.id:
                 raise InvalidRequest(f"A role with name {quote(role.name)} already exists")
-            links, _ = resolved("Role", role.policies, "policy", policies, allow_missing=request.allow_missing_links)
+            links, _ = resolve_links(
+                "Role", role.policies, "policy", policies, allow_missing=request.allow_missing_links
+            )
             check_identities("Role", role)
-            role = replace(role, policies=links, templated_policies=completed(role))
+            role = replace(role, policies=links, templated_policies=with_template_ids(role))
             roles.append(_with_names(self._tables.write(index, self._acl.roles, key, role), self._acl.policies.rows))
         return tuple(roles)
 
@@ -168,5 +170,5 @@ def _name(item: ACLPolicy | ACLRole) -> str:
 
 
 def _with_names(role: ACLRole, all_policies: Mapping[str, ACLPolicy]) -> ACLRole:
-    policies = current(role.policies, all_policies)
+    policies = refresh_links(role.policies, all_policies)
     return role if policies is role.policies else replace(role, policies=policies)

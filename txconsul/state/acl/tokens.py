@@ -22,8 +22,8 @@ from txconsul.records.acl.objects import (
 from txconsul.records.acl.requests import ACLTokenListRequest
 from txconsul.records.secrets import same_secret
 from txconsul.state.acl.hashes import token_hash
-from txconsul.state.acl.links import Rows, check_identities, current, resolved
-from txconsul.state.db.table import written
+from txconsul.state.acl.links import Rows, check_identities, refresh_links, resolve_links
+from txconsul.state.db.table import with_indexes
 from txconsul.state.db.uuid_keys import uuid_key
 from txconsul.state.schema.acl_tables import expires
 from txconsul.state.schema.tables import Tables
@@ -53,7 +53,7 @@ class ACLTokens:
         @return: C{(index, token)}.
         @raise InvalidRequest: the accessor id is not a UUID.
         """
-        return self._current(self._of(accessor, "failed acl token lookup"))
+        return self._current(self._find_by_accessor(accessor, "failed acl token lookup"))
 
     def with_secret(self, secret: str) -> tuple[int, ACLToken | None]:
         """
@@ -75,20 +75,20 @@ class ACLTokens:
             "by_auth_method": request.auth_method,
             "by_service": request.service_name,
         }
-        wanted = [(how, value) for how, value in filters.items() if value]
-        if len(wanted) > 1:
+        active_filters = [(filter_name, value) for filter_name, value in filters.items() if value]
+        if len(active_filters) > 1:
             raise InvalidRequest("can only filter by one of policy, role, serviceName, or methodName at a time")
         tokens = [*acl.tokens.rows.values()]
-        for how, value in wanted:
-            by_id = how in ("by_policy", "by_role")
+        for filter_name, value in active_filters:
+            by_id = filter_name in ("by_policy", "by_role")
             key = uuid_key(value, "failed acl token lookup: failed acl token lookup") if by_id else value.lower()
-            tokens = [acl.tokens.rows[secret] for secret in getattr(acl, f"tokens_{how}").keys(key)]
+            tokens = [acl.tokens.rows[secret] for secret in getattr(acl, f"tokens_{filter_name}").keys(key)]
         if request.include_global != request.include_local:
             tokens = [token for token in tokens if token.local == request.include_local]
         policies, roles = acl.policies.rows.copy(), acl.roles.rows.copy()
         return self._tables.index("acl-tokens") or 1, (_with_names(token, policies, roles) for token in tokens)
 
-    def _of(self, accessor: str, trying: str) -> ACLToken | None:
+    def _find_by_accessor(self, accessor: str, trying: str) -> ACLToken | None:
         keys = self._acl.tokens_by_accessor.keys(uuid_key(accessor, trying))
         return self._acl.tokens.rows[keys[0]] if keys else None
 
@@ -136,7 +136,7 @@ class ACLTokens:
         @raise InvalidRequest: one is the anonymous token, or an accessor id is not a UUID.
         """
         for accessor in request.token_ids or ():
-            token = self._of(accessor, "failed acl token lookup")
+            token = self._find_by_accessor(accessor, "failed acl token lookup")
             if token is not None:
                 if token.accessor_id == ANONYMOUS:
                     raise InvalidRequest("Deletion of the builtin anonymous token is not permitted")
@@ -159,7 +159,7 @@ class ACLTokens:
             raise InvalidRequest("Missing ACL Token AccessorID")
         if request.from_replication and token.local:
             raise InvalidRequest("Cannot replicate local tokens")
-        present = self._of(token.accessor_id, "failed token lookup")
+        present = self._find_by_accessor(token.accessor_id, "failed token lookup")
         if request.cas and token.modify_index != (0 if present is None else present.modify_index):
             return None
         token = self._resolve_links(token, request)
@@ -171,7 +171,7 @@ class ACLTokens:
         if token.expiration_time is not None and expires(token) and unpack_time(token.expiration_time) < 0:
             when = format_time(token.expiration_time)
             raise InvalidRequest(f"token expiration time cannot be before the unix epoch: {when}")
-        token = written(replace(token, hash=token_hash(token)) if token.hash is None else token, index, present)
+        token = with_indexes(replace(token, hash=token_hash(token)) if token.hash is None else token, index, present)
         self._acl.tokens.put(token.secret_id, token)
         self._tables.raise_index(index, "acl-tokens")
         return self._with_names(token)
@@ -179,8 +179,10 @@ class ACLTokens:
     def _resolve_links(self, token: ACLToken, request: ACLTokenBatchSetRequest) -> ACLToken:
         """Return the token with the present names of its policies and roles, if all of them exist."""
         missing = request.allow_missing_links
-        policies, known = resolved("Token", token.policies, "policy", self._acl.policies.rows, allow_missing=missing)
-        roles, known_roles = resolved("Token", token.roles, "role", self._acl.roles.rows, allow_missing=missing)
+        policies, known = resolve_links(
+            "Token", token.policies, "policy", self._acl.policies.rows, allow_missing=missing
+        )
+        roles, known_roles = resolve_links("Token", token.roles, "role", self._acl.roles.rows, allow_missing=missing)
         method = token.auth_method
         if method and not request.from_replication and method.lower() not in self._acl.auth_methods.rows:
             raise InvalidRequest(f"No such auth method with Name: {method}")
@@ -193,7 +195,7 @@ class ACLTokens:
 
 def _with_names(token: ACLToken, all_policies: Rows, all_roles: Rows) -> ACLToken:
     """The token with the names that its policies and roles have in these tables."""
-    policies, roles = current(token.policies, all_policies), current(token.roles, all_roles)
+    policies, roles = refresh_links(token.policies, all_policies), refresh_links(token.roles, all_roles)
     if policies is token.policies and roles is token.roles:
         return token
     return replace(token, policies=policies, roles=roles)

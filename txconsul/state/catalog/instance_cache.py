@@ -65,7 +65,7 @@ class Instances:
         by_node, nothing = self._by_node, dict[Pair, CheckServiceNode]()
         return [by_node.get(key[0], nothing).get(key) or self[key] for key in keys]
 
-    def gathering(self, keys: Iterable[Pair]) -> Iterator[None]:
+    def prepare_in_steps(self, keys: Iterable[Pair]) -> Iterator[None]:
         """Build missing instances, in steps."""
         services, by_node, nothing = self._tables.services.rows, self._by_node, dict[Pair, CheckServiceNode]()
         work = 0

@@ -3,7 +3,7 @@ Cached lists of all nodes and of all services. After a change, only the affected
 again.
 
 The first time, a list is built in steps, so that other requests are not delayed. Some rows may then be newer than the
-index of the response; a blocking query from that index is answered at once.
+index of the response; a blocking query from that index returns at once.
 
 Nothing is cached until a list is requested, and an unused list is dropped.
 """
@@ -26,7 +26,7 @@ from txconsul.records.health import HealthCheck
 from txconsul.records.ui import NodeInfo, ServiceSummary
 from txconsul.state.catalog.reads import Catalog
 from txconsul.state.catalog.service_summaries import Summaries, listed
-from txconsul.state.db.memory_release import clearing
+from txconsul.state.db.memory_release import clear_in_steps
 from txconsul.state.db.watches import Key
 from txconsul.state.schema.tables import Tables, mesh_name
 
@@ -59,7 +59,7 @@ class Row:
         self._json: Raw | None = None
 
     @property
-    def is_made(self) -> bool:
+    def is_built(self) -> bool:
         """Whether the record is built."""
         return self._make is None
 
@@ -116,23 +116,23 @@ class Listing:
         self._start_steps: Iterator[None] | None = None
 
     @property
-    def kept(self) -> bool:
+    def is_cached(self) -> bool:
         """Whether the list is cached, so that changes matter."""
         return self._rows is not None or self._start_steps is not None
 
-    def touched(self, keys: Iterable[Key]) -> list[Iterator[None]]:
+    def invalidate(self, keys: Iterable[Key]) -> list[Iterator[None]]:
         """
-        Handle touched watch keys.
+        Mark the rows that these watch keys affect as outdated.
 
         @return: the steps that free the rows, if the list was dropped.
         """
-        if not self.kept:
+        if not self.is_cached:
             return []
         kinds = self._kinds
         self._stale.update([name for kind, name in keys if kind in kinds])  # type: ignore[misc]
         if len(self._stale) <= STALE_MAX:
             return []
-        freeing = clearing([self._by_name])
+        freeing = clear_in_steps([self._by_name])
         self._by_name, self._stale, self._rows, self._places = {}, set(), None, []
         self._start_steps = None
         return [freeing]
@@ -145,7 +145,7 @@ class Listing:
             for _ in self._start_steps:
                 yield
             yield  # its last step has sorted all rows
-        for row in [row for row in self.rows() if not row.is_made]:
+        for row in [row for row in self.rows() if not row.is_built]:
             yield from row.making()
             yield
 
@@ -158,7 +158,7 @@ class Listing:
                 yield
         if self._start_steps is own_steps:  # the list was not dropped in the meantime
             self._by_name, self._start_steps = by_name, None
-            self._rows = self._sorted()
+            self._rows = self._sort_rows()
 
     def rows(self) -> list[Row]:
         """All rows in order. The list is shared; do not change it."""
@@ -171,7 +171,7 @@ class Listing:
             self._rows = self._replace_outdated(self._rows.copy())
         return self._rows
 
-    def _sorted(self) -> list[Row]:
+    def _sort_rows(self) -> list[Row]:
         rows = sorted([row for rows in self._by_name.values() for row in rows], key=_NAME)
         self._places = [row.name for row in rows]
         return rows
@@ -188,7 +188,7 @@ class Listing:
                 for row in after:
                     rows[bisect_left(self._places, row.name)] = row
         self._stale.clear()
-        return rows if same else self._sorted()
+        return rows if same else self._sort_rows()
 
 
 class Listings:
@@ -206,20 +206,20 @@ class Listings:
         self.nodes = Listing(("node",), lambda: tables.nodes.rows, self._node_rows)
 
     def __bool__(self) -> bool:
-        return self.services.kept or self.nodes.kept
+        return self.services.is_cached or self.nodes.is_cached
 
-    def touched(self, keys: Collection[Key]) -> list[Iterator[None]]:
+    def invalidate(self, keys: Collection[Key]) -> list[Iterator[None]]:
         """
-        Handle the watch keys touched by a batch of commands.
+        Mark the rows that these watch keys affect as outdated.
 
         @return: cleanup work, each in steps.
         """
-        return self.services.touched(keys) + self.nodes.touched(keys)
+        return self.services.invalidate(keys) + self.nodes.invalidate(keys)
 
     def instances(self) -> Generator[None, None, list[CheckServiceNode]]:
         """All instances of all services, sorted by node and id."""
         tables, catalog = self._tables, self._catalog
-        yield from catalog.gathering([*tables.services.rows])
+        yield from catalog.prepare_in_steps([*tables.services.rows])
         return catalog.instances(tables.services_in_order.keys())
 
     def node(self, name: str) -> Generator[None, None, NodeInfo | None]:
@@ -229,13 +229,13 @@ class Listings:
         node = tables.nodes.rows.get(key)
         if node is None:
             return None
-        on_it, checked = tables.services_in_order.of_node(key), tables.checks_in_order.of_node(key)
+        service_rows, check_rows = tables.services_in_order.of_node(key), tables.checks_in_order.of_node(key)
         services: list[NodeService] = []
         checks: list[HealthCheck] = []
-        for _, some in on_it.parts():
-            services += some
+        for _, service_part in service_rows.parts():
+            services += service_part
             yield
-        for _, part_rows in checked.parts():
+        for _, part_rows in check_rows.parts():
             checks += part_rows
             yield
         meta = node.meta
@@ -259,8 +259,8 @@ class Listings:
 
     def _service_names(self) -> set[str]:
         tables = self._tables
-        named = (*tables.services_by_name.names(), *tables.services_by_mesh_name.names())
-        return {str(name) for name in named}
+        all_names = (*tables.services_by_name.names(), *tables.services_by_mesh_name.names())
+        return {str(name) for name in all_names}
 
     def _service_rows(self, name: str) -> list[Row]:
         """The services with a name; several may differ in letter case."""
@@ -278,9 +278,9 @@ class Listings:
         keys = [pair for pair, _ in tables.services_in_order.of_name(key)]
         if key in tables.services_by_mesh_name:
             keys = sorted({*keys, *tables.services_by_mesh_name.keys(key)})
-        gathered = Summaries()
-        yield from gathered.adding(self._catalog.instance(key) for key in keys if key in tables.services.rows)
-        entry = gathered.by_name.get(name)
+        summaries = Summaries()
+        yield from summaries.adding(self._catalog.instance(key) for key in keys if key in tables.services.rows)
+        entry = summaries.by_name.get(name)
         if entry is None or not tables.gateways_by_service:
             return None if entry is None else listed(entry)
         return listed(entry, tables.gateways.is_linked(key), len(tables.gateways.rows(key)))

@@ -22,7 +22,7 @@ def check_service_metadata(kind: str, metadata: dict[str, str] | None) -> None:
     @param kind: the service's kind.
     @raise InvalidRequest: too many pairs, or one of them breaks a rule.
     """
-    _check(metadata, _MESH_GATEWAY_KEYS if kind == "mesh-gateway" else frozenset())
+    _check_metadata(metadata, _MESH_GATEWAY_KEYS if kind == "mesh-gateway" else frozenset())
 
 
 def check_metadata_filter(metadata: dict[str, str] | None) -> None:
@@ -30,22 +30,22 @@ def check_metadata_filter(metadata: dict[str, str] | None) -> None:
     @param metadata: a filter for nodes; reserved keys are allowed.
     @raise InvalidRequest: too many pairs, or one of them breaks a rule.
     """
-    _check(metadata, None)
+    _check_metadata(metadata, None)
 
 
-def _check(metadata: dict[str, str] | None, allowed: frozenset[str] | None) -> None:
+def _check_metadata(metadata: dict[str, str] | None, allowed: frozenset[str] | None) -> None:
     """@param allowed: reserved keys that may be used; None for all."""
     if not metadata:
         return
     if len(metadata) > PAIRS_MAX:
         raise InvalidRequest(f"Node metadata cannot contain more than {PAIRS_MAX} key/value pairs")
     for key in sorted(metadata):
-        problem = _problem(key, metadata[key], allowed)
+        problem = _pair_problem(key, metadata[key], allowed)
         if problem:
             raise InvalidRequest(f"Couldn't load metadata pair ('{key}', '{metadata[key]}'): {problem}")
 
 
-def _problem(key: str, value: str, allowed: frozenset[str] | None) -> str:
+def _pair_problem(key: str, value: str, allowed: frozenset[str] | None) -> str:
     if not key:
         return "Key cannot be blank"
     if not _KEY.fullmatch(key):

@@ -74,7 +74,7 @@ class Catalog:
         return tables.nodes.rows[keys[0]].node if keys else ""
 
     def node_services(self, name_or_id: str) -> tuple[int, tuple[Node, dict[str, NodeService]] | None]:
-        """L{services_on}, with the services by their ids."""
+        """A node, and its services by their ids."""
         index, node_services = self.services_on(name_or_id)
         return index, node_services and (node_services[0], {service.id: service for service in node_services[1]})
 
@@ -105,7 +105,7 @@ class Catalog:
         return self._index(_SERVICES)
 
     def making_services(self) -> Iterator[None]:
-        """Prepare L{services} in small steps, so that it returns at once."""
+        """Compute the list of all services and their tags in small steps, so that L{services} returns at once."""
         return self._tables.service_tags.making()
 
     def services(self) -> tuple[int, dict[str, list[str]]]:
@@ -140,14 +140,14 @@ class Catalog:
         @return: C{(index, instances)}, sorted by node name.
         """
         index, rows = self.service_rows(name, tags)
-        return index, [with_node(placed) for placed in rows]
+        return index, [with_node(row) for row in rows]
 
     def service_rows(self, name: str, tags: Iterable[str] | None = None) -> tuple[int, Iterable[Placed]]:
         """A service's instances, as rows for L{with_node}. Long results are read lazily, but show the present state."""
         instances = self._with_nodes(self._tables.services_in_order.of_name(name.lower()))
         required_tags = {tag.lower() for tag in tags or ()}
         if required_tags:
-            instances = (placed for placed in instances if _has(placed[1], required_tags))
+            instances = (row for row in instances if _has_tags(row[1], required_tags))
         return self.instances_index(name), instances
 
     def all_service_rows(self) -> Iterable[Placed]:
@@ -179,7 +179,7 @@ class Catalog:
         """
         services = self._tables.services_in_order.of_name(name.lower())
         required_tags = {tag.lower() for tag in tags or ()}
-        keys = [key for key, service in services if not required_tags or _has(service, required_tags)]
+        keys = [key for key, service in services if not required_tags or _has_tags(service, required_tags)]
         return self.health_index(name), self._instances.all(keys)
 
     def instance(self, key: Pair) -> CheckServiceNode:
@@ -190,20 +190,20 @@ class Catalog:
         """Several existing instances."""
         return self._instances.all(keys)
 
-    def gathering(self, keys: Iterable[Pair]) -> Iterator[None]:
+    def prepare_in_steps(self, keys: Iterable[Pair]) -> Iterator[None]:
         """Prepare instances in small steps, so that L{instances} returns at once unless they change again."""
-        return self._instances.gathering(keys)
+        return self._instances.prepare_in_steps(keys)
 
     def gathering_service(self, name: str, mesh: bool = False) -> Iterator[None]:
         """
-        Prepare all instances of a service in small steps; see L{gathering}.
+        Prepare all instances of a service in small steps; see L{prepare_in_steps}.
 
         @param mesh: whether to prepare the L{mesh_instances} instead.
         """
         tables, key = self._tables, name.lower()
         if mesh:
-            return self.gathering(tables.mesh_keys(key))
-        return self.gathering(pair for pair, _ in tables.services_in_order.of_name(key))
+            return self.prepare_in_steps(tables.mesh_keys(key))
+        return self.prepare_in_steps(pair for pair, _ in tables.services_in_order.of_name(key))
 
     # ---- the mesh ----
 
@@ -293,9 +293,9 @@ class Catalog:
         return rows.get(service_index(name)) or self._index(*otherwise)
 
 
-def with_node(placed: Placed) -> ServiceNode:
+def with_node(row: Placed) -> ServiceNode:
     """An instance with its node, as one record."""
-    node, service = placed
+    node, service = row
     return ServiceNode(
         id=node.id,
         node=node.node,
@@ -324,7 +324,7 @@ def with_node(placed: Placed) -> ServiceNode:
     )
 
 
-def _has(service: NodeService, tags: set[str]) -> bool:
+def _has_tags(service: NodeService, tags: set[str]) -> bool:
     """Whether a service has all of these tags, which are in lower case."""
     return tags <= {tag.lower() for tag in service.tags or ()}
 

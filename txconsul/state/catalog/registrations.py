@@ -61,12 +61,12 @@ _UNCOMPARED_OF_CHECK = {
 
 
 def service_index(name: str) -> str:
-    """The index table entry of one service."""
+    """The key in the index table for one service."""
     return f"{PEER}service.{name.lower()}"
 
 
 def node_index(name: str) -> str:
-    """The index table entry of one node."""
+    """The key in the index table for one node."""
     return f"{PEER}node.{name.lower()}"
 
 
@@ -78,7 +78,7 @@ def mesh_index(name: str) -> str:
     return f"{PEER}mesh.{name.lower()}"
 
 
-def mesh_changed(tables: Tables, index: int, names: Iterable[str]) -> None:
+def raise_mesh_indexes(tables: Tables, index: int, names: Iterable[str]) -> None:
     """
     Update the indexes after a change of the instances through which these services (in lower case) are reachable in the
     mesh.
@@ -94,7 +94,7 @@ def mesh_changed(tables: Tables, index: int, names: Iterable[str]) -> None:
 
 
 def kind_indexes(kind: str) -> tuple[str, str]:
-    """The index table entries of one kind of service."""
+    """The keys in the index table for one kind of service."""
     name = "service_kind." + (kind.lower() or "typical")
     return name, PEER + name
 
@@ -118,10 +118,10 @@ class Registrations:
         service, checks = request.service, request.checks or ()
         if request.check is not None:
             checks = (request.check, *checks)
-        _one_peer(request, service, checks)
+        _require_one_peer(request, service, checks)
         key = request.node.lower()
         present = self._tables.nodes.rows.get(key)
-        if present is None or (not request.skip_node_update and _changes(request, present)):
+        if present is None or (not request.skip_node_update and _changes_node(request, present)):
             node = Node(
                 id=request.id,
                 node=request.node,
@@ -232,11 +232,11 @@ class Registrations:
             check_service_metadata(service.kind, service.meta)
         except InvalidRequest as error:
             raise InvalidRequest(f"Invalid Service Meta for node {node} and serviceID {service.id}: {error}") from None
-        service = self._in_mesh(index, with_default_port(service))
+        service = self._with_virtual_ips(index, with_default_port(service))
         if key[0] not in tables.nodes.rows:
             raise InvalidRequest(_MISSING_NODE)
         present = tables.services.rows.get(key)
-        service = replace(service, weights=_usable(service.weights), locally_registered_as_sidecar=False)
+        service = replace(service, weights=_valid_weights(service.weights), locally_registered_as_sidecar=False)
         if present is not None and _same_service(service, present):
             return
         created = index if present is None else present.create_index
@@ -246,20 +246,20 @@ class Registrations:
         tables.services.put(key, service)
         gone = [name for name in kinds_and_names(present) if name not in listed] if present is not None else []
         self._raise_kinds(index, new + gone)
-        tables.raise_index(index, *_SERVICES, *_shown_by(tables, service), *_NODES, node_index(node))
+        tables.raise_index(index, *_SERVICES, *_affected_indexes(tables, service), *_NODES, node_index(node))
         if present is not None:
             if present.service.lower() != service.service.lower():
-                self._lost_instance(index, present)
+                self._on_instance_removed(index, present)
             self._left_mesh(index, present)
 
     def _raise_kinds(self, index: int, kinds: Iterable[Pair]) -> None:
         """Update the indexes after names were added to or removed from the lists of names by kind."""
         self._tables.raise_index(index, *["kind_service_names." + kind.lower() for kind, _ in kinds])
 
-    def _in_mesh(self, index: int, service: NodeService) -> NodeService:
+    def _with_virtual_ips(self, index: int, service: NodeService) -> NodeService:
         """Add the virtual addresses of the services that an instance makes reachable in the mesh."""
         if service.kind == TERMINATING and not service.peer_name:
-            behind = self._virtual_ips.behind(index, service.service)
+            behind = self._virtual_ips.of_gateway(index, service.service)
             if behind is None:
                 return service
             return replace(service, tagged_addresses={**(service.tagged_addresses or {}), **behind})
@@ -279,13 +279,15 @@ class Registrations:
         Consul, this applies to any service with the gateway's name, because all servers must have the same state.
         """
         tables = self._tables
-        behind = self._virtual_ips.behind(index, gateway)
+        behind = self._virtual_ips.of_gateway(index, gateway)
         if behind is None:
             return
         for key in tables.services_by_name.keys(gateway.lower()):
             service = tables.services.rows[key]
-            given = service.tagged_addresses or {}
-            addresses = {tag: address for tag, address in given.items() if not tag.startswith(f"{TAG}:")} | behind
+            own_addresses = service.tagged_addresses or {}
+            addresses = {
+                tag: address for tag, address in own_addresses.items() if not tag.startswith(f"{TAG}:")
+            } | behind
             if addresses != service.tagged_addresses:  # None and an empty map are different
                 # as in Consul, missing tags and metadata become empty ones here
                 changed = replace(service, tagged_addresses=addresses, meta=service.meta or {}, tags=service.tags or ())
@@ -316,16 +318,18 @@ class Registrations:
         for kind in dict.fromkeys([service.kind for service in gone]):
             tables.raise_index(index, *kind_indexes(kind))
         for name, service in reversed(names.items()):
-            if not self._lost_instance(index, service) and name not in behind:
+            if not self._on_instance_removed(index, service) and name not in behind:
                 self._virtual_ips.release(index, service.service, service.peer_name)
-        mesh_changed(tables, index, dict.fromkeys([name for service in gone for name in tables.mesh_names(service)]))
+        raise_mesh_indexes(
+            tables, index, dict.fromkeys([name for service in gone for name in tables.mesh_names(service)])
+        )
         listed = tables.services_by_kind_and_name
         listings = dict.fromkeys([name for service in gone for name in kinds_and_names(service)])
         unlisted = [name for name in listings if name not in listed]
         if unlisted:
             self._raise_kinds(index, unlisted)
 
-    def _lost_instance(self, index: int, service: NodeService) -> bool:
+    def _on_instance_removed(self, index: int, service: NodeService) -> bool:
         """
         An instance was deleted or renamed.
 
@@ -343,13 +347,13 @@ class Registrations:
 
     def _left_mesh(self, index: int, service: NodeService) -> None:
         """An instance was deleted or changed: check whether its service is still reachable in the mesh."""
-        mesh_changed(self._tables, index, self._tables.mesh_names(service))
+        raise_mesh_indexes(self._tables, index, self._tables.mesh_names(service))
 
     def _raise_services_of(self, index: int, node: str) -> None:
         """Update the index of every service of a node, because responses about them include the node and its checks."""
         tables = self._tables
         for key in tables.services_by_node.keys(node.lower()):
-            tables.raise_index(index, *_shown_by(tables, tables.services.rows[key]))
+            tables.raise_index(index, *_affected_indexes(tables, tables.services.rows[key]))
 
     # ---- checks ----
 
@@ -387,7 +391,7 @@ class Registrations:
             if service is None:
                 self._raise_services_of(index, check.node)
             else:
-                tables.raise_index(index, *_shown_by(tables, service))
+                tables.raise_index(index, *_affected_indexes(tables, service))
             if present is not None and present.service_id.lower() != check.service_id.lower():
                 self._lost_check(index, present)
         if check.status == CRITICAL:
@@ -408,7 +412,7 @@ class Registrations:
             return
         service = tables.services.rows.get((check.node.lower(), check.service_id.lower()))
         if service is not None:
-            tables.raise_index(index, *_shown_by(tables, service))
+            tables.raise_index(index, *_affected_indexes(tables, service))
 
     def delete_check(self, index: int, node: str, check_id: str) -> None:
         """Delete a check, if it exists, and invalidate the sessions that depend on it."""
@@ -421,7 +425,7 @@ class Registrations:
             tables.raise_index(index, service_index(check.service_name))
             service = tables.services.rows.get((key[0], check.service_id.lower()))
             if service is not None:
-                tables.raise_index(index, *_shown_by(tables, service))
+                tables.raise_index(index, *_affected_indexes(tables, service))
         else:
             self._raise_services_of(index, check.node)
             tables.raise_index(index, *_SERVICES)
@@ -431,7 +435,7 @@ class Registrations:
             self._sessions.destroy(index, session.id)
 
 
-def _shown_by(tables: Tables, service: NodeService) -> tuple[str, ...]:
+def _affected_indexes(tables: Tables, service: NodeService) -> tuple[str, ...]:
     """The index table entries of responses that include an instance, its node and its checks."""
     own = (service_index(service.service), *kind_indexes(service.kind))
     return (*own, *[mesh_index(name) for name in tables.mesh_names(service)])
@@ -440,7 +444,7 @@ def _shown_by(tables: Tables, service: NodeService) -> tuple[str, ...]:
 # ---- comparisons ----
 
 
-def _changes(request: RegisterRequest, node: Node) -> bool:
+def _changes_node(request: RegisterRequest, node: Node) -> bool:
     return (
         request.id != node.id
         or request.address != node.address
@@ -468,13 +472,13 @@ def _same_check(check: HealthCheck, other: HealthCheck) -> bool:
     return replace(check, node="", **_UNCOMPARED_OF_CHECK) == replace(other, node="", **_UNCOMPARED_OF_CHECK)
 
 
-def _usable(weights: Weights | None) -> Weights:
+def _valid_weights(weights: Weights | None) -> Weights:
     if weights is None or not 1 <= weights.passing <= _WEIGHT_MAX or not 0 <= weights.warning <= _WEIGHT_MAX:
         return _EVEN
     return weights
 
 
-def _one_peer(request: RegisterRequest, service: NodeService | None, checks: tuple[HealthCheck, ...]) -> None:
+def _require_one_peer(request: RegisterRequest, service: NodeService | None, checks: tuple[HealthCheck, ...]) -> None:
     """@raise InvalidRequest: the parts of a registration have different peers."""
     own = request.peer_name
     names = {own, *([service.peer_name or own] if service else []), *[check.peer_name or own for check in checks]}

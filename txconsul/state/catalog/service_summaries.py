@@ -124,12 +124,12 @@ class Summaries:
         for instance in instances:
             service = instance.service
             assert service is not None
-            self._of(service.service).add(instance)
+            self._totals_of(service.service).add(instance)
             if service.kind == "connect-proxy":
-                self._of(service.proxy.destination_service_name).add_proxy(instance, service)
+                self._totals_of(service.proxy.destination_service_name).add_proxy(instance, service)
 
     def adding(self, instances: Iterable[CheckServiceNode]) -> Generator[None, None, None]:
-        """L{add} in steps. Each instance has all checks of its node, which may be thousands."""
+        """Add instances in steps. Each instance has all checks of its node, which may be thousands."""
         count = 0
         for instance in instances:
             self.add((instance,))
@@ -138,7 +138,7 @@ class Summaries:
                 count = 0
                 yield
 
-    def _of(self, name: str) -> Gathered:
+    def _totals_of(self, name: str) -> Gathered:
         there = self.by_name.get(name)
         if there is None:
             there = self.by_name[name] = Gathered(name)
@@ -152,16 +152,16 @@ def summarize(instances: Iterable[CheckServiceNode]) -> dict[str, Gathered]:
     return summaries.by_name
 
 
-def listed(gathered: Gathered, is_linked: bool = False, behind: int = 0) -> ServiceSummary:
+def listed(totals: Gathered, is_linked: bool = False, behind: int = 0) -> ServiceSummary:
     """
-    A service in the list of all services.
+    The summary of a service for the UI's list of all services.
 
     @param is_linked: whether it has gateways.
     @param behind: the number of services of this gateway.
     """
-    return gathered.summary(
+    return totals.summary(
         ServiceListing,
-        connected_with_gateway=is_linked and gathered.count > 0,
-        connected_with_proxy=gathered.has_proxy,
+        connected_with_gateway=is_linked and totals.count > 0,
+        connected_with_proxy=totals.has_proxy,
         gateway_config=GatewayConfig(associated_service_count=behind),
     )

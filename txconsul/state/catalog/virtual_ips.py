@@ -45,19 +45,19 @@ class VirtualIPs:
 
     @property
     def enabled(self) -> bool:
-        """Whether the leader has enabled them."""
-        return self._is_on(SWITCH)
+        """Whether the leader has enabled virtual IPs."""
+        return self._is_flag_set(SWITCH)
 
     @property
     def reach_gateways(self) -> bool:
         """Whether services of terminating gateways have virtual addresses."""
-        return self._is_on(GATEWAY_SWITCH)
+        return self._is_flag_set(GATEWAY_SWITCH)
 
-    def _is_on(self, switch: str) -> bool:
+    def _is_flag_set(self, switch: str) -> bool:
         fact = self._tables.metadata.rows.get(switch)
         return fact is not None and bool(fact.value)
 
-    def behind(self, index: int, gateway: str) -> dict[str, ServiceAddress] | None:
+    def of_gateway(self, index: int, gateway: str) -> dict[str, ServiceAddress] | None:
         """
         The virtual addresses of a terminating gateway's services, for its tagged addresses. Missing ones are assigned.
 
@@ -90,7 +90,7 @@ class VirtualIPs:
             free.remove(False)
             ip = back.ip
         else:
-            number = 1 + (0 if counter is None else _number(counter.ip))
+            number = 1 + (0 if counter is None else _ip_to_number(counter.ip))
             if number >= _COUNT:
                 raise InvalidRequest("cannot allocate any more unique service virtual IPs")
             ip = _IPV4_IN_16 + number.to_bytes(4, "big")
@@ -118,11 +118,11 @@ class VirtualIPs:
         tables = self._tables
         rows = tables.virtual_ips.rows
         own = (service.peer.lower(), service.service_name.name.lower())
-        wanted = set(ips)
-        losers = {key for ip in wanted for key in tables.virtual_ips_by_manual.keys(ip)} - {own}
-        changes = {key: set(rows[key].manual_ips or ()) - wanted for key in sorted(losers)}
-        if set(rows[own].manual_ips or ()) != wanted:
-            changes[own] = wanted
+        new_ips = set(ips)
+        losers = {key for ip in new_ips for key in tables.virtual_ips_by_manual.keys(ip)} - {own}
+        changes = {key: set(rows[key].manual_ips or ()) - new_ips for key in sorted(losers)}
+        if set(rows[own].manual_ips or ()) != new_ips:
+            changes[own] = new_ips
         for key, remaining in changes.items():
             row = replace(rows[key], manual_ips=tuple(sorted(remaining)) or None, modify_index=index)
             tables.virtual_ips.put(key, row)
@@ -134,14 +134,14 @@ class VirtualIPs:
         tables = self._tables
         key = (peer.lower(), name.lower())
         row = tables.virtual_ips.rows.get(key)
-        if row is None or not self.enabled or self._is_there(*key):
+        if row is None or not self.enabled or self._is_in_use(*key):
             return
         tables.virtual_ips.remove(key)
         # Consul remembers one released address; the next one replaces it
         tables.free_virtual_ips.put(False, FreeVirtualIP(ip=row.ip))
         tables.raise_index(index, "service-virtual-ips")
 
-    def _is_there(self, peer: str, name: str) -> bool:
+    def _is_in_use(self, peer: str, name: str) -> bool:
         """Whether there are instances or config entries with this name."""
         tables = self._tables
         if any((kind, name) in tables.config_entries.rows for kind in ADDRESSED_KINDS):
@@ -152,9 +152,9 @@ class VirtualIPs:
         return there is not None and name in there.services_by_name
 
 
-def _number(ip: bytes | None) -> int:
+def _ip_to_number(ip: bytes | None) -> int:
     return int.from_bytes((ip or b"")[-4:], "big")
 
 
 def _format_ip(ip: bytes | None) -> str:
-    return ".".join(map(str, (_BEGIN + _number(ip)).to_bytes(5, "big")[-4:]))
+    return ".".join(map(str, (_BEGIN + _ip_to_number(ip)).to_bytes(5, "big")[-4:]))

@@ -18,7 +18,7 @@ STEP_ROWS = 200
 _PACKAGE = "txconsul.state."
 
 
-def clearing(parts: list[object]) -> Iterator[None]:
+def clear_in_steps(parts: list[object]) -> Iterator[None]:
     """
     Clear the parts of a store recursively: their dicts, and the blocks of their ordered rows. Rows, ranges and lists
     that are still in use are not changed.
@@ -41,7 +41,7 @@ def clearing(parts: list[object]) -> Iterator[None]:
                         todo.append(value)
                 yield
         elif type(part) is OrderedRows:
-            yield from part.clearing()
+            yield from part.clear_in_steps()
         elif _is_part(part):
             names = [name for kind in type(part).__mro__ for name in getattr(kind, "__slots__", ())]
             todo += [getattr(part, name, None) for name in names]

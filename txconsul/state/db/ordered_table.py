@@ -186,12 +186,12 @@ class OrderedTable(Table[bytes, R]):
 
         @return: whether there were any.
         """
-        gone = self.ordered.discard_prefix(prefix)
-        if not gone:
+        removed = self.ordered.discard_prefix(prefix)
+        if not removed:
             return False
         named = [index.drop(prefix) for index in self._own_indexes()]
-        self._journal.append((Tree(self, gone, named), prefix, None, None))
-        self._settle(gone)
+        self._journal.append((Tree(self, removed, named), prefix, None, None))
+        self._settle(removed)
         return True
 
     def put_back(self, tree: Tree[R]) -> None:
@@ -209,7 +209,7 @@ class OrderedTable(Table[bytes, R]):
         """Update C{rows} from C{ordered} for these keys."""
         self._settling += 1
         if len(moved) > ROWS_AT_ONCE:
-            self.leftovers.append(chain(self._settle_steps(moved), moved.clearing()))
+            self.leftovers.append(chain(self._settle_steps(moved), moved.clear_in_steps()))
         else:
             for _ in self._settle_steps(moved):
                 pass

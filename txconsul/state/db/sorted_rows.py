@@ -92,7 +92,7 @@ class Range(Generic[R]):
             else:
                 yield block.keys[start:end], block.rows[start:end]
 
-    def clearing(self) -> Iterator[None]:
+    def clear_in_steps(self) -> Iterator[None]:
         """Drop one block after the other. The range cannot be used afterwards."""
         while self.blocks:
             self.blocks.pop()
@@ -124,7 +124,7 @@ class Range(Generic[R]):
     def next(self, key: bytes) -> bytes | None:
         """The key itself if it is here, otherwise the next one; None after the last."""
         blocks = self.blocks
-        at = bisect_left(blocks, key, key=_highest)
+        at = bisect_left(blocks, key, key=_last_key)
         if at == len(blocks):
             return None
         keys = blocks[at].keys
@@ -136,12 +136,12 @@ class Range(Generic[R]):
         blocks, index_of = self.blocks, self._source.index_of
         if not self._length:
             return 0
-        begins_within, ends_within = self._start > 0, self._end < len(blocks[-1].keys)
-        if len(blocks) == 1 and (self._is_copy or begins_within or ends_within):
+        starts_within, ends_within = self._start > 0, self._end < len(blocks[-1].keys)
+        if len(blocks) == 1 and (self._is_copy or starts_within or ends_within):
             return max(map(index_of, blocks[0].rows[self._start : self._end]))
-        searched = [*(blocks[0].rows[self._start :] if begins_within else ())]
+        searched = [*(blocks[0].rows[self._start :] if starts_within else ())]
         searched += blocks[-1].rows[: self._end] if ends_within else ()
-        whole = blocks[begins_within : len(blocks) - ends_within]
+        whole = blocks[starts_within : len(blocks) - ends_within]
         for block in whole:
             if block.newest < 0:
                 block.newest = max(map(index_of, block.rows))
@@ -173,7 +173,7 @@ class Range(Generic[R]):
                 if keys[end - 1] >= above:
                     place = bisect_left(keys, above, place, end)
                     continue
-                at = bisect_left(blocks, above, at + 1, last + 1, key=_highest)
+                at = bisect_left(blocks, above, at + 1, last + 1, key=_last_key)
                 if at > last:
                     return
                 keys = blocks[at].keys
@@ -182,7 +182,7 @@ class Range(Generic[R]):
             at, place = at + 1, 0
 
 
-def _highest(block: _Block[R]) -> bytes:
+def _last_key(block: _Block[R]) -> bytes:
     return block.keys[-1]
 
 
@@ -298,14 +298,14 @@ class OrderedRows(Generic[R]):
                 for key in keys[start:end]:
                     self.discard(key)
             else:
-                self._thin(at, {*keys[start:end]})
+                self._remove_from_block(at, {*keys[start:end]})
             start = end
 
-    def _thin(self, at: int, gone: set[Any]) -> None:
+    def _remove_from_block(self, at: int, removed: set[Any]) -> None:
         """Replace a block with one without these keys."""
         block, stay = self._blocks[at], []
         for key, row in zip(block.keys, block.rows, strict=True):
-            if key in gone:
+            if key in removed:
                 self.bytes_replaced += self._weigh(row)
             else:
                 stay.append((key, row))
@@ -339,11 +339,11 @@ class OrderedRows(Generic[R]):
         )
         return matching
 
-    def put_back(self, gone: Range[R]) -> None:
+    def put_back(self, removed: Range[R]) -> None:
         """Undo a L{discard_prefix}. There must be no row between the restored keys."""
         new_blocks = [
             block if len(keys) == len(block.keys) else _Block(keys, rows)
-            for block, (keys, rows) in zip(gone.blocks, gone.parts(), strict=True)
+            for block, (keys, rows) in zip(removed.blocks, removed.parts(), strict=True)
         ]
         lowest = new_blocks[0].keys[0]
         at = bisect_left(self._highest, lowest)
@@ -443,7 +443,7 @@ class OrderedRows(Generic[R]):
             return self._blocks[at].keys[place - 1]
         return self._highest[at - 1] if at else None
 
-    def clearing(self) -> Iterator[None]:
+    def clear_in_steps(self) -> Iterator[None]:
         """Drop one block after the other. The rows cannot be used afterwards."""
         while self._blocks:
             self._blocks.pop()

@@ -31,9 +31,9 @@ K_contra = TypeVar("K_contra", contravariant=True)
 R_contra = TypeVar("R_contra", contravariant=True)
 
 
-def written(row: S, index: int, present: S | None) -> S:
+def with_indexes(row: S, index: int, present: S | None) -> S:
     """
-    A row with its indexes: that of its creation is kept.
+    Return a row with its C{modify_index} set, and the C{create_index} of the row that it replaces.
 
     @param present: the row that it replaces.
     """
@@ -52,7 +52,7 @@ class FollowerOfMany(Generic[K, R]):
 
     __slots__ = ()
 
-    def leave(self, gone: list[tuple[K, R]]) -> None:
+    def leave(self, removed: list[tuple[K, R]]) -> None:
         """Handle the deletion of these rows: their sorted keys with the old rows."""
         raise NotImplementedError
 
@@ -99,21 +99,21 @@ class Index(Generic[K, R]):
 
         @return: their keys, by their names.
         """
-        gone: dict[Hashable, list[K]] = {}
-        for name, held in [*self._rows.items()]:
-            keys = [key for key in held if key.startswith(prefix)]  # type: ignore[attr-defined]
+        removed: dict[Hashable, list[K]] = {}
+        for name, keys_of_name in [*self._rows.items()]:
+            keys = [key for key in keys_of_name if key.startswith(prefix)]  # type: ignore[attr-defined]
             if not keys:
                 continue
-            gone[name] = keys
+            removed[name] = keys
             for key in keys:
-                del held[key]
-            if not held:
+                del keys_of_name[key]
+            if not keys_of_name:
                 del self._rows[name]
-        return gone
+        return removed
 
-    def put_back(self, gone: dict[Hashable, list[K]]) -> None:
+    def put_back(self, removed: dict[Hashable, list[K]]) -> None:
         """Undo a L{drop}."""
-        for name, keys in gone.items():
+        for name, keys in removed.items():
             self._rows.setdefault(name, {}).update(dict.fromkeys(keys))
 
     def move(self, key: K, before: R | None, after: R | None) -> None:
@@ -121,23 +121,23 @@ class Index(Generic[K, R]):
         rows = self._rows
         if after is None:
             for name in self._names(key, before):  # type: ignore[arg-type]
-                held = rows[name]
-                del held[key]
-                if not held:
+                keys_of_name = rows[name]
+                del keys_of_name[key]
+                if not keys_of_name:
                     del rows[name]
             return
         old, new = () if before is None else self._names(key, before), self._names(key, after)
         if old == new:
             return
-        left, come = (set(old), set(new)) if len(old) + len(new) > _FEW_NAMES else (old, new)
+        old_names, new_names = (set(old), set(new)) if len(old) + len(new) > _FEW_NAMES else (old, new)
         for name in old:
-            if name not in come:
-                held = rows[name]
-                del held[key]
-                if not held:
+            if name not in new_names:
+                keys_of_name = rows[name]
+                del keys_of_name[key]
+                if not keys_of_name:
                     del rows[name]
         for name in new:
-            if name not in left:
+            if name not in old_names:
                 rows.setdefault(name, {})[key] = None
 
 
@@ -193,14 +193,14 @@ class Table(Generic[K, R]):
         if len(keys) == 1:
             self.remove(keys[0])
             return
-        gone = [(key, self.rows.pop(key)) for key in keys]
+        removed = [(key, self.rows.pop(key)) for key in keys]
         for index in self._indexes:
             if isinstance(index, FollowerOfMany):
-                index.leave(gone)
+                index.leave(removed)
             else:
-                for key, before in gone:
+                for key, before in removed:
                     index.move(key, before, None)
-        self._journal += [(self, key, before, None) for key, before in gone]
+        self._journal += [(self, key, before, None) for key, before in removed]
 
     def undo(self, key: K, before: R | None, after: R | None) -> None:
         """Undo a change that was removed from the journal."""

@@ -10,7 +10,7 @@ _DIGITS_AND_DASH = frozenset(b"0123456789abcdefABCDEF-")
 
 
 def digits(id: str) -> str:
-    """The key of a UUID."""
+    """The table key of a UUID: its digits in lower case."""
     return id.replace("-", "").lower()
 
 
@@ -21,13 +21,13 @@ def uuid_key(id: str, trying: str = "") -> str:
     @param trying: the operation, for the error.
     @raise InvalidRequest: it is invalid; the text is Consul's.
     """
-    problem = _problem(id)
+    problem = _uuid_problem(id)
     if problem:
         raise InvalidRequest(f"{trying}{': ' if trying else ''}index error: {problem}")
     return digits(id)
 
 
-def _problem(id: str) -> str:
+def _uuid_problem(id: str) -> str:
     data = id.encode("utf-8", "surrogateescape")
     if len(data) != _UUID_BYTES:
         return f"UUID must be {_UUID_BYTES} characters"

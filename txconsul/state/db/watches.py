@@ -22,14 +22,14 @@ _PREFIX = "kv-prefix"
 _TREE = "kv-tree"
 
 
-class Gone(Protocol):
+class DeletedKeys(Protocol):
     """Many keys of the KV store that were deleted together."""
 
     def __contains__(self, key: bytes) -> bool:
         """Whether this was one of them."""
 
     def has(self, prefix: bytes) -> bool:
-        """Whether any of them has this prefix."""
+        """Whether any of the deleted keys has this prefix."""
 
 
 def imported(peer: str, key: Key) -> Key:
@@ -37,48 +37,48 @@ def imported(peer: str, key: Key) -> Key:
     return (_IMPORTED, (peer, key))
 
 
-def within(peer: str, keys: Iterable[Key]) -> list[Key]:
+def keys_of_peer(peer: str, keys: Iterable[Key]) -> list[Key]:
     """Select the watch keys for data imported from a peer, and return them as keys within its catalog."""
     return [key[1][1] for key in keys if key[0] == _IMPORTED and key[1][0] == peer]  # type: ignore[index]
 
 
 def kv_key(key: bytes) -> Key:
-    """One key of the KV store."""
+    """The watch key of one key of the KV store."""
     return (_KV, key)
 
 
 def kv_prefix(prefix: bytes) -> Key:
-    """All keys of the KV store with a prefix."""
+    """The watch key of all keys of the KV store with a prefix."""
     return (_PREFIX, prefix)
 
 
-def kv_tree(gone: Gone) -> Key:
-    """All keys of a deleted tree. It can be touched but not watched."""
-    return (_TREE, gone)  # type: ignore[return-value]
+def kv_tree(deleted: DeletedKeys) -> Key:
+    """The watch key of all keys of a deleted tree. It can be touched but not watched."""
+    return (_TREE, deleted)  # type: ignore[return-value]
 
 
 def table(name: str) -> Key:
-    """Anything in a table: C{nodes}, C{services}, C{checks}, C{sessions}, C{kvs}, C{coordinates}, ..."""
+    """The watch key of a whole table: C{nodes}, C{services}, C{checks}, C{sessions}, C{kvs}, C{coordinates}, ..."""
     return ("table", name)
 
 
 def config_entry(kind: str, name: str) -> Key:
-    """One config entry."""
+    """The watch key of one config entry."""
     return ("config-entry", (kind.lower(), name.lower()))
 
 
 def instances_of_kind(kind: str) -> Key:
-    """All gateways of a kind, or all proxies, their nodes and their checks."""
+    """The watch key of all gateways of a kind, or all proxies, with their nodes and their checks."""
     return ("kind", kind)
 
 
 def service_names() -> Key:
-    """The list of services, and of those in the mesh: touched when an instance is added or removed."""
+    """The watch key of the lists of service names: touched when an instance is added or removed."""
     return ("names", "services")
 
 
 def virtual_ip(name: str, peer: str = "") -> Key:
-    """The virtual address of a service."""
+    """The watch key of a service's virtual IP."""
     return ("virtual-ip", (peer.lower(), name.lower()))
 
 
@@ -88,7 +88,7 @@ def check(node: str, check_id: str) -> Key:
 
 
 def prepared_query(key: str) -> Key:
-    """One prepared query, by its key in the table."""
+    """The watch key of one prepared query, by its key in the table."""
     return ("query", key)
 
 
@@ -196,23 +196,23 @@ class Watches:
 
     def wake(self, touched: set[Key]) -> None:
         """Call all watches of these keys (prefixes follow from the keys)."""
-        self._finish(self._due(touched))
+        self._finish(self._due_watches(touched))
 
-    def waking(self, touched: set[Key]) -> Iterator[None] | None:
+    def wake_in_steps(self, touched: set[Key]) -> Iterator[None] | None:
         """
         Call the watches of these keys like L{wake}, but if there are many, call only the first ones.
 
-        @return: steps that call the others; None if there are none. See L{waking_all}.
+        @return: steps that call the others; None if there are none. See L{wake_all_in_steps}.
         """
-        due = self._due(touched)
+        due = self._due_watches(touched)
         if len(due) <= WOKEN_AT_ONCE:
             self._finish(due)
             return None
         rest = iter(due)
         self._finish([*islice(rest, WOKEN_AT_ONCE)])
-        return self._finishing(rest)
+        return self._finish_in_steps(rest)
 
-    def _due(self, touched: set[Key]) -> dict[Wait, None]:
+    def _due_watches(self, touched: set[Key]) -> dict[Wait, None]:
         due: dict[Wait, None] = {}
         by_key, by_prefix = self._by_key, self._by_prefix
         for key in by_key.keys() & touched:
@@ -226,24 +226,24 @@ class Watches:
                         _gather(due, waiters)
         return due
 
-    def _gather_tree(self, due: dict[Wait, None], gone: Gone) -> None:
+    def _gather_tree(self, due: dict[Wait, None], deleted: DeletedKeys) -> None:
         for (kind, name), waiters in self._by_key.items():
-            if kind == _KV and name in gone:  # type: ignore[operator]
+            if kind == _KV and name in deleted:  # type: ignore[operator]
                 _gather(due, waiters)
         for prefixes in self._by_prefix.values():
             for prefix, waiters in prefixes.items():
-                if gone.has(prefix):
+                if deleted.has(prefix):
                     _gather(due, waiters)
 
     def wake_all(self) -> None:
         """Call all watches, because the whole state was replaced."""
-        self._finish(self._all())
+        self._finish(self._all_watches())
 
-    def waking_all(self) -> Iterator[None]:
+    def wake_all_in_steps(self) -> Iterator[None]:
         """Call all watches in small steps, except those that are added or called otherwise in the meantime."""
-        return self._finishing(iter(self._all()))
+        return self._finish_in_steps(iter(self._all_watches()))
 
-    def _finishing(self, due: Iterator[Wait]) -> Iterator[None]:
+    def _finish_in_steps(self, due: Iterator[Wait]) -> Iterator[None]:
         while some := [*islice(due, WOKEN_AT_ONCE)]:
             self._finish([wait for wait in some if wait.keys])
             yield
@@ -252,9 +252,9 @@ class Watches:
         return bool(self._by_key or self._by_prefix)
 
     def __len__(self) -> int:
-        return len(self._all())
+        return len(self._all_watches())
 
-    def _all(self) -> dict[Wait, None]:
+    def _all_watches(self) -> dict[Wait, None]:
         due: dict[Wait, None] = {}
         for waiters in self._by_key.values():
             _gather(due, waiters)

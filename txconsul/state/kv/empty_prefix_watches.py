@@ -25,16 +25,16 @@ def watched_instead(keys: OrderedRows[DirEntry], prefix: bytes) -> tuple[Key, ..
     before, first, after = keys.around(prefix)
     if first is not None:
         return ()
-    shared = prefix[: max(_common(prefix, before), _common(prefix, after))]
+    shared = prefix[: max(_common_prefix_length(prefix, before), _common_prefix_length(prefix, after))]
     if not shared:
         return (kv_prefix(b""),)
     before, _, after = keys.around(shared)
-    branch, nearest = max([(_common(prefix, key), key or b"") for key in (before, after)])
+    branch, nearest = max([(_common_prefix_length(prefix, key), key or b"") for key in (before, after)])
     same_way = kv_prefix(prefix[: branch + 1])
     return (same_way, kv_key(nearest)) if branch else (same_way,)
 
 
-def _common(prefix: bytes, key: bytes | None) -> int:
+def _common_prefix_length(prefix: bytes, key: bytes | None) -> int:
     """The length of the common prefix."""
     length = 0
     for byte, other in zip(prefix, key or b"", strict=False):

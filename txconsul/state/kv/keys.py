@@ -9,7 +9,7 @@ Expiry: a write sets or removes the time at which the leader deletes the key. Th
 because Consul's servers, which do not know this time, must compute the same indexes from the same log.
 
 Departure: the deletion of a tree creates one tombstone, which also counts for prefixes within the tree. In Consul it
-does not: there their index decreases, and blocking queries for them are not answered. (A tombstone does not record
+does not: there their index decreases, and blocking queries for them do not return. (A tombstone does not record
 whether it is for a tree, so the deletion of one key also counts for prefixes that start with this key.)
 
 Source: Consul's documentation of the KV store, of blocking queries and of sessions.
@@ -143,10 +143,7 @@ class KV:
         return self._index(prefix, entries), first if len(first) <= LIST_ROWS_MAX else names
 
     def under(self, prefix: bytes) -> tuple[int, Range[DirEntry]]:
-        """
-        What L{list} returns, but only for use at once: a later write may change the range. This costs less, since no
-        row is copied.
-        """
+        """The entries with a prefix, without copying them. Use the result at once: a later write may change it."""
         entries = self.between(prefix, after(prefix))
         return self._index(prefix, entries), entries
 
@@ -167,23 +164,23 @@ class KV:
         entries.bytes_replaced_max = REPLACED_BYTES_MAX
         return entries
 
-    def _index(self, prefix: bytes, found: Range[DirEntry]) -> int:
+    def _index(self, prefix: bytes, entries: Range[DirEntry]) -> int:
         """
         The index of a prefix: the highest of its keys and of the tombstones below it, or, if there are none, that of
         the whole store. A tombstone for a shorter key, which may be for a tree around the prefix, counts too.
 
-        @param found: the entries with this prefix.
+        @param entries: the entries with this prefix.
         """
         if not prefix:
             return self.index
         stones = self._tables.tombstones
         if not stones:
-            return found.newest() or self.index
+            return entries.newest() or self.index
         below, reaped = stones.ordered.range(prefix).newest(), self._tables.reaped
-        if not found and below <= reaped:
+        if not entries and below <= reaped:
             return self.index
         buried = max(below, *[stones.get(prefix[:length]) or 0 for length in range(len(prefix))])
-        return max(found.newest(), buried if buried > reaped else 0)
+        return max(entries.newest(), buried if buried > reaped else 0)
 
     # ---- writing ----
 
@@ -325,9 +322,9 @@ class KV:
         up_to = min(up_to, tables.index("tombstones"))  # later ones still count
         if up_to > tables.reaped:
             tables.reaped = up_to
-            tables.tombstones.leftovers.append(self._clearing(up_to))
+            tables.tombstones.leftovers.append(self._remove_tombstones_in_steps(up_to))
 
-    def _clearing(self, up_to: int) -> Iterator[None]:
+    def _remove_tombstones_in_steps(self, up_to: int) -> Iterator[None]:
         stones = self._tables.tombstones
         for keys, indexes in stones.ordered.range().parts():
             for key in [key for key, index in zip(keys, indexes, strict=True) if index <= up_to]:

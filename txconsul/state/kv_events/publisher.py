@@ -98,7 +98,7 @@ class Feed:
         except DiskFailed as error:
             self.fail(str(error))
         else:
-            self._wake(self._due(events) if self._waiting else [])
+            self._wake(self._due_groups(events) if self._waiting else [])
 
     def replaced(self) -> None:
         self._was_replaced = not self._awaits_snapshot
@@ -120,12 +120,12 @@ class Feed:
         self.wake_all()
 
     def fail(self, why: str) -> None:
-        """The history cannot be written any more."""
+        """End all subscriptions, because the history of KV events cannot be written any more."""
         self._failure = why
         self.wake_all()
 
     def restart(self) -> None:
-        """The newest events were lost, because the disk is full."""
+        """Start a new history, because the disk is full and the newest events were lost."""
         self._start_history(self._applied_index())
 
     # ---- readers ----
@@ -181,7 +181,7 @@ class Feed:
         """Call everything that waits."""
         self._wake([group for prefixes in self._waiting.values() for group in prefixes.values()])
 
-    def _due(self, events: Sequence[tuple[int, Sequence[tuple[bytes, bytes]]]]) -> list[Group]:
+    def _due_groups(self, events: Sequence[tuple[int, Sequence[tuple[bytes, bytes]]]]) -> list[Group]:
         """The groups that wait for any of these events."""
         due: dict[Group, None] = {}
         for index, batch in events:
@@ -197,12 +197,12 @@ class Feed:
         for group in due:
             group.is_over = True
             self._remove(group)
-        steps = self._waking(due)
+        steps = self._wake_in_steps(due)
         if next(steps, self) is not self:
             self._later(steps)
 
     @staticmethod
-    def _waking(due: Sequence[Group]) -> Iterator[None]:
+    def _wake_in_steps(due: Sequence[Group]) -> Iterator[None]:
         count = 0
         for group in due:
             while group.readers:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest
 from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CALeafRequest, CARequest, CARoot
-from txconsul.state.db.table import written
+from txconsul.state.db.table import with_indexes
 
 if TYPE_CHECKING:
     from txconsul.state.schema.tables import Tables
@@ -32,7 +32,7 @@ class ConnectCA:
 
     def change(self, index: int, request: CARequest) -> object:
         """
-        Apply a command.
+        Apply a Raft command that changes the CA's roots, configuration or provider state.
 
         @return: whether something was changed; for C{increment-provider-serial} the new number, for C{set-config}
             without a ModifyIndex None.
@@ -57,8 +57,8 @@ class ConnectCA:
                 return self._increment_serial()
         raise InvalidRequest(f"Invalid CA operation '{request.op}'")
 
-    def leaf_signed(self, index: int, request: CALeafRequest) -> object:
-        """@return: the index. Nothing is stored, as in Consul, which intends to but does not."""
+    def apply_leaf_request(self, index: int, request: CALeafRequest) -> object:
+        """Return the command's index for a new leaf certificate. Nothing is stored, as in Consul."""
         if request.op != "increment-index":
             raise InvalidRequest(f"Invalid CA operation '{request.op}'")
         return index
@@ -83,25 +83,25 @@ class ConnectCA:
         present = table.rows.get("")
         if present is not None and not config.cluster_id:
             config = replace(config, cluster_id=present.cluster_id)
-        table.put("", written(config, index, present))
+        table.put("", with_indexes(config, index, present))
 
     # ---- roots ----
 
     def _set_roots(self, index: int, expected: int, roots: tuple[CARoot | None, ...]) -> bool:
         """Replace all roots. As in Consul, the result is True even if the index was outdated and nothing changed."""
-        given = [root or CARoot() for root in roots]
-        if sum(root.active for root in given) != 1:
+        new_roots = [root or CARoot() for root in roots]
+        if sum(root.active for root in new_roots) != 1:
             raise InvalidRequest("there must be exactly one active CA")
         tables = self._tables
         if tables.index(ROOTS) != expected:
             return True
-        if not all(root.id for root in given):
+        if not all(root.id for root in new_roots):
             raise InvalidRequest("Missing CA Root ID")
         present = dict(tables.ca_roots.rows)
         for id in present:
             tables.ca_roots.remove(id)
-        for root in given:
-            tables.ca_roots.put(root.id, written(root, index, present.get(root.id)))
+        for root in new_roots:
+            tables.ca_roots.put(root.id, with_indexes(root, index, present.get(root.id)))
         tables.indexes.put(ROOTS, index)
         return True
 

@@ -15,7 +15,7 @@ from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.gateway_status import Status
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.config_entry.terminating_gateway import TerminatingGatewayConfigEntry
-from txconsul.state.catalog.registrations import Registrations, mesh_changed
+from txconsul.state.catalog.registrations import Registrations, raise_mesh_indexes
 from txconsul.state.catalog.virtual_ips import ADDRESSED_KINDS, VirtualIPs
 from txconsul.state.mesh.config_entry_validation import Change, check_change
 from txconsul.state.schema.tables import Tables
@@ -53,7 +53,7 @@ class ConfigEntries:
 
     def change(self, index: int, request: ConfigEntryRequest) -> object:
         """
-        Apply a command.
+        Apply a Raft command that writes or deletes a config entry.
 
         @return: whether the entry was written; False if the comparison failed, None for C{delete}.
         @raise InvalidRequest: the change conflicts with other entries, or the operation is unknown.
@@ -88,15 +88,15 @@ class ConfigEntries:
         entry = replace(entry, **values)
         tables = self._tables
         check_change(Change(tables, entry, deleted=False))
-        if _has_address(entry) and self._virtual_ips.enabled:
+        if _has_virtual_ip(entry) and self._virtual_ips.enabled:
             self._virtual_ips.assign(index, entry.entry_name)
-        stood_for = {*tables.gateways.stood_for(present)}
+        gateway_services = {*tables.gateways.services_of_entry(present)}
         # any service with the gateway's name counts as a gateway here: see Registrations.readdress
         has_instances = entry.entry_name.lower() in tables.services_by_name
-        left = set() if has_instances else {name for name in stood_for if not tables.can_reach(name)}
+        left = set() if has_instances else {name for name in gateway_services if not tables.can_reach(name)}
         tables.config_entries.put((entry.KIND, entry.entry_name.lower()), entry)
         tables.raise_index(index, INDEX)
-        mesh_changed(tables, index, sorted(stood_for.union(tables.gateways.stood_for(entry))))
+        raise_mesh_indexes(tables, index, sorted(gateway_services.union(tables.gateways.services_of_entry(entry))))
         if isinstance(entry, TerminatingGatewayConfigEntry) and (present is None or present.services != entry.services):
             self._registrations.readdress(index, entry.name)
             for name in sorted(left.difference([service.name.lower() for service in entry.services or ()])):
@@ -109,14 +109,14 @@ class ConfigEntries:
         if present is None:
             return
         check_change(Change(tables, entry, deleted=True))
-        stood_for = tables.gateways.stood_for(present)
+        gateway_services = tables.gateways.services_of_entry(present)
         tables.config_entries.remove(key)
         tables.indexes.put(INDEX, index)
-        mesh_changed(tables, index, sorted(stood_for))
-        if _has_address(present):
+        raise_mesh_indexes(tables, index, sorted(gateway_services))
+        if _has_virtual_ip(present):
             self._virtual_ips.release(index, present.entry_name)
 
 
-def _has_address(entry: ConfigEntry) -> bool:
+def _has_virtual_ip(entry: ConfigEntry) -> bool:
     """Whether the entry gives its service a virtual address in the mesh."""
     return entry.KIND in ADDRESSED_KINDS and (entry.KIND != "service-intentions" or "*" not in entry.entry_name)

@@ -30,8 +30,8 @@ from txconsul.state.schema.chain_summaries import (
     default_protocol,
     export_problem,
     exported_names,
+    has_chain_entries,
     has_permissions,
-    is_chained,
     summary_of,
 )
 from txconsul.state.schema.tables import Tables
@@ -39,7 +39,7 @@ from txconsul.state.schema.tables import Tables
 #: Kinds of gateways that must not have the same name.
 _RIVALS = {"ingress-gateway": "terminating-gateway", "terminating-gateway": "ingress-gateway"}
 #: Kinds that do not affect any discovery chain.
-_APART = frozenset({"mesh"})
+_OUTSIDE_CHAINS = frozenset({"mesh"})
 _DEFAULTS = (ProxyConfigEntry, ServiceConfigEntry)
 
 
@@ -67,7 +67,7 @@ class Change:
         return self.after if changed else self.read_before(kind, name)
 
     def read_before(self, kind: str, name: str) -> ConfigEntry | None:
-        """A present entry."""
+        """An entry as it is before the change."""
         return self._rows.get((kind, name.lower()))
 
     def present(self, kind: type[E]) -> list[E]:
@@ -84,7 +84,7 @@ class Change:
         """The names that are exported after the change; see L{exported_names}."""
         return exported_names(self.read("exported-services", "default"))
 
-    def leading_to(self, service: str) -> list[ConfigEntry]:
+    def entries_routing_to(self, service: str) -> list[ConfigEntry]:
         """The present entries that route requests to a service."""
         return [self._rows[key] for key in self._tables.config_entries_by_service.keys(service)]
 
@@ -107,8 +107,8 @@ def check_change(change: Change) -> None:
     if isinstance(after, ServiceIntentionsConfigEntry):
         _check_providers(change, after)
     if change.kind == "jwt-provider" and after is None and change.before is not None:
-        _check_unused(change, change.before.entry_name)
-    if change.kind not in _APART:
+        _check_provider_unused(change, change.before.entry_name)
+    if change.kind not in _OUTSIDE_CHAINS:
         _check_chains(change)
 
 
@@ -124,7 +124,7 @@ def _check_mutual_tls(change: Change, mode: str) -> None:
         )
 
 
-def _providers(entry: ServiceIntentionsConfigEntry) -> list[str]:
+def _jwt_providers(entry: ServiceIntentionsConfigEntry) -> list[str]:
     """Names of the JWT providers that an entry requires."""
     requirements: list[IntentionJWTRequirement | None] = [entry.jwt]
     for source in entry.sources or ():
@@ -142,16 +142,16 @@ def _providers(entry: ServiceIntentionsConfigEntry) -> list[str]:
 
 def _check_providers(change: Change, entry: ServiceIntentionsConfigEntry) -> None:
     known = {provider.entry_name for provider in change.present(JWTProviderConfigEntry)}
-    missing = [name for name in _providers(entry) if name not in known]
+    missing = [name for name in _jwt_providers(entry) if name not in known]
     if missing:
         raise InvalidRequest(
             several([f"Referenced JWT Provider does not exist. Provider Name: {name}" for name in missing])
         )
 
 
-def _check_unused(change: Change, provider: str) -> None:
+def _check_provider_unused(change: Change, provider: str) -> None:
     for entry in change.present(ServiceIntentionsConfigEntry):
-        if provider in _providers(entry):
+        if provider in _jwt_providers(entry):
             raise InvalidRequest(
                 "cannot delete jwt provider config entry referenced by an intention."
                 f" Provider name: {provider}, intention name: {entry.name}"
@@ -164,7 +164,7 @@ def _check_unused(change: Change, provider: str) -> None:
 def _check_chains(change: Change) -> None:
     """Check the discovery chains that Consul checks, except those that are valid and that the change does not touch."""
     summaries = change.summaries
-    for _ in summaries.updating():
+    for _ in summaries.update_in_steps():
         pass
     if change.kind == "exported-services":
         if change.after is not None:
@@ -183,7 +183,7 @@ def _check_chains(change: Change) -> None:
     elif change.kind == "proxy-defaults":
         names = {*summaries.invalid}
         if affects_chains(change.kind, change.before, after):
-            names |= summaries.depending_on_default(default_protocol(change.read))
+            names |= summaries.services_using_default(default_protocol(change.read))
         services = {entry.entry_name: None for kind in CHAIN_KINDS for entry in change.present_among(kind, names)}
         gateways = change.present(IngressGatewayConfigEntry)
         intentions = _of_kind(change.present_among(INTENTIONS, names), ServiceIntentionsConfigEntry)
@@ -191,7 +191,7 @@ def _check_chains(change: Change) -> None:
         names = summaries.invalid | touched | {change.name.lower()}
         intentions = _of_kind(change.present_among(INTENTIONS, names), ServiceIntentionsConfigEntry)
         services[change.name] = None
-        for source in change.leading_to(change.name):
+        for source in change.entries_routing_to(change.name):
             if source.KIND in CHAIN_KINDS:
                 services[source.entry_name] = None
             elif isinstance(source, IngressGatewayConfigEntry):
@@ -199,17 +199,17 @@ def _check_chains(change: Change) -> None:
     for gateway in gateways:
         services |= dict.fromkeys(gateway.related_services)
     # An untouched service without a router, splitter or resolver has a valid chain. There may be thousands.
-    chained = {entry.name: None for entry in intentions if is_chained(entry.name, change.read)}
+    chained = {entry.name: None for entry in intentions if has_chain_entries(entry.name, change.read)}
     for entry in intentions:
         if (entry.name in chained or entry.name.lower() in touched or not entry.name) and has_permissions(entry):
             services[entry.name] = None
     services |= chained
-    chains = {service: _checked_chain(change, service, service.lower() in touched) for service in services}
+    chains = {service: _check_chain(change, service, service.lower() in touched) for service in services}
     for gateway in gateways:
         _check_gateway(gateway, chains, strict=change.kind == "ingress-gateway")
     # intentions without permissions are valid with every protocol, and most have none
     for entry in filter(has_permissions, intentions):
-        protocol = (chains.get(entry.name) or _checked_chain(change, entry.name, False)).protocol
+        protocol = (chains.get(entry.name) or _check_chain(change, entry.name, False)).protocol
         if protocol not in HTTP_LIKE:
             raise InvalidRequest(
                 f"service {quote(entry.name)} has protocol {quote(protocol)},"
@@ -222,18 +222,18 @@ def _affected_services(change: Change) -> set[str]:
     if not affects_chains(change.kind, change.before, change.after):
         return set()
     if change.kind == PROXY_DEFAULTS[0]:
-        return change.summaries.touched_by_default()
-    return change.summaries.touched_by([change.name.lower()])
+        return change.summaries.mixed_protocol_services()
+    return change.summaries.affected_services([change.name.lower()])
 
 
-def _checked_chain(change: Change, service: str, is_touched: bool) -> ChainSummary:
+def _check_chain(change: Change, service: str, is_touched: bool) -> ChainSummary:
     summary = None if is_touched else change.summaries.cached(service, change.read)
     chain = None
     if summary is None:
         chain = Chain(service, change.read)
         summary = summary_of(chain)
     if summary.export_problem and _is_exported(change, service):
-        raise _not_exportable(service, summary.export_problem)
+        raise _export_error(service, summary.export_problem)
     if chain is not None and chain.protocol not in HTTP_LIKE and _is_exported(change, service):
         _check_identities(change, chain)
     return summary
@@ -245,12 +245,12 @@ def _check_gateway(gateway: IngressGatewayConfigEntry, chains: dict[str, ChainSu
         for service in listener.services or ():
             if service.name == "*":
                 continue
-            chain, wanted = chains[service.name], listener.protocol
-            bears = wanted == "tcp" and not chain.is_routed and not strict
-            if chain.protocol != wanted and not bears:
+            chain, protocol = chains[service.name], listener.protocol
+            is_tolerated = protocol == "tcp" and not chain.is_routed and not strict
+            if chain.protocol != protocol and not is_tolerated:
                 raise InvalidRequest(
                     f"service {quote(service.name)} has protocol {quote(chain.protocol)},"
-                    f" which does not match defined listener protocol {quote(wanted)}"
+                    f" which does not match defined listener protocol {quote(protocol)}"
                 )
 
 
@@ -278,10 +278,10 @@ def _check_exports(change: Change) -> None:
         if service.lower() in names and _is_exported(change, service):
             problem = export_problem(entries_of_chain(service, change.read))
             if problem:
-                raise _not_exportable(service, problem)
+                raise _export_error(service, problem)
 
 
-def _not_exportable(service: str, problem: str) -> InvalidRequest:
+def _export_error(service: str, problem: str) -> InvalidRequest:
     return InvalidRequest(f"peer exported service {quote(service)} contains {problem}")
 
 

@@ -55,7 +55,7 @@ class Intentions:
 
     def each(self) -> Iterator[Intention]:
         """All intentions, in no order. They are made as they are needed, from the present state."""
-        return chain.from_iterable(map(_of_entry, self._entries.list(KIND)))
+        return chain.from_iterable(map(_intentions_of, self._entries.list(KIND)))
 
     def with_id(self, id: str) -> Intention | None:
         """
@@ -63,20 +63,20 @@ class Intentions:
 
         @raise InvalidRequest: the id is not a UUID.
         """
-        entry = self._with_key(uuid_key(id, _LOOKUP))
+        entry = self._entry_with_id(uuid_key(id, _LOOKUP))
         return (
             None
             if entry is None
-            else next(intention for intention in _of_entry(entry) if digits(intention.id) == digits(id))
+            else next(intention for intention in _intentions_of(entry) if digits(intention.id) == digits(id))
         )
 
-    def _with_key(self, id: str) -> ServiceIntentionsConfigEntry | None:
+    def _entry_with_id(self, id: str) -> ServiceIntentionsConfigEntry | None:
         keys = self._tables.intentions_by_id.keys(id)
         return as_kind(self._tables.config_entries.rows[keys[0]], ServiceIntentionsConfigEntry) if keys else None
 
     def of(self, source: str, destination: str, peer: str = "") -> Intention | None:
         """The intention for exactly these names."""
-        intentions = _of_entry(self.entry(destination))
+        intentions = _intentions_of(self.entry(destination))
         return next(
             (intention for intention in intentions if (intention.source_name, intention.source_peer) == (source, peer)),
             None,
@@ -89,16 +89,16 @@ class Intentions:
     def about_destination(self, name: str) -> list[Intention]:
         """All intentions that match a destination, sorted by precedence."""
         entries = [self.entry(destination) for destination in dict.fromkeys((name, ANY))]
-        return _by_precedence(intention for entry in entries for intention in _of_entry(entry))
+        return _sort_by_precedence(intention for entry in entries for intention in _intentions_of(entry))
 
     def about_source(self, name: str) -> list[Intention]:
         """All intentions that match a source, sorted by precedence."""
         keys = {key for source in (name, ANY) for key in self._tables.intentions_by_source.keys(source)}
         entries = [self._tables.config_entries.rows[key] for key in keys]
-        return _by_precedence(
+        return _sort_by_precedence(
             intention
             for entry in entries
-            for intention in _of_entry(entry)
+            for intention in _intentions_of(entry)
             if intention.source_name in (name, ANY) and not intention.source_peer
         )
 
@@ -133,7 +133,7 @@ class Intentions:
 
     def change(self, index: int, op: str, change: IntentionMutation) -> None:
         """
-        Apply a command.
+        Apply a Raft command that creates, updates or deletes an intention.
 
         @param op: C{create}, C{update}, C{upsert} or C{delete}.
         @raise InvalidRequest: it is refused; nothing has changed.
@@ -165,7 +165,7 @@ class Intentions:
 
     def _change_by_id(self, index: int, id: str, value: SourceIntention | None) -> None:
         """@param value: None to delete it."""
-        entry = self._with_key(digits(id))
+        entry = self._entry_with_id(digits(id))
         if entry is None:
             raise InvalidRequest(f"Cannot {'delete' if value is None else 'modify'} non-existent intention: '{id}'")
         _require_ids(entry)
@@ -197,7 +197,7 @@ def _require_ids(entry: ServiceIntentionsConfigEntry) -> None:
         )
 
 
-def _of_entry(entry: ConfigEntry | None) -> list[Intention]:
+def _intentions_of(entry: ConfigEntry | None) -> list[Intention]:
     """The intentions of an entry."""
     if not isinstance(entry, ServiceIntentionsConfigEntry):
         return []
@@ -251,7 +251,7 @@ def _hash(intention: Intention) -> bytes:
     return digest.digest()
 
 
-def _by_precedence(intentions: Iterable[Intention]) -> list[Intention]:
+def _sort_by_precedence(intentions: Iterable[Intention]) -> list[Intention]:
     return sorted(intentions, key=precedence_order)
 
 

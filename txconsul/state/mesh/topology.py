@@ -25,7 +25,7 @@ from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEn
 from txconsul.records.ui import IntentionDecision, ServiceNeighbours, ServiceTopology, TopologySummary
 from txconsul.state.catalog.reads import Catalog
 from txconsul.state.catalog.service_summaries import summarize
-from txconsul.state.schema.tables import Tables, mesh_name, reached
+from txconsul.state.schema.tables import Tables, mesh_name, upstream_names
 
 if TYPE_CHECKING:
     from txconsul.state.store import Store
@@ -34,7 +34,7 @@ _REGISTERED = "proxy-registration"
 _BY_DEFAULT, _EXACTLY, _BY_ANY = "default-allow", "specific-intention", "wildcard-intention"
 _API_GATEWAY, _BOUND = "api-gateway", "bound-api-gateway"
 #: Kinds of services in the topology. Proxies are represented by their destination services.
-_SHOWN_KINDS = frozenset({"", "ingress-gateway", "api-gateway"})
+_TOPOLOGY_KINDS = frozenset({"", "ingress-gateway", "api-gateway"})
 #: The servers' own service is never included.
 _SERVERS = "consul"
 
@@ -49,8 +49,8 @@ def service_neighbours(store: Store, name: str, kind: str, default_allow: bool) 
     """
     tables = store.tables
     own = [] if kind else _mesh_services(tables, name)
-    upstreams = dict.fromkeys(_behind(tables, name, kind) if kind else _upstreams(tables, name), _REGISTERED)
-    downstreams = dict.fromkeys((*_downstreams(tables, name), *_gateways_before(tables, name)), _REGISTERED)
+    upstreams = dict.fromkeys(_gateway_services(tables, name, kind) if kind else _upstreams(tables, name), _REGISTERED)
+    downstreams = dict.fromkeys((*_downstreams(tables, name), *_gateways_of(tables, name)), _REGISTERED)
 
     def decide(source: str, destination: str) -> IntentionDecision:
         return store.intentions.decision(
@@ -58,8 +58,8 @@ def service_neighbours(store: Store, name: str, kind: str, default_allow: bool) 
         )
 
     if any(_reaches_all(service) for service in own):
-        _add_allowed(upstreams, _reachable(tables), name, lambda other: decide(name, other))
-    _add_allowed(downstreams, _open_ended(tables), name, lambda other: decide(other, name))
+        _add_allowed(upstreams, _possible_upstreams(tables), name, lambda other: decide(name, other))
+    _add_allowed(downstreams, _possible_downstreams(tables), name, lambda other: decide(other, name))
     return ServiceNeighbours(
         metrics_protocol=_gateway_protocol(tables, name, kind) if kind else tables.gateways.protocol(name),
         transparent_proxy=bool(own) and all(service.proxy.mode == "transparent" for service in own),
@@ -87,7 +87,7 @@ def _gateway_protocol(tables: Tables, name: str, kind: str) -> str:
     return "http" if listeners and all(listener.protocol in HTTP_LIKE for listener in listeners) else "tcp"
 
 
-def _behind(tables: Tables, name: str, kind: str) -> Iterable[str]:
+def _gateway_services(tables: Tables, name: str, kind: str) -> Iterable[str]:
     """Names, in lower case, of a gateway's services."""
     if kind != _API_GATEWAY:
         return [row.service.name.lower() for row in tables.gateways.rows(name)]
@@ -97,7 +97,7 @@ def _behind(tables: Tables, name: str, kind: str) -> Iterable[str]:
     return [service.lower() for service in entry.services or ()]
 
 
-def _gateways_before(tables: Tables, name: str) -> Iterator[str]:
+def _gateways_of(tables: Tables, name: str) -> Iterator[str]:
     """Names, in lower case, of the ingress and API gateways for a service."""
     yield from tables.gateways.names("ingress-gateway", name.lower())
     for key in tables.config_entries_by_kind.keys(_BOUND):
@@ -106,13 +106,13 @@ def _gateways_before(tables: Tables, name: str) -> Iterator[str]:
             yield key[1]
 
 
-def service_topology(found: ServiceNeighbours) -> ServiceTopology:
+def service_topology(neighbours: ServiceNeighbours) -> ServiceTopology:
     """The topology as a summary."""
     return ServiceTopology(
-        protocol=found.metrics_protocol,
-        transparent_proxy=found.transparent_proxy,
-        upstreams=_summaries(found.upstreams, found.upstream_sources, found.upstream_decisions),
-        downstreams=_summaries(found.downstreams, found.downstream_sources, found.downstream_decisions),
+        protocol=neighbours.metrics_protocol,
+        transparent_proxy=neighbours.transparent_proxy,
+        upstreams=_summaries(neighbours.upstreams, neighbours.upstream_sources, neighbours.upstream_decisions),
+        downstreams=_summaries(neighbours.downstreams, neighbours.downstream_sources, neighbours.downstream_decisions),
     )
 
 
@@ -127,7 +127,7 @@ def _reaches_all(service: NodeService) -> bool:
 def _upstreams(tables: Tables, name: str) -> Iterator[str]:
     """Names, in lower case, of the upstreams listed by a service's proxies."""
     for service in _mesh_services(tables, name):
-        yield from reached(service)
+        yield from upstream_names(service)
 
 
 def _downstreams(tables: Tables, name: str) -> Iterator[str]:
@@ -138,7 +138,7 @@ def _downstreams(tables: Tables, name: str) -> Iterator[str]:
             yield reachable.lower()
 
 
-def _reachable(tables: Tables) -> Iterator[str]:
+def _possible_upstreams(tables: Tables) -> Iterator[str]:
     """Names, in lower case, of all services that can receive connections."""
     yield from tables.names_of_kind("typical")
     for peer, name in tables.virtual_ips.rows:
@@ -146,7 +146,7 @@ def _reachable(tables: Tables) -> Iterator[str]:
             yield name
 
 
-def _open_ended(tables: Tables) -> Iterator[str]:
+def _possible_downstreams(tables: Tables) -> Iterator[str]:
     """Names, in lower case, of the services that can connect to any other."""
     for name in tables.services_by_mesh_name.names():
         if any(_reaches_all(service) for service in _mesh_services(tables, str(name))):
@@ -185,13 +185,15 @@ def _summaries(
     decisions: Mapping[str, IntentionDecision] | None,
 ) -> tuple[TopologySummary, ...]:
     """Summaries of services by name, each with the source of the relation. Names are case-insensitive."""
-    known = {name.lower(): source for name, source in (sources or {}).items()}
-    decided = {name.lower(): decision for name, decision in (decisions or {}).items()}
+    sources_by_name = {name.lower(): source for name, source in (sources or {}).items()}
+    decisions_by_name = {name.lower(): decision for name, decision in (decisions or {}).items()}
     summaries = [
         summary.summary(
-            TopologySummary, intention=decided.get(summary.name.lower(), _UNDECIDED), source=known[summary.name.lower()]
+            TopologySummary,
+            intention=decisions_by_name.get(summary.name.lower(), _UNDECIDED),
+            source=sources_by_name[summary.name.lower()],
         )
         for summary in summarize(instances or ()).values()
-        if summary.kind in _SHOWN_KINDS and summary.name.lower() in known
+        if summary.kind in _TOPOLOGY_KINDS and summary.name.lower() in sources_by_name
     ]
     return tuple(sorted(summaries, key=lambda summary: summary.name))  # type: ignore[arg-type]

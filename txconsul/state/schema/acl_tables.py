@@ -27,9 +27,9 @@ class Expiring:
     def move(self, secret: str, before: ACLToken | None, after: ACLToken | None) -> None:
         """A token changed."""
         if before is not None and expires(before):
-            self._ordered[before.local].discard(_place(secret, before))
+            self._ordered[before.local].discard(_expiry_key(secret, before))
         if after is not None and expires(after):
-            self._ordered[after.local].put(_place(secret, after), secret)
+            self._ordered[after.local].put(_expiry_key(secret, after), secret)
 
     def first(self, *, local: bool) -> bytes | None:
         """The instant at which the next token expires, as 12 of a time's 15 bytes; None if there is none."""
@@ -50,7 +50,7 @@ def expires(token: ACLToken) -> bool:
     return token.expiration_time not in (None, NO_TIME)
 
 
-def _place(secret: str, token: ACLToken) -> bytes:
+def _expiry_key(secret: str, token: ACLToken) -> bytes:
     assert token.expiration_time is not None
     return token.expiration_time[_INSTANT] + secret.encode("utf-8", "surrogateescape")
 
@@ -64,12 +64,15 @@ class ACLTables:
     def __init__(self, journal: Journal) -> None:
         self.policies_by_name: Index[str, ACLPolicy] = Index(lambda key, policy: (policy.name.lower(),))
         self.policies: Table[str, ACLPolicy] = Table(
-            "acl-policies", journal, indexes=(self.policies_by_name,), touches=_touching("acl-policies")
+            "acl-policies", journal, indexes=(self.policies_by_name,), touches=_table_watch_keys("acl-policies")
         )
         self.roles_by_name: Index[str, ACLRole] = Index(lambda key, role: (role.name.lower(),))
         self.roles_by_policy: Index[str, ACLRole] = Index(lambda key, role: _link_ids(role.policies))
         self.roles: Table[str, ACLRole] = Table(
-            "acl-roles", journal, indexes=(self.roles_by_name, self.roles_by_policy), touches=_touching("acl-roles")
+            "acl-roles",
+            journal,
+            indexes=(self.roles_by_name, self.roles_by_policy),
+            touches=_table_watch_keys("acl-roles"),
         )
         self.tokens_by_accessor: Index[str, ACLToken] = Index(lambda key, token: (digits(token.accessor_id),))
         self.tokens_by_policy: Index[str, ACLToken] = Index(lambda key, token: _link_ids(token.policies))
@@ -77,7 +80,7 @@ class ACLTables:
         self.tokens_by_auth_method: Index[str, ACLToken] = Index(
             lambda key, token: (token.auth_method.lower(),) if token.auth_method else ()
         )
-        self.tokens_by_service: Index[str, ACLToken] = Index(_services)
+        self.tokens_by_service: Index[str, ACLToken] = Index(_service_names)
         self.tokens: Table[str, ACLToken] = Table(
             "acl-tokens",
             journal,
@@ -88,12 +91,12 @@ class ACLTables:
                 self.tokens_by_auth_method,
                 self.tokens_by_service,
             ),
-            touches=_touching("acl-tokens"),
+            touches=_table_watch_keys("acl-tokens"),
         )
         self.expiring = Expiring()
         self.tokens.follow(self.expiring)
         self.auth_methods: Table[str, ACLAuthMethod] = Table(
-            "acl-auth-methods", journal, touches=_touching("acl-auth-methods")
+            "acl-auth-methods", journal, touches=_table_watch_keys("acl-auth-methods")
         )
         self.binding_rules_by_auth_method: Index[str, ACLBindingRule] = Index(
             lambda key, rule: (rule.auth_method.lower(),)
@@ -102,7 +105,7 @@ class ACLTables:
             "acl-binding-rules",
             journal,
             indexes=(self.binding_rules_by_auth_method,),
-            touches=_touching("acl-binding-rules"),
+            touches=_table_watch_keys("acl-binding-rules"),
         )
 
     def all(self) -> tuple[Table[str, Any], ...]:
@@ -110,7 +113,7 @@ class ACLTables:
         return (self.tokens, self.policies, self.roles, self.binding_rules, self.auth_methods)
 
 
-def _touching(name: str) -> Callable[[str, object, object], tuple[Key, ...]]:
+def _table_watch_keys(name: str) -> Callable[[str, object, object], tuple[Key, ...]]:
     touched = (table(name),)
     return lambda key, before, after: touched
 
@@ -119,7 +122,7 @@ def _link_ids(links: Iterable[ACLLink] | None) -> tuple[str, ...]:
     return tuple(dict.fromkeys([digits(link.id) for link in links or ()]))
 
 
-def _services(secret: str, token: ACLToken) -> tuple[str, ...]:
+def _service_names(secret: str, token: ACLToken) -> tuple[str, ...]:
     """The service names of a token, from both kinds of identities."""
     names = [identity.service_name.lower() for identity in token.service_identities or ()]
     for policy in token.templated_policies or ():

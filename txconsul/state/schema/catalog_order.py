@@ -39,10 +39,10 @@ class Services(FollowerOfMany[Pair, NodeService]):
             self._by_node.put(key, after)
             self._by_name.put((after.service.lower(), *key), (key, after))
 
-    def leave(self, gone: list[tuple[Pair, NodeService]]) -> None:
+    def leave(self, removed: list[tuple[Pair, NodeService]]) -> None:
         """These services were deleted."""
-        self._by_node.discard_all([key for key, _ in gone])
-        self._by_name.discard_all(sorted([(service.service.lower(), *key) for key, service in gone]))
+        self._by_node.discard_all([key for key, _ in removed])
+        self._by_name.discard_all(sorted([(service.service.lower(), *key) for key, service in removed]))
 
     def of_node(self, node: str) -> Range[NodeService]:
         """The services of a node, by its name in lower case."""

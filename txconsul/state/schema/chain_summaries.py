@@ -51,7 +51,7 @@ class ChainSummary(NamedTuple):
 
 class ChainSummaries:
     """
-    Follows the table of config entries. Call L{updating} before reading. Sets of names are in lower case.
+    Follows the table of config entries. Call L{update_in_steps} before reading. Sets of names are in lower case.
 
     @ivar invalid: the services whose chain does not compile, has the wrong protocol for their intentions, or may be
         exported although it is not exportable.
@@ -86,12 +86,12 @@ class ChainSummaries:
         elif affects_chains(key[0], before, after):
             self._changed.add(key)
 
-    def updating(self) -> Iterator[None]:
+    def update_in_steps(self) -> Iterator[None]:
         """Catch up with the changes of the table, in steps. The table must not change between them."""
-        stale = self.touched_by([name for kind, name in self._changed if kind != PROXY_DEFAULTS[0]])
+        stale = self.affected_services([name for kind, name in self._changed if kind != PROXY_DEFAULTS[0]])
         if PROXY_DEFAULTS in self._changed:
             stale |= self._mixed
-            self._unverified |= self.depending_on_default(default_protocol(self._read))
+            self._unverified |= self.services_using_default(default_protocol(self._read))
         for name in stale:
             self._summaries.pop(name, None)
         self._mixed -= stale
@@ -124,7 +124,7 @@ class ChainSummaries:
             if not is_http and isinstance(entry, ServiceIntentionsConfigEntry) and has_permissions(entry):
                 self.invalid.add(name)
 
-    def touched_by(self, names: list[str]) -> set[str]:
+    def affected_services(self, names: list[str]) -> set[str]:
         """Return these services, and those whose chains may lead to them."""
         touched, todo = {*names}, [*names]
         while todo:
@@ -133,11 +133,11 @@ class ChainSummaries:
             todo += sources
         return touched
 
-    def touched_by_default(self) -> set[str]:
+    def mixed_protocol_services(self) -> set[str]:
         """Return the services whose chains must be compiled again for another default protocol."""
         return {*self._mixed}
 
-    def depending_on_default(self, protocol: str) -> set[str]:
+    def services_using_default(self, protocol: str) -> set[str]:
         """Return the services that may become valid or invalid if this becomes the default protocol."""
         names = self._mixed | self.invalid
         if protocol not in HTTP_LIKE:
@@ -154,7 +154,7 @@ class ChainSummaries:
         """
         summary = self._summaries.get(service.lower(), {}).get(service)
         if summary is None:
-            return None if not service or is_chained(service, read) else _plain_summary(service, read)
+            return None if not service or has_chain_entries(service, read) else _plain_summary(service, read)
         protocol = summary.protocol or default_protocol(read)
         if summary.is_routed and protocol not in HTTP_LIKE:
             return None
@@ -185,7 +185,7 @@ def _plain_summary(service: str, read: Read) -> ChainSummary:
     return ChainSummary(default_protocol(read) if defaults is None else _protocol(defaults))
 
 
-def is_chained(service: str, read: Read) -> bool:
+def has_chain_entries(service: str, read: Read) -> bool:
     """Whether a service has a router, a splitter or a resolver."""
     return any(read(kind, service) is not None for kind in CHAIN_KINDS)
 
@@ -222,13 +222,13 @@ def exported_names(entry: ConfigEntry | None) -> set[str]:
 def export_problem(entries: Entries) -> str:
     """What leads to another datacenter or to a peer in the entries of a chain; empty for nothing."""
     for entry in entries.values():
-        problem = _abroad(entry) if isinstance(entry, ServiceResolverConfigEntry) else ""
+        problem = _resolver_export_problem(entry) if isinstance(entry, ServiceResolverConfigEntry) else ""
         if problem:
             return problem
     return ""
 
 
-def _abroad(resolver: ServiceResolverConfigEntry) -> str:
+def _resolver_export_problem(resolver: ServiceResolverConfigEntry) -> str:
     to = resolver.redirect
     if to is not None and to.datacenter:
         return "cross-datacenter resolver redirect"

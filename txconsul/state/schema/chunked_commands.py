@@ -42,14 +42,14 @@ def read_extensions(extensions: bytes) -> tuple[int, int, int]:
     values = {1: 0, 2: 0, 3: 0}
     position = 0
     while position < len(extensions):
-        key, position = _varint(extensions, position)
+        key, position = _read_varint(extensions, position)
         field, kind = key >> 3, key & 7
         if kind == _VARINT:
-            value, position = _varint(extensions, position)
+            value, position = _read_varint(extensions, position)
             if field in values:
                 values[field] = value
         elif kind == _BYTES:
-            size, position = _varint(extensions, position)
+            size, position = _read_varint(extensions, position)
             position += size
         elif kind in (_FIXED64, _FIXED32):
             position += 8 if kind == _FIXED64 else 4
@@ -60,7 +60,7 @@ def read_extensions(extensions: bytes) -> tuple[int, int, int]:
     return values[1], values[2], values[3]
 
 
-def _varint(data: bytes, position: int) -> tuple[int, int]:
+def _read_varint(data: bytes, position: int) -> tuple[int, int]:
     value = 0
     for shift in range(0, 70, 7):
         if position >= len(data):
@@ -109,7 +109,7 @@ class Chunks:
 
     # ---- snapshots ----
 
-    def frozen(self) -> dict[str, object]:
+    def snapshot_record(self) -> dict[str, object]:
         """The record for a snapshot."""
         write = to_wire(ChunkInfo)
         return {

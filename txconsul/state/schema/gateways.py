@@ -7,7 +7,7 @@ outside the mesh, or all inside.
 
 Source: Consul's documentation of both kinds of gateways and of C{/v1/catalog/gateway-services}. Departure: in Consul's
 table, the services of a gateway can depend on whether they or the gateway's entry were written first; here they do not.
-Only the service kind does, which is derived from the indexes, see L{Gateways._kind}.
+Only the service kind does, which is derived from the indexes, see L{Gateways._service_kind}.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ ANY = "*"
 _CONSUL = "consul"
 
 
-def led_to(entry: ConfigEntry) -> tuple[Pair, ...]:
+def linked_services(entry: ConfigEntry) -> tuple[Pair, ...]:
     """The gateway's kind and the name, in lower case, of each service in its entry, including L{ANY}."""
     if isinstance(entry, TerminatingGatewayConfigEntry):
         names = [service.name for service in entry.services or ()]
@@ -64,7 +64,7 @@ class Gateways:
         """
         by_service = self._tables.gateways_by_service
         keys = by_service.keys((kind, service))
-        if (kind, ANY) in by_service and self._is_led_to(kind, service):
+        if (kind, ANY) in by_service and self._wildcard_includes(kind, service):
             keys = sorted({*keys, *by_service.keys((kind, ANY))})
         return [name for _, name in keys]
 
@@ -78,16 +78,16 @@ class Gateways:
 
     def services(self, gateway: str) -> Iterable[str]:
         """The services of the terminating gateways with a name, by their names in lower case."""
-        return self.stood_for(self._tables.config_entries.rows.get((TERMINATING, gateway.lower())))
+        return self.services_of_entry(self._tables.config_entries.rows.get((TERMINATING, gateway.lower())))
 
-    def stood_for(self, entry: ConfigEntry | None) -> Iterable[str]:
+    def services_of_entry(self, entry: ConfigEntry | None) -> Iterable[str]:
         """
         The services, in lower case, that terminating gateways represent because of an entry: those of the gateway
         itself or, if a gateway has a wildcard, a service that is not in the catalog.
         """
         if isinstance(entry, TerminatingGatewayConfigEntry):
-            named = {name for _, name in led_to(entry)}
-            return named | self._all(TERMINATING).keys() if ANY in named else named
+            named = {name for _, name in linked_services(entry)}
+            return named | self._wildcard_services(TERMINATING).keys() if ANY in named else named
         if isinstance(entry, ServiceConfigEntry) and entry.destination is not None:
             return (entry.name.lower(),) if (TERMINATING, ANY) in self._tables.gateways_by_service else ()
         return ()
@@ -96,22 +96,24 @@ class Gateways:
         """Whether any running gateway has a service, by its name in lower case."""
         return any(self.instances(kind, service) for kind in (INGRESS, TERMINATING))
 
-    def shown_with(self, entry: ConfigEntry | None) -> Iterator[str]:
+    def names_changed_by_entry(self, entry: ConfigEntry | None) -> Iterator[str]:
         """The gateways and services, in lower case, whose lists change with an entry."""
         if isinstance(entry, (IngressGatewayConfigEntry, TerminatingGatewayConfigEntry)):
             yield entry.name.lower()
-            named = {name for _, name in led_to(entry)}
-            yield from named | self._all(entry.KIND).keys() if ANY in named else named
+            named = {name for _, name in linked_services(entry)}
+            yield from named | self._wildcard_services(entry.KIND).keys() if ANY in named else named
         elif isinstance(entry, (ServiceConfigEntry, ProxyConfigEntry)):
-            yield from self._open()
+            yield from self._wildcard_gateways()
 
-    def changed_by(self, service: NodeService) -> Iterator[str]:
+    def names_changed_by_instance(self, service: NodeService) -> Iterator[str]:
         """The gateways and services, in lower case, whose lists change when an instance is added or removed."""
         for kind in (INGRESS, TERMINATING):
-            yield from self.shown_with(self._tables.config_entries.rows.get((kind, service.service.lower())))
-        yield from self._open()
+            yield from self.names_changed_by_entry(
+                self._tables.config_entries.rows.get((kind, service.service.lower()))
+            )
+        yield from self._wildcard_gateways()
 
-    def _open(self) -> list[str]:
+    def _wildcard_gateways(self) -> list[str]:
         """Gateways with a wildcard."""
         by_service = self._tables.gateways_by_service
         return [name for kind in (INGRESS, TERMINATING) for _, name in by_service.keys((kind, ANY))]
@@ -132,22 +134,26 @@ class Gateways:
         return [row for name in sorted(names) for row in self.rows(name)]
 
     def _rows(self, entry: ConfigEntry, kind: str) -> Iterator[GatewayService]:
-        """For a service that is listed by name, its own settings count, not those of the wildcard."""
-        given = list(_ways(entry))
-        named = {(row.service.name.lower(), row.port) for row in given}
-        for row in given:
+        """Yield a gateway's services with wildcards expanded. A service that is listed by name has its own settings."""
+        entry_rows = list(_entry_rows(entry))
+        named = {(row.service.name.lower(), row.port) for row in entry_rows}
+        for row in entry_rows:
             if row.service.name != ANY:
                 name = row.service.name.lower()
                 yield replace(
-                    row, service_kind=self._kind(row, name), modify_index=max(row.modify_index, self._since(name))
+                    row,
+                    service_kind=self._service_kind(row, name),
+                    modify_index=max(row.modify_index, self._first_index(name)),
                 )
                 continue
-            for name, spelling in self._all(kind).items():
+            for name, spelling in self._wildcard_services(kind).items():
                 if (name, row.port) in named or (kind == INGRESS and self.protocol(spelling) != row.protocol):
                     continue
-                index = max(row.modify_index, self._since(name))
+                index = max(row.modify_index, self._first_index(name))
                 expanded = replace(row, service=ServiceName(name=spelling), from_wildcard=True)
-                yield replace(expanded, service_kind=self._kind(expanded, name), create_index=index, modify_index=index)
+                yield replace(
+                    expanded, service_kind=self._service_kind(expanded, name), create_index=index, modify_index=index
+                )
 
     def protocol(self, service: str) -> str:
         """The protocol of a service; empty if its entries are inconsistent."""
@@ -157,14 +163,14 @@ class Gateways:
         except InvalidRequest:
             return ""
 
-    def _all(self, kind: str) -> dict[str, str]:
+    def _wildcard_services(self, kind: str) -> dict[str, str]:
         """The services that a wildcard of this kind of gateway includes: name in lower case -> original name."""
         tables = self._tables
-        listed = "typical" if kind == TERMINATING else "connect-enabled"
+        service_kind = "typical" if kind == TERMINATING else "connect-enabled"
         links = {}
-        for name in tables.names_of_kind(listed):
-            if self._is_led_to(kind, name):
-                service = tables.services.rows[tables.services_by_kind_and_name.keys((listed, name))[0]]
+        for name in tables.names_of_kind(service_kind):
+            if self._wildcard_includes(kind, name):
+                service = tables.services.rows[tables.services_by_kind_and_name.keys((service_kind, name))[0]]
                 proxied = service.kind == "connect-proxy"
                 links[name] = service.proxy.destination_service_name if proxied else service.service
         if kind == TERMINATING:
@@ -174,7 +180,7 @@ class Gateways:
                     links.setdefault(key[1], entry.name)
         return dict(sorted(links.items()))
 
-    def _is_led_to(self, kind: str, service: str) -> bool:
+    def _wildcard_includes(self, kind: str, service: str) -> bool:
         """Whether a wildcard includes this service."""
         tables = self._tables
         if service == _CONSUL:
@@ -191,7 +197,7 @@ class Gateways:
         entry = self._tables.config_entries.rows.get(("service-defaults", service))
         return isinstance(entry, ServiceConfigEntry) and entry.destination is not None
 
-    def _kind(self, row: GatewayService, service: str) -> str:
+    def _service_kind(self, row: GatewayService, service: str) -> str:
         """
         The service kind in Consul's table: C{service}, C{destination} or empty. Consul determines it when the service
         or its entry is written, and, if a terminating gateway lists the service by name, when the gateway's entry is
@@ -201,13 +207,13 @@ class Gateways:
         tables = self._tables
         rows, entry = tables.services.rows, row.modify_index
         own = [rows[key] for key in tables.services_by_name.keys(service)]
-        written = []
+        write_indexes = []
         if row.from_wildcard or self._is_first(row, service):
-            written = [instance.modify_index for instance in own if not instance.kind]
+            write_indexes = [instance.modify_index for instance in own if not instance.kind]
         if row.from_wildcard:
-            written += [rows[key].modify_index for key in tables.services_by_mesh_name.keys(service)]
+            write_indexes += [rows[key].modify_index for key in tables.services_by_mesh_name.keys(service)]
         names_it = row.gateway_kind == TERMINATING and not row.from_wildcard
-        if any(index > entry for index in written) or (
+        if any(index > entry for index in write_indexes) or (
             names_it and any(instance.create_index < entry for instance in own)
         ):
             return "service"
@@ -222,9 +228,11 @@ class Gateways:
         if min([*self.names(INGRESS, service), *self.names(TERMINATING, service)], default=own) != own:
             return False
         entry = self._tables.config_entries.rows[row.gateway_kind, own]
-        return row.port == min([way.port for way in _ways(entry) if way.service.name.lower() in (service, ANY)])
+        return row.port == min(
+            [entry_row.port for entry_row in _entry_rows(entry) if entry_row.service.name.lower() in (service, ANY)]
+        )
 
-    def _since(self, service: str) -> int:
+    def _first_index(self, service: str) -> int:
         """The index at which a service was first registered; 0 if it is not registered."""
         tables = self._tables
         keys = tables.services_by_name.keys(service)
@@ -235,7 +243,7 @@ class Gateways:
         )
 
 
-def _ways(entry: ConfigEntry) -> Iterator[GatewayService]:
+def _entry_rows(entry: ConfigEntry) -> Iterator[GatewayService]:
     """The services of an entry, one row each."""
     gateway, index = ServiceName(name=entry.entry_name), entry.modify_index
     row = partial(GatewayService, gateway=gateway, gateway_kind=entry.KIND, create_index=index, modify_index=index)

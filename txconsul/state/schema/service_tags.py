@@ -43,7 +43,7 @@ class ServiceTags:
     def making(self) -> Iterator[None]:
         """Prepare L{all} in small steps, so that it returns at once unless the services change again."""
         for name in [*self._changed]:
-            yield from self._renewing(name)
+            yield from self._renew_in_steps(name)
             yield
         if self._names is None:
             self._names = sorted(self._tags_by_name)
@@ -59,10 +59,10 @@ class ServiceTags:
         return {name: tags_by_name[name] for name in self._names}
 
     def _renew(self, name: str) -> None:
-        for _ in self._renewing(name):
+        for _ in self._renew_in_steps(name):
             pass
 
-    def _renewing(self, name: str) -> Iterator[None]:
+    def _renew_in_steps(self, name: str) -> Iterator[None]:
         """
         Compute the tags of a name again if it has changed, in steps. If it changes meanwhile, it stays marked as
         changed.

@@ -29,7 +29,7 @@ from txconsul.records.operator.autopilot import AutopilotConfig, SystemMetadataE
 from txconsul.records.peering import Peering, PeeringSecrets, PeeringTrustBundle
 from txconsul.state.db.ordered_table import OrderedTable, Tree
 from txconsul.state.db.sorted_rows import OrderedRows
-from txconsul.state.db.table import Index, Journal, K, R, Table, written
+from txconsul.state.db.table import Index, Journal, K, R, Table, with_indexes
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.db.watches import Key, imported, kv_tree
 from txconsul.state.schema import catalog_order
@@ -37,7 +37,7 @@ from txconsul.state.schema.acl_tables import ACLTables
 from txconsul.state.schema.chain_summaries import ChainSummaries
 from txconsul.state.schema.chunked_commands import Chunks
 from txconsul.state.schema.expiring_keys import ExpiringKeys
-from txconsul.state.schema.gateways import ANY, TERMINATING, Gateways, led_to
+from txconsul.state.schema.gateways import ANY, TERMINATING, Gateways, linked_services
 from txconsul.state.schema.service_tags import ServiceTags
 from txconsul.state.schema.usage import Usage
 
@@ -88,14 +88,14 @@ class Tables:
         #: Consul's index table: name of a table, or of a part of one, in lower case -> index of its last change.
         self.indexes: Table[str, int] = Table("index", journal)
 
-        self.kv_by_session: Index[bytes, DirEntry] = Index(_holder)
+        self.kv_by_session: Index[bytes, DirEntry] = Index(_lock_holder)
         self.kv: OrderedTable[DirEntry] = OrderedTable(
             "kvs",
             journal,
             OrderedRows(attrgetter("modify_index"), lambda entry: len(entry.value or b"")),
             indexes=(self.kv_by_session,),
-            touches=_kv_touched,
-            tree_touches=_kv_tree_touched,
+            touches=_kv_watch_keys,
+            tree_touches=_kv_tree_watch_keys,
         )
         self.expiring_keys = ExpiringKeys(self.note)
         self.kv.follow(self.expiring_keys)
@@ -107,24 +107,24 @@ class Tables:
         self.sessions_by_node: Index[str, Session] = Index(lambda key, session: (session.node.lower(),))
         self.sessions_by_check: Index[str, Session] = Index(_checks_of_session)
         self.sessions: Table[str, Session] = Table(
-            "sessions", journal, indexes=(self.sessions_by_node, self.sessions_by_check), touches=_session_touched
+            "sessions", journal, indexes=(self.sessions_by_node, self.sessions_by_check), touches=_session_watch_keys
         )
 
         self.nodes_by_id: Index[str, Node] = Index(lambda key, node: (node.id.lower(),) if node.id else ())
         self.nodes_by_address: Index[str, Node] = Index(lambda key, node: (canonical_address(node.address),))
-        self.nodes_by_suffix: Index[str, Node] = Index(lambda key, node: _suffixes(key))
+        self.nodes_by_suffix: Index[str, Node] = Index(lambda key, node: _parent_domains(key))
         self.nodes: Table[str, Node] = Table(
             "nodes",
             journal,
             indexes=(self.nodes_by_id, self.nodes_by_address, self.nodes_by_suffix),
-            touches=self._node_touched,
+            touches=self._node_watch_keys,
         )
         self.services_by_node: Index[Pair, NodeService] = Index(lambda key, service: (key[0],))
         self.services_by_name: Index[Pair, NodeService] = Index(lambda key, service: (service.service.lower(),))
         #: Proxies by their destination service, and services that support the mesh natively.
         self.services_by_mesh_name: Index[Pair, NodeService] = Index(_mesh_names)
         #: Proxies by the names of their upstreams.
-        self.services_by_upstream: Index[Pair, NodeService] = Index(lambda key, service: reached(service))
+        self.services_by_upstream: Index[Pair, NodeService] = Index(lambda key, service: upstream_names(service))
         #: By C{(kind, name)}; services in the mesh also by C{("connect-enabled", name)}.
         self.services_by_kind_and_name: Index[Pair, NodeService] = Index(lambda key, service: kinds_and_names(service))
         #: By their own and their tagged addresses, as these are written.
@@ -140,7 +140,7 @@ class Tables:
                 self.services_by_kind_and_name,
                 self.services_by_address,
             ),
-            touches=self._service_touched,
+            touches=self._service_watch_keys,
         )
         self.services_in_order = catalog_order.Services()
         self.services.follow(self.services_in_order)
@@ -176,17 +176,17 @@ class Tables:
         self.coordinates_by_node: Index[Pair, Coordinate] = Index(lambda key, coordinate: (key[0],))
         #: By C{(node, segment)}.
         self.coordinates: Table[Pair, Coordinate] = Table(
-            "coordinates", journal, indexes=(self.coordinates_by_node,), touches=_coordinate_touched
+            "coordinates", journal, indexes=(self.coordinates_by_node,), touches=_coordinate_watch_keys
         )
 
         #: By C{(peer, service)}.
         self.virtual_ips_by_manual: Index[Pair, ServiceVirtualIP] = Index(lambda key, row: row.manual_ips or ())
         self.virtual_ips: Table[Pair, ServiceVirtualIP] = Table(
-            "service-virtual-ips", journal, indexes=(self.virtual_ips_by_manual,), touches=_virtual_ip_touched
+            "service-virtual-ips", journal, indexes=(self.virtual_ips_by_manual,), touches=_virtual_ip_watch_keys
         )
         self.config_entries_by_kind: Index[Pair, ConfigEntry] = Index(lambda key, entry: (key[0],))
         #: Gateways by their kinds and the services in their entries.
-        self.gateways_by_service: Index[Pair, ConfigEntry] = Index(lambda key, entry: led_to(entry))
+        self.gateways_by_service: Index[Pair, ConfigEntry] = Index(lambda key, entry: linked_services(entry))
         #: By the services to which they route requests.
         self.config_entries_by_service: Index[Pair, ConfigEntry] = Index(lambda key, entry: entry.related_services)
         #: By the sources in this cluster.
@@ -204,7 +204,7 @@ class Tables:
                 self.intentions_by_source,
                 self.intentions_by_id,
             ),
-            touches=self._config_entry_touched,
+            touches=self._config_entry_watch_keys,
         )
         self.chain_summaries = ChainSummaries(self.config_entries.rows)
         self.config_entries.follow(self.chain_summaries)
@@ -225,7 +225,7 @@ class Tables:
 
         self.prepared_queries_by_name: Index[str, PreparedQuery] = Index(_query_names)
         self.prepared_queries_by_suffix: Index[str, PreparedQuery] = Index(
-            lambda key, query: _suffixes(query.name.lower())
+            lambda key, query: _parent_domains(query.name.lower())
         )
         self.prepared_queries_by_session: Index[str, PreparedQuery] = Index(
             lambda key, query: (query.session.lower(),) if query.session else ()
@@ -276,10 +276,10 @@ class Tables:
         )
         if peer:
             for table in self.all():
-                table.touches = table.touches and partial(self._touched, table.touches)
+                table.touches = table.touches and partial(self._peer_watch_keys, table.touches)
 
-    def _touched(self, touches: Callable[..., Iterable[Key]], *change: object) -> Iterable[Key]:
-        """Imported data has its own watch keys, so that watches of the cluster's own data are not called."""
+    def _peer_watch_keys(self, touches: Callable[..., Iterable[Key]], *change: object) -> Iterable[Key]:
+        """The watch keys of a change of imported data. They differ from those of the cluster's own data."""
         return [imported(self.peer, key) for key in touches(*change)]
 
     def note(self, *keys: Key) -> None:
@@ -312,13 +312,13 @@ class Tables:
 
         @return: the row as it is stored.
         """
-        row = written(row, index, table.rows.get(key))
+        row = with_indexes(row, index, table.rows.get(key))
         table.put(key, row)
         self.raise_index(index, table.name)
         return row
 
     def mark(self) -> tuple[int, int, int]:
-        """The present position, for L{rollback}."""
+        """The current position in the journal of changes, for L{rollback}."""
         return len(self.journal), len(self.noted), len(self.lock_delays)
 
     def rollback(self, mark: tuple[int, int, int]) -> None:
@@ -338,7 +338,7 @@ class Tables:
     def _services_on(self, node: str) -> Iterator[NodeService]:
         return (self.services.rows[key] for key in self.services_by_node.keys(node))
 
-    def _node_touched(self, key: str, before: Node | None, after: Node | None) -> Iterator[Key]:
+    def _node_watch_keys(self, key: str, before: Node | None, after: Node | None) -> Iterator[Key]:
         yield ("table", "nodes")
         yield ("node", key)
         yield ("node-services", key)
@@ -362,7 +362,7 @@ class Tables:
                     for service in self._services_on(key[0]):
                         yield from self._health_keys(service)
 
-    def _service_touched(self, key: Pair, before: NodeService | None, after: NodeService | None) -> Iterator[Key]:
+    def _service_watch_keys(self, key: Pair, before: NodeService | None, after: NodeService | None) -> Iterator[Key]:
         yield ("table", "services")
         yield ("node", key[0])
         yield ("node-services", key[0])
@@ -371,7 +371,9 @@ class Tables:
             if self.gateways_by_service:
                 for service in (before, after):
                     yield from (
-                        [] if service is None else [("listed", name) for name in self.gateways.changed_by(service)]
+                        []
+                        if service is None
+                        else [("listed", name) for name in self.gateways.names_changed_by_instance(service)]
                     )
         for service in (before, after):
             if service is not None:
@@ -399,12 +401,14 @@ class Tables:
             yield ("mesh", reachable)
             yield ("mesh-instances", reachable)
 
-    def _config_entry_touched(self, key: Pair, before: ConfigEntry | None, after: ConfigEntry | None) -> Iterator[Key]:
+    def _config_entry_watch_keys(
+        self, key: Pair, before: ConfigEntry | None, after: ConfigEntry | None
+    ) -> Iterator[Key]:
         yield ("table", "config-entries")
         yield ("config-entries", key[0])
         yield ("config-entry", key)
         for entry in (before, after):
-            yield from [("listed", name) for name in self.gateways.shown_with(entry)]
+            yield from [("listed", name) for name in self.gateways.names_changed_by_entry(entry)]
 
     # ---- the mesh ----
 
@@ -442,17 +446,17 @@ def session_check_ids(session: Session) -> list[str]:
     return list(ids)
 
 
-def _holder(key: bytes, entry: DirEntry) -> tuple[str, ...]:
+def _lock_holder(key: bytes, entry: DirEntry) -> tuple[str, ...]:
     return (entry.session.lower(),) if entry.session else ()
 
 
-def _kv_touched(key: bytes, before: DirEntry | None, after: DirEntry | None) -> tuple[Key, ...]:
+def _kv_watch_keys(key: bytes, before: DirEntry | None, after: DirEntry | None) -> tuple[Key, ...]:
     if before is not None and after is not None and before.modify_index == after.modify_index:
         return ()  # it only expires at another time
     return (("kv", key), ("table", "kvs"))
 
 
-def _kv_tree_touched(tree: Tree[DirEntry]) -> Iterable[Key]:
+def _kv_tree_watch_keys(tree: Tree[DirEntry]) -> Iterable[Key]:
     if len(tree.rows) < TREE_KEYS_MIN:
         return [("table", "kvs"), *[("kv", key) for keys, _ in tree.rows.parts() for key in keys]]
     return (("table", "kvs"), kv_tree(tree))
@@ -463,7 +467,7 @@ def _checks_of_session(key: str, session: Session) -> tuple[Pair, ...]:
     return tuple([(node, id.lower()) for id in session_check_ids(session)])
 
 
-def _session_touched(key: str, before: Session | None, after: Session | None) -> Iterator[Key]:
+def _session_watch_keys(key: str, before: Session | None, after: Session | None) -> Iterator[Key]:
     yield ("session", key)
     yield ("table", "sessions")
     for session in (before, after):
@@ -471,7 +475,7 @@ def _session_touched(key: str, before: Session | None, after: Session | None) ->
             yield ("node-sessions", session.node.lower())
 
 
-def _virtual_ip_touched(key: Pair, before: ServiceVirtualIP | None, after: ServiceVirtualIP | None) -> Iterator[Key]:
+def _virtual_ip_watch_keys(key: Pair, before: ServiceVirtualIP | None, after: ServiceVirtualIP | None) -> Iterator[Key]:
     yield ("table", "service-virtual-ips")
     yield ("virtual-ip", key)
 
@@ -487,7 +491,7 @@ def _names(service: NodeService) -> tuple[str, str, str | None]:
     return service.kind, service.service, mesh_name(service)
 
 
-def reached(service: NodeService) -> tuple[str, ...]:
+def upstream_names(service: NodeService) -> tuple[str, ...]:
     """The upstreams of a proxy, by their names in lower case."""
     upstreams = service.proxy.upstreams
     if not upstreams or service.kind != "connect-proxy":
@@ -521,7 +525,7 @@ def _intention_ids(key: Pair, entry: ConfigEntry) -> tuple[str, ...]:
     )
 
 
-def _suffixes(name: str) -> tuple[str, ...]:
+def _parent_domains(name: str) -> tuple[str, ...]:
     """What follows each dot in a name: its parents in DNS. A name that is too long for DNS has none."""
     if "." not in name or len(name) > _DNS_NAME_MAX:
         return ()
@@ -544,5 +548,5 @@ def _mesh_names(key: Pair, service: NodeService) -> tuple[str, ...]:
     return () if name is None else (name.lower(),)
 
 
-def _coordinate_touched(key: Pair, before: Coordinate | None, after: Coordinate | None) -> tuple[Key, ...]:
+def _coordinate_watch_keys(key: Pair, before: Coordinate | None, after: Coordinate | None) -> tuple[Key, ...]:
     return (("table", "coordinates"), ("coordinate", key[0]))

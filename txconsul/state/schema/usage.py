@@ -32,14 +32,14 @@ class Usage:
     def move(self, key: object, before: NodeService | None, after: NodeService | None) -> None:
         """An instance changed."""
         if before is not None:
-            for kind in _classes(before):
+            for kind in _usage_classes(before):
                 self.counts[kind] -= 1
         if after is not None:
-            for kind in _classes(after):
+            for kind in _usage_classes(after):
                 self.counts[kind] += 1
 
 
-def _classes(service: NodeService) -> list[str]:
+def _usage_classes(service: NodeService) -> list[str]:
     classes = [service.kind] if service.kind else []
     if service.connect.native:
         classes.append(_NATIVE)

@@ -26,7 +26,7 @@ _DIRECTIONS = ("inbound", "outbound")
 
 
 def check_extensions(extensions: Sequence[EnvoyExtension] | None) -> list[str]:
-    """Return the problems, one text for each."""
+    """Return the problems of these Envoy extensions, one string for each."""
     problems = []
     for at, extension in enumerate(extensions or ()):
         name = extension.name
@@ -39,18 +39,18 @@ def check_extensions(extensions: Sequence[EnvoyExtension] | None) -> list[str]:
                 problems.append(f"invalid EnvoyExtensions[{at}].{field}: Malformed constraint: {wrong[0]}")
                 break
         else:
-            problem = _problem(name, extension.arguments or {})
+            problem = _extension_problem(name, extension.arguments or {})
             if problem:
                 problems.append(f"invalid EnvoyExtensions[{at}][{name}]: {problem}")
     return problems
 
 
-def _problem(name: str, given: dict[str, object]) -> str:
+def _extension_problem(name: str, raw_arguments: dict[str, object]) -> str:
     kind = _KINDS.get(name)
     if kind is None:
         return f"name {quote(name)} is not a built-in extension"
     try:
-        arguments, unknown = from_mapping(kind.arguments, given, weak=kind.arguments is PropertyOverride)
+        arguments, unknown = from_mapping(kind.arguments, raw_arguments, weak=kind.arguments is PropertyOverride)
     except BadValue as error:
         return f"error decoding extension arguments: {error}"
     problems = list(kind.problems(arguments))
@@ -59,9 +59,9 @@ def _problem(name: str, given: dict[str, object]) -> str:
     return several(problems) if problems else ""
 
 
-def _one_of(what: str, value: str, known: Iterable[str]) -> Iterable[str]:
-    if value not in known:
-        yield f"unsupported {what} {quote(value)}, expected {' or '.join(map(quote, known))}"
+def _choice_problems(what: str, value: str, choices: Iterable[str]) -> Iterable[str]:
+    if value not in choices:
+        yield f"unsupported {what} {quote(value)}, expected {' or '.join(map(quote, choices))}"
 
 
 # ---- external services ----
@@ -87,10 +87,10 @@ class _Target(Record, frozen=True):
                 yield f"invalid format for Target.URI {quote(self.uri)}: expected host:port"
             elif host not in ("", "localhost", "127.0.0.1", "::1"):
                 yield f'invalid host for Target.URI {quote(self.uri)}: expected "localhost", "127.0.0.1", or "::1"'
-        yield from _duration("Target.Timeout", self.timeout)
+        yield from _duration_problems("Target.Timeout", self.timeout)
 
 
-def _duration(what: str, text: str) -> Iterable[str]:
+def _duration_problems(what: str, text: str) -> Iterable[str]:
     try:
         parse_duration(text or "0")
     except BadDuration as error:
@@ -141,8 +141,8 @@ class _Called(Record, frozen=True):
                         )
                         != 1
                     ):
-                        wanted = "exactly one of Contains, Exact, Prefix, SafeRegex or Suffix must be set"
-                        problems.append(f"validation failed for {field} at index {at}: {wanted}")
+                        requirement = "exactly one of Contains, Exact, Prefix, SafeRegex or Suffix must be set"
+                        problems.append(f"validation failed for {field} at index {at}: {requirement}")
         if problems:
             yield f"failed to validate Config.{kind}: {several(problems)}"
 
@@ -156,7 +156,7 @@ class _Lua(Record, frozen=True):
     script: str = ""
 
 
-def _lua(arguments: _Lua) -> Iterable[str]:
+def _lua_problems(arguments: _Lua) -> Iterable[str]:
     if not arguments.script:
         yield "missing Script value"
     if arguments.proxy_type not in ("", "connect-proxy", "api-gateway"):
@@ -171,7 +171,7 @@ class _Lambda(Record, frozen=True):
     invocation_mode: str = ""
 
 
-def _lambda(arguments: _Lambda) -> Iterable[str]:
+def _lambda_problems(arguments: _Lambda) -> Iterable[str]:
     if not arguments.arn:
         yield "ARN is required"
 
@@ -195,13 +195,13 @@ class _Calling(Record, frozen=True):
     config: _ServiceConfig = _ServiceConfig()
 
 
-def _calling(arguments: _Calling) -> Iterable[str]:
-    yield from _one_of("ProxyType", arguments.proxy_type or "connect-proxy", ("connect-proxy",))
-    yield from _one_of("ListenerType", arguments.listener_type or "inbound", _DIRECTIONS)
+def _proxy_and_listener_problems(arguments: _Calling) -> Iterable[str]:
+    yield from _choice_problems("ProxyType", arguments.proxy_type or "connect-proxy", ("connect-proxy",))
+    yield from _choice_problems("ListenerType", arguments.listener_type or "inbound", _DIRECTIONS)
 
 
-def _ext_authz(arguments: _Calling) -> Iterable[str]:
-    yield from _calling(arguments)
+def _ext_authz_problems(arguments: _Calling) -> Iterable[str]:
+    yield from _proxy_and_listener_problems(arguments)
     grpc, http, status = arguments.config.grpc_service, arguments.config.http_service, arguments.config.status_on_error
     if (grpc is None) == (http is None):
         yield "exactly one of GrpcService or HttpService must be set"
@@ -218,8 +218,8 @@ _STATUSES = frozenset([0, 100, *range(200, 209), 226, *range(300, 309), *range(4
 _STATUSES |= {429, 431, *range(500, 509), 510, 511} - {306}
 
 
-def _access_logging(arguments: _Calling) -> Iterable[str]:
-    yield from _calling(arguments)
+def _access_logging_problems(arguments: _Calling) -> Iterable[str]:
+    yield from _proxy_and_listener_problems(arguments)
     if arguments.config.grpc_service is None:
         yield "missing GrpcService"
     else:
@@ -258,9 +258,9 @@ class _Remote(Record, frozen=True):
         if self.retry_policy.num_retries < 0:
             yield "RetryPolicy.NumRetries must be greater than or equal to 0"
         durations = [
-            *_duration("HttpURI.Timeout", self.http_uri.timeout),
-            *_duration("RetryBackOff.BaseInterval", back_off.base_interval),
-            *_duration("RetryBackOff.MaxInterval", back_off.max_interval),
+            *_duration_problems("HttpURI.Timeout", self.http_uri.timeout),
+            *_duration_problems("RetryBackOff.BaseInterval", back_off.base_interval),
+            *_duration_problems("RetryBackOff.MaxInterval", back_off.max_interval),
         ]
         yield from durations
         if not durations:
@@ -294,12 +294,12 @@ class _Wasm(Record, frozen=True):
     plugin_config: _Plugin = _Plugin()
 
 
-def _wasm(arguments: _Wasm) -> Iterable[str]:
+def _wasm_problems(arguments: _Wasm) -> Iterable[str]:
     machine = arguments.plugin_config.vm_config
     remote = machine.code.remote
-    yield from _one_of("Protocol", arguments.protocol, ("tcp", "http"))
-    yield from _one_of("ProxyType", arguments.proxy_type or "connect-proxy", ("connect-proxy",))
-    yield from _one_of("ListenerType", arguments.listener_type, _DIRECTIONS)
+    yield from _choice_problems("Protocol", arguments.protocol, ("tcp", "http"))
+    yield from _choice_problems("ProxyType", arguments.proxy_type or "connect-proxy", ("connect-proxy",))
+    yield from _choice_problems("ListenerType", arguments.listener_type, _DIRECTIONS)
     if machine.runtime not in ("", "v8", "wamr", "wavm", "wasmtime"):
         yield f"unsupported runtime {quote(machine.runtime)}"
     is_remote = bool(remote.http_uri.service.name or remote.http_uri.uri)
@@ -315,10 +315,10 @@ class _Kind(NamedTuple):
 
 
 _KINDS = {
-    "builtin/aws/lambda": _Kind(_Lambda, _lambda),
-    "builtin/ext-authz": _Kind(_Calling, _ext_authz),
-    "builtin/lua": _Kind(_Lua, _lua),
-    "builtin/otel-access-logging": _Kind(_Calling, _access_logging),
+    "builtin/aws/lambda": _Kind(_Lambda, _lambda_problems),
+    "builtin/ext-authz": _Kind(_Calling, _ext_authz_problems),
+    "builtin/lua": _Kind(_Lua, _lua_problems),
+    "builtin/otel-access-logging": _Kind(_Calling, _access_logging_problems),
     "builtin/property-override": _Kind(PropertyOverride, override_problems),
-    "builtin/wasm": _Kind(_Wasm, _wasm),
+    "builtin/wasm": _Kind(_Wasm, _wasm_problems),
 }

@@ -59,14 +59,14 @@ def override_problems(arguments: PropertyOverride) -> Iterable[str]:
         yield "at least one patch is required"
     for at, patch in enumerate(arguments.patches):
         try:
-            _try(patch, arguments.debug)
+            _check_patch(patch, arguments.debug)
         except _Wrong as error:
             yield f"invalid Patches[{at}]: {error}"
     if arguments.proxy_type not in ("", "connect-proxy"):
         yield f"invalid ProxyType {quote(arguments.proxy_type)}; supported values: connect-proxy"
 
 
-def _try(patch: Patch, debug: bool) -> None:
+def _check_patch(patch: Patch, debug: bool) -> None:
     """@raise _Wrong: the patch is invalid."""
     chosen = patch.resource_filter
     if chosen == ResourceFilter():
@@ -160,12 +160,12 @@ def _check_value(type_: str, value: object, field: str, debug: bool) -> None:
             of = _type_of(inner, name, debug)
             if isinstance(item, dict) and of:
                 raise _Wrong(f"unsupported target field type '{of}'")
-            _check_plain(of, item)
+            _check_scalar(of, item)
         return
-    _check_plain(type_, value)
+    _check_scalar(type_, value)
 
 
-def _check_plain(type_: str, value: object) -> None:
+def _check_scalar(type_: str, value: object) -> None:
     """Check a value that is not a map against a field's type; an empty type accepts any."""
     if not type_:
         return
@@ -174,8 +174,8 @@ def _check_plain(type_: str, value: object) -> None:
     for item in value if isinstance(value, list) else [value]:
         fitting = {"string": str, "*": str, "bool": bool, "number": int | float, "number*": int | float}
         fitting |= {"enum": str | int | float, "enum*": str | int | float}
-        wanted = fitting.get(type_)
-        if wanted is None:
+        expected = fitting.get(type_)
+        if expected is None:
             raise _Wrong(f"unsupported target field type '{type_}'")
-        if not isinstance(item, wanted) or (isinstance(item, bool) and wanted is not bool):
+        if not isinstance(item, expected) or (isinstance(item, bool) and expected is not bool):
             raise _Wrong(f"patch value type {go_kind(item)} could not be applied to target field type '{type_}'")
