@@ -26,7 +26,7 @@ KINDS = {
     "web": "`twisted.web`",
     "reactor": "txconsul on Twisted's transports",
     "shared": "txconsul on its own descriptors, in the reactor's epoll",
-    "direct": "the same in a separate epoll, as the agent runs",
+    "direct": "txconsul on its own descriptors and epoll, as in an agent",
 }
 
 HEAD = {
