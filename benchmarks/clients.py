@@ -28,6 +28,13 @@ from benchmarks.cluster import Cluster
 from benchmarks.load import cpu_seconds_since
 from benchmarks.report import print_header, print_row
 from benchmarks.secured import wait_for
+from txconsul.agent.agent import Agent as ClientAgent
+from txconsul.agent.configuration.flags import agent_flags
+from txconsul.agent.environment import this_process
+from txconsul.agent.server.stores import on_disk
+from txconsul.agent.startup_validation import configured
+from txconsul.net.direct import DirectNetwork
+from txconsul.process import monotonic
 
 #: A client agent chooses a new server every two to three minutes.
 SPREADING_SECONDS = 240.0
@@ -39,14 +46,6 @@ def serve(addresses: list[str], servers: list[str], directory: Path, profile: st
     from twisted.internet import reactor as installed
     from twisted.internet.stdio import StandardIO
     from twisted.protocols.basic import LineReceiver
-
-    from txconsul.agent.agent import Agent as ClientAgent
-    from txconsul.agent.configuration.flags import agent_flags
-    from txconsul.agent.environment import this_process
-    from txconsul.agent.server.stores import on_disk
-    from txconsul.agent.startup_validation import configured
-    from txconsul.net.direct import DirectNetwork
-    from txconsul.process import monotonic
 
     reactor: Any = installed
     monotonic(reactor)
